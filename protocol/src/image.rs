@@ -4,8 +4,9 @@
 //! between its commits, and keeps it beside the log. It reads single chunks for the nodes that ask for them. It also
 //! keeps the previous snapshot while another node fetches that one.
 //!
-//! A follower that needs an image asks for the next chunk when an earlier one is staged. At most [`WANTED_MAX`] chunks
-//! are requested at a time. A broken link loses only these, and the sender need not keep any state about the transfer.
+//! A follower that needs an image *stages* each chunk that it receives: it stores the chunk without using it yet. It
+//! asks for the next chunk when an earlier one is staged. At most [`WANTED_MAX`] chunks are requested at a time. A
+//! broken link loses only these, and the sender need not keep any state about the transfer.
 //!
 //! # Invariants
 //!
@@ -40,8 +41,8 @@ pub enum ImageWork {
         /// The last entry of that snapshot. If the store does not hold it, there is nothing to do.
         last: LogId,
     },
-    /// Note the version of the cluster beside the data, so that a build that does not speak it refuses the data. This
-    /// request has no response.
+    /// Note the version of the cluster beside the data, so that a build that does not support this version refuses the
+    /// data. This request has no response.
     Version(Version),
     /// Read one chunk of the current or the previous snapshot.
     Read {

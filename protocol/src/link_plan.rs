@@ -32,13 +32,14 @@ use crate::types::NodeId;
 pub struct LinkPlan {
     /// The role of this node in the log, such as voter or learner. `None` until it is in a cluster.
     part: Option<Part>,
+    /// The addresses of the join list.
     listed: BTreeSet<SocketAddr>,
     /// The other living members, with their addresses and roles in the log.
     members: BTreeMap<NodeId, (SocketAddr, Option<Part>)>,
     by_address: BTreeMap<SocketAddr, NodeId>,
     holders: BTreeSet<NodeId>,
     linked: BTreeSet<NodeId>,
-    /// The linked members that say that they hold no log.
+    /// The linked members that say that they hold no log (`Part::Outside`).
     linked_outside: BTreeSet<NodeId>,
     /// The members without the log and without a link, each with the round in which that began.
     unlinked: BTreeMap<NodeId, u64>,
@@ -142,6 +143,7 @@ impl LinkPlan {
         if self.needs_holders_only() { std::mem::take(&mut self.linked_outside) } else { BTreeSet::new() }
     }
 
+    /// Returns true if this node is in a cluster, holds no log, and knows a node that does.
     fn needs_holders_only(&self) -> bool {
         self.part == Some(Part::Outside) && !self.holders.is_empty()
     }

@@ -1,4 +1,6 @@
 //! Deliberate bugs in the state machines. Tests switch them on for a thread to prove that the simulator finds them.
+//! Each comment describes the wrong behaviour, and a code such as "F8" names the rule in `docs/internals/rules.md` that
+//! it breaks and that explains its terms.
 //!
 //! The list here is for the machines around the consensus core. The core, the journal and the replicated state have
 //! lists of their own.

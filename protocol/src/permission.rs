@@ -4,12 +4,12 @@
 //!
 //! Members hold the secret of the cluster and are trusted. A worker that has joined with a token runs tasks, and calls
 //! the cluster for itself. It takes no part in elections, in the log or in the creation of clusters, and gives no
-//! orders. [`judge`] decides about its requests, as it does for all clients. The leader accepts them only under a
-//! session that the worker has opened.
+//! orders. Its client requests are checked by [`judge`], like the requests of an HTTP client with the role `Submitter`.
+//! The leader accepts them only under a session that the worker has opened.
 //!
 //! # Invariants
 //!
-//! * Every match names all variants. A new message must be judged here before the code compiles.
+//! * Every match names all variants. So the code does not compile until a new message is allowed or forbidden here.
 
 use crate::access::{Access, ClientRole, judge};
 use crate::client::Request;

@@ -304,8 +304,11 @@ struct AuditLine<'a> {
 /// A source of refusals that has a limit of its own.
 #[derive(PartialEq, Eq, PartialOrd, Ord)]
 enum RefusalSource {
+    /// Processes that were refused a link.
     Callers,
+    /// HTTP clients without a valid token.
     Clients,
+    /// The HTTP clients with this token. Tokens beyond `SOURCES_MAX` share the source `None`.
     Token(Option<String>),
 }
 

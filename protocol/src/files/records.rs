@@ -24,7 +24,7 @@ pub struct FileRetention {
     pub stage: TaskStage,
     /// True if its outputs may be evicted, for example because its client has saved them.
     pub is_evictable: bool,
-    /// True if it is a command. No other result names files.
+    /// True if the task runs a command. Only the result of such a task can name files.
     pub is_command: bool,
 }
 
@@ -42,8 +42,8 @@ impl FileRecords {
         Request::ReadRecords { tasks, uploads }
     }
 
-    /// Adds the record of a task, unless only the archive has it. The archive retains results for longer than their
-    /// `keep` time, but its size limit does not cover files.
+    /// Adds the record of a task, unless its `keep` time has passed. The archive may retain the result for longer, but
+    /// the files are deleted then, because the archive's size limit does not cover them.
     pub fn add_task(&mut self, task: &TaskDetails) {
         let is_command = task.definition.spec.kind == EXEC;
         if !task.is_past_keep {

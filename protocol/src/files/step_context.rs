@@ -1,4 +1,8 @@
 //! The knowledge that all activities of a node share, and the decisions that several procedures need.
+//!
+//! An *activity* is one piece of work, such as a sweep of the disk, and a *procedure* is the code that it runs, step by
+//! step. The *ledger* lists the *needed* files, which this node must keep. Each has a *partner*: the other node, or the
+//! output store, that has a second copy. A *spare* file may be evicted when disk space is short.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -119,7 +123,8 @@ impl StepContext<'_> {
         }
     }
 
-    /// Returns the other voters that are up, the best partner first.
+    /// Returns the other voters that are up, the best partner first. `turn` picks the first among equally good ones, so
+    /// that files spread over the voters.
     pub(super) fn ranked_voters(&self, turn: u64) -> Vec<PeerProcess> {
         self.voters.ranked(self.environment, turn)
     }
@@ -128,7 +133,8 @@ impl StepContext<'_> {
         self.departure.is_leaving(self.environment)
     }
 
-    /// Returns the intent for new files. After a hand-over, the machine may be switched off at any moment.
+    /// Returns how new files are sent: as ordinary copies (`Pair`), or durably and in any size (`Leave`). The latter
+    /// also applies for a while after a hand-over, because the machine may then be switched off at any moment.
     pub(super) fn intent(&self) -> Intent {
         let has_handed_over = self.departure.last_hand_over.is_some_and(|time| self.now.since(time) < LEAVES_WITHIN);
         if has_handed_over || self.is_leaving() { Intent::Leave } else { Intent::Pair }
@@ -148,8 +154,8 @@ impl StepContext<'_> {
         }
     }
 
-    /// Notes that a file is in the store. A copy has then served its purpose, and the next sweep makes an original
-    /// spare.
+    /// Notes that a file is in the store. If this node holds a copy of another node's file, that copy is deleted. If it
+    /// holds the original, the next sweep makes it spare.
     pub(super) fn note_stored(&mut self, id: FileId) {
         self.ledger.pair(id, Partner::Store, Intent::Pair);
         self.effects.push(Effect::DeleteCopy(id));
@@ -184,14 +190,14 @@ impl StepContext<'_> {
         ids.into_iter().filter_map(|id| self.ledger.file(id)).collect()
     }
 
-    /// Dismisses the partners that are down or have restarted. Readers ask the voters, so one of a pair must be a
-    /// voter.
+    /// Dismisses the partners that are down or have restarted. It also dismisses a partner if neither it nor this node
+    /// is a voter, because readers look for copies only at the voters.
     pub(super) fn dismiss_lost_partners(&mut self) {
         if mutants::is_on(Bug::KeepsLostPartners) {
             return;
         }
         for partner in self.ledger.partner_processes() {
-            // Gossip may not know of a new process yet.
+            // The incarnation that gossip knows may be older than the partner's. Only a newer one shows a restart.
             let is_up = self.environment.process(partner.node).is_some_and(|it| it.incarnation <= partner.incarnation);
             let has_voter = self.environment.part() == Part::Voter || self.voters.contains(partner.node);
             if !is_up || !has_voter {

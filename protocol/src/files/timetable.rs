@@ -1,4 +1,5 @@
-//! The routines that a node repeats for as long as it runs, and the pauses between their runs.
+//! The routines that maintain the files of tasks, and the pauses between their runs. A node repeats them for as long as
+//! it runs.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,16 +11,23 @@ use crate::Nanos;
 /// An activity that is repeated. One run of each routine is in progress at a time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Routine {
-    /// Fills the ledger after the start, without pauses. It is repeated until it succeeds.
+    /// Fills the ledger, the list of files that this node must keep, after the start and without pauses. It is repeated
+    /// until it succeeds.
     FirstSweep,
+    /// Slowly compares the files on the disk with the records of their tasks, and deletes the needless ones.
     Sweep,
     /// Runs only after a writer has lacked disk space.
     ShortageSweep,
+    /// Deletes the needless objects in the output store.
     StoreSweep,
     LogExpiry,
+    /// Copies the files that have lost their second copy.
     Repair,
+    /// Deletes the files of erased tasks.
     Erasure,
+    /// Looks for the outputs that are suspected to be lost.
     SuspectCheck,
+    /// On the master, looks for the outputs of all finished commands, to find the suspects.
     Audit,
 }
 
@@ -92,7 +100,8 @@ impl Timetable {
             Routine::Repair => REPAIR_PAUSE,
             Routine::Erasure => ERASURE_PAUSE,
             Routine::StoreSweep => STORE_PAUSE,
-            // A shortage may last, and must not keep the master busy.
+            // A shortage may last, and each sweep reads records from the master. So the sweeps run at most a quarter of
+            // the time.
             Routine::ShortageSweep => now.since(began) * 3,
             Routine::LogExpiry if is_success => self.expiry_pause,
             _ => PAUSE,

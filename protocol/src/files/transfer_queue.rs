@@ -1,10 +1,11 @@
-//! The queue that limits the transfers of a node to other places.
+//! The queue that limits how many files a node sends concurrently, to other nodes or to the output store. The transfers
+//! that one activity, such as a repair, orders together form a *group*.
 //!
 //! # Invariants
 //!
-//! * A node makes one transfer of a file at a time, because the receiver has one draft of it for each sender.
-//! * One activity gets at most half of the transfers, so a repair leaves room for outcomes, whose attempts occupy
-//!   slots.
+//! * A node makes one transfer of a file at a time, because the receiver has one temporary file for it for each sender.
+//! * One activity gets at most half of the transfers, so a repair leaves room for the outputs of attempts that have
+//!   just ended. Such an attempt occupies its worker's slot until its outputs are copied.
 
 use std::collections::{BTreeMap, VecDeque};
 

@@ -93,9 +93,10 @@ pub struct FileCaller {
 /// The purpose for which a caller sends files, or asks about them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Intent {
-    /// The caller only counts copies.
+    /// The caller only wants to know where the files are.
     Look,
-    /// The caller has the files, too, so each of the two nodes is the partner of the other.
+    /// The caller keeps the files, too. The two nodes become *partners*: each copies the files again if the other is
+    /// lost.
     Pair,
     /// The caller leaves. The files may have any size, and are durable before the response.
     Leave,
@@ -115,7 +116,7 @@ pub enum FileLocation {
 /// A pass over all files of a node, which another node can order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MaintenancePass {
-    /// Copies the files that have no second place.
+    /// Copies the files that are on no other node and not in the store.
     Repair,
     /// Gives all needed files to the voters that stay, or to the store.
     HandOver,

@@ -39,7 +39,8 @@ pub(super) struct Voters {
     exchanges_files: bool,
     others: Option<Vec<NodeId>>,
     details: VoterDetails,
-    /// The drains that the running hand-over has read. A later stale read must not hide them.
+    /// The drained nodes that the running hand-over has read. In a hand-over, this node gives its files away before it
+    /// leaves. A later stale read must not hide them.
     confirmed_drains: BTreeSet<NodeId>,
     last_read: Nanos,
 }
@@ -96,7 +97,8 @@ impl Voters {
             && (self.details.drained.contains(&node) || self.confirmed_drains.contains(&node))
     }
 
-    /// Returns the other voters that are up, the best partner first. `turn` picks the first among equally good ones.
+    /// Returns the other voters that are up, the best place for a copy first. `turn` picks the first among equally good
+    /// ones.
     pub(super) fn ranked(&self, environment: &dyn Environment, turn: u64) -> Vec<PeerProcess> {
         let mut voters = Vec::from_iter(self.others.iter().flatten().filter_map(|node| environment.process(*node)));
         let first = turn.checked_rem(voters.len() as u64).unwrap_or(0);

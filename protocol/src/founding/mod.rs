@@ -98,6 +98,7 @@ pub struct Founding {
     is_outbid: bool,
     /// The nodes that are known to have accepted the genesis which this node passes on.
     confirmed: BTreeSet<NodeId>,
+    /// The linked nodes that have not confirmed the genesis. A leader offers it to them.
     guests: Guests,
     /// The positions of the join list that an operator has excluded.
     without: BTreeSet<usize>,
@@ -105,7 +106,7 @@ pub struct Founding {
     deadline: Nanos,
     /// The time at which a waiting node asks the founder if their join lists are equal.
     compares_at: Nanos,
-    /// The operator was told that a cluster exists of which this node is no initial voter.
+    /// True if the operator was told that a cluster exists of which this node is no initial voter.
     told: bool,
     /// This node must not be an initial voter.
     never_votes: bool,
@@ -115,6 +116,7 @@ pub struct Founding {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Bid {
     ballot: Ballot,
+    /// The nodes that have promised this ballot. They are *clean*: they are in no other cluster.
     clean: BTreeSet<NodeId>,
 }
 
@@ -359,6 +361,7 @@ impl Founding {
     /// Lets a rival founder go first, and plans a new attempt with a higher ballot. The founder with the smaller
     /// identity waits twice as long, so that the two do not collide again.
     fn yield_to_rival(&mut self, now: Nanos, rival: NodeId) {
+        // This node waits one retry interval, or two if its id is the smaller one.
         let spread = self.config.retry * (1 + u32::from(self.config.node < rival));
         self.withdraw();
         self.is_outbid = true;
@@ -489,7 +492,8 @@ impl Founding {
         self.propose(now, genesis, None, effects);
     }
 
-    /// Proposes a genesis under the current ballot. Accepts it if that makes a majority.
+    /// Proposes a genesis under the current ballot. Accepts it if that makes a majority. `holder` is another node that
+    /// is known to have accepted it.
     fn propose(&mut self, now: Nanos, genesis: Genesis, holder: Option<NodeId>, effects: &mut Vec<Effect>) {
         let Some(Bid { ballot, .. }) = self.bid.take() else { return };
         self.proposal = Some(Genesis { ballot, ..genesis });
@@ -545,6 +549,7 @@ impl Founding {
         self.proposal.as_ref().or(self.genesis.as_ref())
     }
 
+    /// Returns true if this node is not asking for promises, and passes on a genesis with this ballot.
     fn spreads_under(&self, ballot: Ballot) -> bool {
         self.bid.is_none() && self.genesis_to_spread().is_some_and(|genesis| genesis.ballot == ballot)
     }
@@ -611,7 +616,7 @@ impl Founding {
 /// The highest valid round of a ballot. A higher one in a message could leave no ballot above it.
 const ROUND_MAX: u64 = 1 << 62;
 
-/// The time after which a waiting node compares its join list, in attempts of a founder.
+/// The time after which a waiting node compares its join list with the founder's, as a multiple of `Config::retry`.
 const COMPARE_AFTER: u32 = 40;
 
 /// Returns the number of voters for a cluster with `listed` addresses: odd, and at most seven. `asked` is the number

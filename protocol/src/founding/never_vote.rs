@@ -29,6 +29,8 @@ impl Founding {
         }
         let own = &self.config.node;
         if !self.config.list.is_empty() && self.initial_voters().all(|node| node != Some(own)) {
+            // This node is not among the known initial voters. It may still be at an address that is not resolved yet,
+            // unless it has found itself later in the list.
             return self.initial_voters().any(|node| node.is_none()) && self.listed().all(|node| node != *own);
         }
         if !self.exists {

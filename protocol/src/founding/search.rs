@@ -41,7 +41,7 @@ struct SearchBounds {
     rounds: u64,
     /// True if the second property is checked, too. It is not guaranteed if more nodes are replaced than the rule
     /// allows.
-    asks_for_the_end: bool,
+    checks_progress: bool,
     /// The deliberate bug that is switched on.
     bug: Option<Bug>,
 }
@@ -56,6 +56,7 @@ struct SearchState {
     replacements_left: u8,
 }
 
+/// A message in the network.
 #[derive(Clone, Debug, PartialEq)]
 struct Wire {
     from: NodeId,
@@ -84,10 +85,10 @@ impl Model for SearchBounds {
     }
 
     fn next_state(&self, last: &SearchState, action: SearchAction) -> Option<SearchState> {
-        self.break_machines();
+        self.enable_bug();
         let mut world = last.clone();
         world.take(&action);
-        world.forget();
+        world.remove_spent_messages();
         Some(world)
     }
 
@@ -95,8 +96,8 @@ impl Model for SearchBounds {
         vec![
             Property::always("no two clusters", |_, world: &SearchState| !world.is_split()),
             Property::always("a cluster begins and nobody is left out", |bounds: &Self, world: &SearchState| {
-                bounds.break_machines();
-                !bounds.asks_for_the_end || world.ends_well()
+                bounds.enable_bug();
+                !bounds.checks_progress || world.creates_one_cluster()
             }),
         ]
     }
@@ -104,11 +105,11 @@ impl Model for SearchBounds {
 
 impl SearchBounds {
     fn new(replacements: u8) -> Self {
-        Self { replacements, rounds: 2, asks_for_the_end: true, bug: None }
+        Self { replacements, rounds: 2, checks_progress: true, bug: None }
     }
 
     /// Switches the deliberate bug on for this thread, because the checker uses several threads.
-    fn break_machines(&self) {
+    fn enable_bug(&self) {
         mutants::set(self.bug);
     }
 
@@ -129,7 +130,7 @@ impl SearchBounds {
 
 impl SearchState {
     fn new(bounds: &SearchBounds) -> Self {
-        let nodes = (1..=PLACES as u64).map(fresh).collect();
+        let nodes = (1..=ADDRESSES as u64).map(fresh).collect();
         let mut world = Self { nodes, wires: BTreeMap::new(), replacements_left: bounds.replacements };
         world.resolve();
         world
@@ -137,7 +138,7 @@ impl SearchState {
 
     /// Tells the nodes at the addresses which nodes are at the other addresses.
     fn resolve(&mut self) {
-        let living = &mut self.nodes[..PLACES];
+        let living = &mut self.nodes[..ADDRESSES];
         let ids: Vec<NodeId> = living.iter().map(|node| node.config.node).collect();
         for node in living {
             ids.iter().enumerate().for_each(|(place, &id)| node.resolved(Nanos(0), place, id));
@@ -151,7 +152,7 @@ impl SearchState {
         };
         actions.extend(self.nodes.iter().filter(may_bid).map(|node| SearchAction::Bids(node.config.node)));
         actions.extend(self.wires.values().cloned().map(SearchAction::Arrives));
-        let living = self.nodes[..PLACES].iter().filter(|_| self.replacements_left > 0);
+        let living = self.nodes[..ADDRESSES].iter().filter(|_| self.replacements_left > 0);
         actions.extend(living.map(|node| SearchAction::IsReplaced(node.config.node)));
     }
 
@@ -165,7 +166,7 @@ impl SearchState {
             SearchAction::IsReplaced(node) => {
                 self.replacements_left -= 1;
                 let place = self.place(*node);
-                let before = std::mem::replace(&mut self.nodes[place], fresh(node.0 + LIVES));
+                let before = std::mem::replace(&mut self.nodes[place], fresh(node.0 + ID_STEP));
                 self.nodes.push(before);
                 self.resolve();
             }
@@ -186,7 +187,7 @@ impl SearchState {
         }
     }
 
-    fn forget(&mut self) {
+    fn remove_spent_messages(&mut self) {
         let mut wires = std::mem::take(&mut self.wires);
         wires.retain(|_, wire| !self.is_spent(wire));
         self.wires = wires;
@@ -200,8 +201,8 @@ impl SearchState {
         // A founder that has not accepted a genesis counts the nodes that have.
         let counts = |founder: &Founding| founder.is_founder() && founder.genesis.is_none();
         let may_be_outbid = |node: &Founding, ballot| {
-            let mut papers = node.genesis.iter().chain(&node.proposal);
-            counts(node) || node.is_founder() && papers.any(|genesis| genesis.ballot == ballot)
+            let mut geneses = node.genesis.iter().chain(&node.proposal);
+            counts(node) || node.is_founder() && geneses.any(|genesis| genesis.ballot == ballot)
         };
         match &wire.message {
             Message::Found { ballot, .. } => {
@@ -230,8 +231,8 @@ impl SearchState {
 
     /// Returns true if there are two clusters that each have a majority of their voters.
     fn is_split(&self) -> bool {
-        let papers = self.nodes.iter().filter_map(|node| node.genesis.as_ref());
-        let chosen = papers.filter(|genesis| self.has_majority(genesis)).map(|genesis| genesis.cluster);
+        let geneses = self.nodes.iter().filter_map(|node| node.genesis.as_ref());
+        let chosen = geneses.filter(|genesis| self.has_majority(genesis)).map(|genesis| genesis.cluster);
         chosen.collect::<BTreeSet<_>>().len() > 1
     }
 
@@ -245,8 +246,8 @@ impl SearchState {
 
     /// Checks the second property: continues without faults, without the replaced nodes and without the messages in the
     /// network. Returns true if a cluster is created and no node is in another one.
-    fn ends_well(&self) -> bool {
-        let mut nodes = self.nodes[..PLACES].to_vec();
+    fn creates_one_cluster(&self) -> bool {
+        let mut nodes = self.nodes[..ADDRESSES].to_vec();
         let mut now = Nanos(0);
         for _ in 0..TURNS {
             now = now + RETRY * 4;
@@ -270,8 +271,8 @@ impl SearchState {
             }
         }
         let calm = Self { nodes, wires: BTreeMap::new(), replacements_left: 0 };
-        let mut papers = calm.nodes.iter().filter_map(|node| node.genesis.as_ref());
-        let begun = papers.find(|genesis| calm.has_majority(genesis)).map(|genesis| genesis.cluster);
+        let mut geneses = calm.nodes.iter().filter_map(|node| node.genesis.as_ref());
+        let begun = geneses.find(|genesis| calm.has_majority(genesis)).map(|genesis| genesis.cluster);
         begun.is_some() && calm.nodes.iter().filter_map(cluster).all(|cluster| Some(cluster) == begun)
     }
 
@@ -284,7 +285,7 @@ impl SearchState {
     }
 
     /// Encodes everything in this state that may have an effect later.
-    fn spelled(&self, names: &AddressNames) -> Vec<u8> {
+    fn encoded(&self, names: &AddressNames) -> Vec<u8> {
         let mut nodes: Vec<Vec<u8>> = self.nodes.iter().map(|node| names.machine(node)).collect();
         nodes.sort_unstable();
         let mut wires: Vec<Vec<u8>> = self.wires.values().map(|wire| names.wire(wire)).collect();
@@ -298,32 +299,34 @@ impl SearchState {
     }
 
     /// Returns the same bytes for two states that differ only in the names of the second and the third address.
-    fn print(&self) -> Vec<u8> {
-        self.spelled(&AddressNames::PLAIN).min(self.spelled(&AddressNames::EXCHANGED))
+    fn fingerprint(&self) -> Vec<u8> {
+        self.encoded(&AddressNames::PLAIN).min(self.encoded(&AddressNames::EXCHANGED))
     }
 }
 
 impl Hash for SearchState {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.print().hash(hasher);
+        self.fingerprint().hash(hasher);
     }
 }
 
 impl PartialEq for SearchState {
     fn eq(&self, other: &Self) -> bool {
-        self.print() == other.print()
+        self.fingerprint() == other.fingerprint()
     }
 }
 
-/// The names of the addresses in an encoding.
-struct AddressNames([u8; PLACES]);
+/// The number that stands for each address when a state is encoded as bytes. `EXCHANGED` swaps the second and the third
+/// address. In the encodings, `0xff` ends a set or stands for no genesis.
+struct AddressNames([u8; ADDRESSES]);
 
 impl AddressNames {
     const PLAIN: Self = Self([0, 1, 2]);
     const EXCHANGED: Self = Self([0, 2, 1]);
 
+    /// Encodes a node as its address (high four bits) and the number of earlier nodes at that address (low four).
     fn node(&self, node: NodeId) -> u8 {
-        let (place, life) = (node.0 % LIVES - 1, node.0 / LIVES);
+        let (place, life) = (node.0 % ID_STEP - 1, node.0 / ID_STEP);
         self.0[place as usize] << 4 | life as u8
     }
 
@@ -389,7 +392,7 @@ fn cluster(node: &Founding) -> Option<ClusterId> {
 
 fn fresh(node: u64) -> Founding {
     // The last byte is reserved for the round.
-    let config = Config { node: NodeId(node), cluster: ClusterId(u128::from(node) << 8), ..config(node, PLACES) };
+    let config = Config { node: NodeId(node), cluster: ClusterId(u128::from(node) << 8), ..config(node, ADDRESSES) };
     Founding::new(config, &Durable::fresh(NodeId(node), Incarnation(1)), Nanos(0))
 }
 
@@ -403,7 +406,7 @@ fn two_replaced_nodes_may_make_two_clusters_as_documented() {
     if !is_long() {
         return skipped("the search with two replaced nodes runs only with TENURE_LONG=1");
     }
-    let found = SearchBounds { asks_for_the_end: false, ..SearchBounds::new(2) }.explore();
+    let found = SearchBounds { checks_progress: false, ..SearchBounds::new(2) }.explore();
     println!("{}", found.expect_err("the bound of the claim is sharp"));
 }
 
@@ -418,22 +421,22 @@ fn what_the_search_forgets_does_nothing_now_or_later() {
     for _ in 0..WALKS {
         let (mut world, mut spent) = (SearchState::new(&bounds), BTreeSet::new());
         for _ in 0..STEPS {
-            for (spelled, wire) in &world.wires {
+            for (encoded, wire) in &world.wires {
                 let is_spent = world.is_spent(wire);
-                assert!(is_spent || !spent.contains(spelled), "it means something again: {wire:?} in {world:?}");
+                assert!(is_spent || !spent.contains(encoded), "it means something again: {wire:?} in {world:?}");
                 if is_spent {
-                    spent.insert(spelled.clone());
+                    spent.insert(encoded.clone());
                 }
             }
-            let print = |world: &SearchState| {
+            let fingerprint = |world: &SearchState| {
                 let mut world = world.clone();
-                world.forget();
-                world.print()
+                world.remove_spent_messages();
+                world.fingerprint()
             };
-            if let Some(spelled) = spent.iter().nth(pick(spent.len().max(1))) {
+            if let Some(encoded) = spent.iter().nth(pick(spent.len().max(1))) {
                 let mut after = world.clone();
-                after.take(&SearchAction::Arrives(Arc::clone(&world.wires[spelled])));
-                assert_eq!(print(&after), print(&world), "{:?} changes {world:?}", world.wires[spelled]);
+                after.take(&SearchAction::Arrives(Arc::clone(&world.wires[encoded])));
+                assert_eq!(fingerprint(&after), fingerprint(&world), "{:?} changes {world:?}", world.wires[encoded]);
                 compared += 1;
             }
             let mut actions = Vec::new();
@@ -454,16 +457,16 @@ fn every_deliberate_bug_of_the_founding_is_found_by_the_search() {
     let makes_two = [Bug::FoundsOnMajority, Bug::AcceptsBelowPromise, Bug::FoundsBesideMember];
     let makes_none = [Bug::AcceptsAlone, Bug::StaysOutbid];
     for bug in makes_two.into_iter().chain(makes_none) {
-        let asks_for_the_end = makes_none.contains(&bug);
-        let found = SearchBounds { bug: Some(bug), asks_for_the_end, ..SearchBounds::new(1) }.explore();
+        let checks_progress = makes_none.contains(&bug);
+        let found = SearchBounds { bug: Some(bug), checks_progress, ..SearchBounds::new(1) }.explore();
         println!("{}", found.expect_err("the search finds it"));
     }
 }
 
-const PLACES: usize = 3;
+const ADDRESSES: usize = 3;
 
 /// The difference between the identities of successive nodes at one address.
-const LIVES: u64 = 16;
+const ID_STEP: u64 = 16;
 
 /// The number of rounds of a fault-free run. It is more than the creation of a cluster takes.
 const TURNS: usize = 12;

@@ -9,6 +9,10 @@
 //! two hosts have ended while its first message waited. It may be the cause, so suspects run one at a time. A
 //! *holdover* is a turn that continues here after the shard has moved to another host.
 //!
+//! Actors are divided into shards, and the hosts of one kind form a *set* whose members hold these shards. A *grant*
+//! gives this host one shard, and its *fence* (fencing token) identifies it. The *driver* is the async code that
+//! carries out the host's orders.
+//!
 //! # Invariants
 //!
 //! * A batch runs at most once under one grant.
@@ -40,7 +44,7 @@ use crate::version::Version;
 pub struct ActorHost {
     kind: SetId,
     session: SessionId,
-    /// The version of the code.
+    /// The version of the application's actor code on this host.
     version: u32,
     /// A lower bound of the cluster version.
     cluster: Version,
@@ -54,11 +58,13 @@ pub struct ActorHost {
     suspects: VecDeque<BatchId>,
     /// The durable actors with a batch that is announced or runs, each with the batch that must wait for it.
     busy: BTreeMap<Arc<str>, Option<MessageBatch>>,
-    /// The releases in flight that make holdovers, each with the reports that must not overtake it.
+    /// The grants whose release is in flight while some of their turns still run. The reports of these turns wait here
+    /// until the release is answered.
     releasing: LiteMap<Fence, Vec<HostReport>>,
     unsent: VecDeque<HostReport>,
     /// The batches of the reports in flight, by the numbers of their writes.
     sent: LiteMap<u64, Vec<BatchId>>,
+    /// The number of the last write.
     writes: u64,
     is_fetching: bool,
     /// The fence of the singleton that is starting.
@@ -84,11 +90,11 @@ enum HostedBatch {
 struct HostedGrant {
     /// The stamp of the newest batch.
     newest: Revision,
-    stage: BatchStage,
+    stage: GrantStage,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum BatchStage {
+enum GrantStage {
     Working,
     /// The last batches are in progress.
     Revoked,
@@ -161,8 +167,8 @@ impl ActorHost {
                     self.on_verdict(id, is_accepted);
                 }
             }
-            HostInput::Ending(fence) => self.on_end(fence, BatchStage::Stopping),
-            HostInput::Stopped(fence) => self.on_end(fence, BatchStage::Stopped),
+            HostInput::Ending(fence) => self.on_end(fence, GrantStage::Stopping),
+            HostInput::Stopped(fence) => self.on_end(fence, GrantStage::Stopped),
         }
     }
 
@@ -186,7 +192,8 @@ impl ActorHost {
     /// Returns true if the session is no member any more, and has no holdovers to complete.
     #[must_use]
     pub fn has_ended(&self) -> bool {
-        let was_removed = || self.grants.values().any(|grant| grant.stage != BatchStage::Released);
+        // A member that has left while it still held a grant was removed by another party. It ends immediately.
+        let was_removed = || self.grants.values().any(|grant| grant.stage != GrantStage::Released);
         self.membership == HostMembership::Left && (self.batches.is_empty() || was_removed())
     }
 
@@ -197,31 +204,31 @@ impl ActorHost {
     fn on_grant(&mut self, event: GrantEvent) {
         match event {
             GrantEvent::Granted(grant) => {
-                let stage = if grant.is_revoked { BatchStage::Stopped } else { BatchStage::Working };
+                let stage = if grant.is_revoked { GrantStage::Stopped } else { GrantStage::Working };
                 self.grants.insert(grant.fence, HostedGrant { newest: Revision(0), stage });
-                if self.is_singleton() && stage == BatchStage::Working {
+                if self.is_singleton() && stage == GrantStage::Working {
                     self.starting = Some(grant.fence);
                     self.orders.push_back(HostOrder::Start(grant.fence));
                 }
             }
             GrantEvent::Revoked(grant) => {
-                if let Some(HostedGrant { stage: stage @ BatchStage::Working, .. }) = self.grants.get_mut(&grant.fence)
+                if let Some(HostedGrant { stage: stage @ GrantStage::Working, .. }) = self.grants.get_mut(&grant.fence)
                 {
-                    *stage = BatchStage::Revoked;
+                    *stage = GrantStage::Revoked;
                 }
                 self.drop_waiting_suspects(grant.fence);
             }
             GrantEvent::Ended(grant) => {
                 let stage = self.grants.remove(&grant.fence).map(|grant| grant.stage);
                 // Another client has released the grant in the name of this session.
-                if self.is_singleton() && matches!(stage, Some(BatchStage::Working | BatchStage::Revoked)) {
+                if self.is_singleton() && matches!(stage, Some(GrantStage::Working | GrantStage::Revoked)) {
                     self.orders.push_back(HostOrder::Stop(grant.fence));
                 }
             }
         }
     }
 
-    fn on_end(&mut self, fence: Fence, stage: BatchStage) {
+    fn on_end(&mut self, fence: Fence, stage: GrantStage) {
         self.batches.retain(|(of, _), _| *of != fence);
         self.grants.entry(fence).and_modify(|grant| grant.stage = stage);
     }
@@ -237,7 +244,7 @@ impl ActorHost {
 
     fn begin(&mut self, batch: MessageBatch) {
         let id @ (fence, stamp) = (batch.fence, batch.stamp);
-        if self.grants.get(&fence).is_none_or(|grant| grant.stage != BatchStage::Working)
+        if self.grants.get(&fence).is_none_or(|grant| grant.stage != GrantStage::Working)
             || self.needs_newer_code(&batch)
         {
             return;
@@ -245,8 +252,8 @@ impl ActorHost {
         if !self.is_singleton() {
             self.busy.insert(batch.key.clone(), None);
         }
-        // A batch that became ready after the grant needs no announcement. It has had no other host, unless it was a
-        // holdover.
+        // A batch that became ready after the grant needs no announcement. Stamps and fences are both revisions, so
+        // they can be compared. Such a batch has had no other host, unless it was a holdover.
         if !self.is_singleton() && Fence::from(stamp) > fence {
             return self.run(batch);
         }
@@ -317,6 +324,7 @@ impl ActorHost {
         match self.batches.remove(&id) {
             Some(HostedBatch::Announced(batch)) if is_accepted => return self.run(batch),
             Some(HostedBatch::Announced(batch)) => self.on_idle(&batch.key),
+            // A report about no batch, such as a release, is answered. The reports that waited for it may be sent.
             None if stamp == NO_STAMP => self.unsent.extend(self.releasing.remove(&fence).into_iter().flatten()),
             _ => {}
         }
@@ -346,7 +354,7 @@ impl ActorHost {
         if self.is_singleton() || self.cluster < Version::V8 {
             return;
         }
-        for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == BatchStage::Revoked) {
+        for (&fence, grant) in self.grants.iter_mut().filter(|(_, grant)| grant.stage == GrantStage::Revoked) {
             let running = self.batches.range(batch_ids_under(fence)).map(|(&(_, stamp), batch)| match batch {
                 HostedBatch::Running(key) => Some((key.clone(), stamp)),
                 HostedBatch::Announced(_) | HostedBatch::Reported => None,
@@ -354,7 +362,7 @@ impl ActorHost {
             if let Some(running) = running.collect::<Option<Vec<_>>>()
                 && (1..=HOLDOVERS_MAX).contains(&running.len())
             {
-                grant.stage = BatchStage::Released;
+                grant.stage = GrantStage::Released;
                 self.releasing.insert(fence, Vec::new());
                 let key = running[0].0.clone();
                 self.unsent.push_back(HostReport { key, fence, stamp: NO_STAMP, work: HostWork::Release(running) });
@@ -365,19 +373,20 @@ impl ActorHost {
     /// Takes the next steps for the revoked grants that have no batch in progress.
     fn wind_down(&mut self) {
         let (is_singleton, mut released) = (self.is_singleton(), Vec::new());
+        // A write in flight may carry replies of the singleton, which must be in the log before the release.
         let has_replies = is_singleton && !self.sent.is_empty();
         for (&fence, HostedGrant { stage, .. }) in &mut self.grants {
             let is_idle = || self.batches.range(batch_ids_under(fence)).next().is_none();
-            if *stage == BatchStage::Revoked && is_idle() {
+            if *stage == GrantStage::Revoked && is_idle() {
                 self.orders.extend(is_singleton.then_some(HostOrder::Stop(fence)));
                 *stage = if is_singleton && !is_on(Bug::ReleasesBeforeTheStop) {
-                    BatchStage::Stopping
+                    GrantStage::Stopping
                 } else {
-                    BatchStage::Stopped
+                    GrantStage::Stopped
                 };
             }
-            if *stage == BatchStage::Stopped && !has_replies {
-                *stage = BatchStage::Released;
+            if *stage == GrantStage::Stopped && !has_replies {
+                *stage = GrantStage::Released;
                 released.push(fence);
             }
         }

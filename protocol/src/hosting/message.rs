@@ -33,7 +33,8 @@ pub enum HostInput {
     },
     /// The singleton with this fence has answered a call.
     Reply(Fence, MessageId, TurnResult),
-    /// The response to the [`HostOrder::Report`] with this number.
+    /// The response to the [`HostOrder::Report`] with this number. It has one value for each report: true if the log
+    /// has accepted it.
     Judged(u64, Vec<bool>),
     /// The singleton with this fence has failed or is stopping itself. Further messages stay in the log for the next
     /// one.
@@ -45,7 +46,7 @@ pub enum HostInput {
 /// Orders of the host. The driver repeats each request until it is answered.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum HostOrder {
-    /// Sends a linearizable query for mail.
+    /// Sends a linearizable query for mail: this host's grants, and the batches that wait under them.
     Fetch(Fetch),
     /// Starts the singleton under this fence.
     Start(Fence),

@@ -71,7 +71,8 @@ impl BatchRun {
     #[must_use]
     pub fn message(&self) -> Option<&ActorMessage> {
         let has_room = self.bytes < RUN_BYTES && self.turns.effects.len() < RUN_EFFECTS;
-        // A message without a caller waits for code that can read the state.
+        // If newer code has written the state, a call gets that error as its reply. A one-way message has no caller to
+        // receive the error, so it stays in the mailbox for a host with newer code.
         self.messages.front().filter(|next| has_room && (next.is_call || self.state().is_ok()))
     }
 
@@ -172,4 +173,5 @@ pub(super) fn too_large(size: usize, limit: usize, unit: &str) -> ActorFailure {
 const RUN_BYTES: usize = 128 * 1024;
 const RUN_EFFECTS: usize = 1_024;
 
+// The last turn may begin just below `RUN_BYTES`. Even then, the report must fit into one command of the log.
 const _: () = assert!(RUN_BYTES + MAX_TURN_BYTES + 3 * MAX_ACTOR_VALUE < crate::wire::MAX_COMMAND);

@@ -12,6 +12,7 @@ use crate::state::{ShardMember, ShardSet};
 /// whose next candidate runs the fewest. Nothing is given up while a singleton is moving.
 #[must_use]
 pub fn singleton_to_yield(node: &str, singletons: &[ShardSet]) -> Option<usize> {
+    // A singleton is a set with one shard, number 0. The `value` of a member is the name of its node.
     let holders: Vec<&ShardMember> = singletons
         .iter()
         .map(|set| set.holder(0).filter(|(_, grant)| !grant.is_revoked).map(|(holder, _)| holder))

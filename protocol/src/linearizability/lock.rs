@@ -1,8 +1,9 @@
 //! The sequential model of a lock.
 //!
-//! A grant begins when a client asks for it, and ends when a client knows about it. The end of a session is an act of
-//! unknown outcome on each of its claims. It begins when the owner no longer relied on the session. So if the lock was
-//! granted to another claim before that, there is no valid order, whatever ended the session.
+//! An *act* is one operation of a history, with a start and an end time. The act that grants the lock starts when a
+//! client asks for the lock, and ends when a client learns of the grant. The end of a session is an act of unknown
+//! outcome that ends each of its claims. That act starts when the owner stops relying on the session. So if the lock
+//! was granted to another claim before that, there is no valid order, whatever ended the session.
 //!
 //! # Invariants
 //!

@@ -96,12 +96,12 @@ impl RegisterModel {
         Self { seen, read }
     }
 
-    fn held(&self, value: u64) -> ModelValue {
+    fn model_value(&self, value: u64) -> ModelValue {
         if self.read.contains(&value) { ModelValue::Value(value) } else { ModelValue::Unseen }
     }
 
     /// Returns the response to a write. If the outcome was unknown, a read may have revealed it.
-    fn told(&self, value: Option<u64>, answer: WriteAnswer) -> WriteAnswer {
+    fn known_answer(&self, value: Option<u64>, answer: WriteAnswer) -> WriteAnswer {
         match value.and_then(|value| self.seen.get(&value)) {
             Some(revision) if answer == WriteAnswer::Unknown => WriteAnswer::Done(*revision),
             _ => answer,
@@ -120,11 +120,11 @@ impl Model for RegisterModel {
     fn after(&self, state: &RegisterState, act: &RegisterAct) -> Option<RegisterState> {
         match act {
             RegisterAct::Write { value, expect, answer } => {
-                state.write(value.map(|value| self.held(value)), *expect, self.told(*value, *answer))
+                state.write(value.map(|value| self.model_value(value)), *expect, self.known_answer(*value, *answer))
             }
             RegisterAct::Read(None) => state.value.is_none().then_some(*state),
             RegisterAct::Read(Some((value, revision))) => {
-                state.found(*revision).filter(|_| state.value == Some(self.held(*value)))
+                state.found(*revision).filter(|_| state.value == Some(self.model_value(*value)))
             }
         }
     }
@@ -134,14 +134,14 @@ impl Model for RegisterModel {
             (
                 RegisterAct::Write { value: Some(one), expect, answer },
                 RegisterAct::Write { value: Some(other), expect: other_expect, answer: other_answer },
-            ) => self.held(*one) == self.held(*other) && (expect, answer) == (other_expect, other_answer),
+            ) => self.model_value(*one) == self.model_value(*other) && (expect, answer) == (other_expect, other_answer),
             _ => one == other,
         }
     }
 
     fn rank(&self, act: &RegisterAct) -> Option<u64> {
         let revision = match act {
-            RegisterAct::Write { value, answer, .. } => match self.told(*value, *answer) {
+            RegisterAct::Write { value, answer, .. } => match self.known_answer(*value, *answer) {
                 WriteAnswer::Done(revision) | WriteAnswer::Conflict(Some(revision)) => revision,
                 WriteAnswer::Conflict(None) | WriteAnswer::NotFound | WriteAnswer::Unknown => return None,
             },
@@ -200,11 +200,11 @@ impl RegisterState {
         if revision == Revision(0) || self.value.is_none() {
             return (revision == Revision(0) && self.value.is_none()).then_some(self);
         }
-        let is_so = match self.since {
+        let is_possible = match self.since {
             KnownRevision::At(known) => known == revision,
             KnownRevision::After(last) => last < revision,
         };
-        is_so.then_some(Self { since: KnownRevision::At(revision), ..self })
+        is_possible.then_some(Self { since: KnownRevision::At(revision), ..self })
     }
 
     /// Returns true if this write is possible. A key without a value cannot be removed.

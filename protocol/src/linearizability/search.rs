@@ -42,8 +42,9 @@ struct OrderSearch<'a, M: Model> {
     /// The positions of the acts of known outcome, sorted by their start time.
     known: Vec<usize>,
     /// The positions of the acts of unknown outcome, sorted by their start time.
-    doubtful: Vec<usize>,
-    /// The acts in `known` that have a rank, sorted by rank.
+    unknown: Vec<usize>,
+    /// The acts in `known` that have a rank, as pairs of rank and position, sorted by rank. A rank is a number in a
+    /// response, such as a revision, that reveals the order of the acts.
     ranked: Vec<(u64, usize)>,
     /// The acts in the current order.
     done: OrderedActs,
@@ -57,7 +58,7 @@ struct OrderSearch<'a, M: Model> {
 /// The acts in the current order, by their positions in the history.
 struct OrderedActs {
     known: Bits,
-    doubtful: Bits,
+    unknown: Bits,
 }
 
 /// A set of acts, with one bit per act.
@@ -80,21 +81,21 @@ struct SearchStep<S> {
     /// The acts that may follow and were not tried yet. The last one is tried first.
     next: Vec<usize>,
     /// True if the acts of unknown outcome were added to `next`.
-    has_doubts: bool,
+    has_added_unknown: bool,
 }
 
 impl<'a, M: Model> OrderSearch<'a, M> {
     fn new(model: &'a M, acts: &'a [Timed<M::Act>]) -> Self {
         let mut places: Vec<usize> = (0..acts.len()).collect();
         places.sort_by_key(|place| acts[*place].begin);
-        let (known, doubtful): (Vec<usize>, Vec<usize>) =
+        let (known, unknown): (Vec<usize>, Vec<usize>) =
             places.into_iter().partition(|place| acts[*place].end.is_some());
         let rank = |place: &usize| Some((model.rank(&acts[*place].act)?, *place));
         let mut ranked: Vec<(u64, usize)> = known.iter().filter_map(rank).collect();
         ranked.sort_unstable();
         let none = Bits(vec![0; acts.len().div_ceil(64)]);
-        let done = OrderedActs { known: none.clone(), doubtful: none };
-        Self { model, acts, known, doubtful, ranked, done, seen: BTreeMap::new(), path: Vec::new(), tries: 0 }
+        let done = OrderedActs { known: none.clone(), unknown: none };
+        Self { model, acts, known, unknown, ranked, done, seen: BTreeMap::new(), path: Vec::new(), tries: 0 }
     }
 
     fn run(mut self) -> Result<(), CheckFailure> {
@@ -130,12 +131,12 @@ impl<'a, M: Model> OrderSearch<'a, M> {
             }
             let step = self.path.last_mut().expect("called within the search");
             let Some(place) = step.next.pop() else {
-                if std::mem::replace(&mut step.has_doubts, true) {
+                if std::mem::replace(&mut step.has_added_unknown, true) {
                     return None;
                 }
                 let first = step.first;
-                let doubts = self.acts_in_doubt(first);
-                self.path.last_mut().expect("as above").next = doubts;
+                let unknown = self.unknown_candidates(first);
+                self.path.last_mut().expect("as above").next = unknown;
                 continue;
             };
             self.tries += 1;
@@ -145,6 +146,7 @@ impl<'a, M: Model> OrderSearch<'a, M> {
                 continue;
             }
             let Some(state) = self.model.after(&step.state, act) else { continue };
+            // If the previous act has an unknown outcome and this act gives the same state without it, skip this order.
             let makes_no_difference =
                 step.without.as_ref().is_some_and(|without| self.model.after(without, act).as_ref() == Some(&state));
             if makes_no_difference {
@@ -162,18 +164,20 @@ impl<'a, M: Model> OrderSearch<'a, M> {
     /// it.
     fn is_new(&mut self, state: &M::State) -> bool {
         let choices = self.seen.entry((self.done.known.clone(), state.clone())).or_default();
-        let is_new = !choices.iter().any(|fewer| fewer.are_among(&self.done.doubtful));
+        let is_new = !choices.iter().any(|fewer| fewer.are_among(&self.done.unknown));
         if is_new {
-            choices.push(self.done.doubtful.clone());
+            choices.push(self.done.unknown.clone());
         }
         is_new
     }
 
+    /// Adds an act to the current order, or removes it if it is there.
     fn flip(&mut self, place: usize) {
         let is_known = self.acts[place].end.is_some();
-        if is_known { &mut self.done.known } else { &mut self.done.doubtful }.flip(place);
+        if is_known { &mut self.done.known } else { &mut self.done.unknown }.flip(place);
     }
 
+    /// Extends the path by the step that the act `via` has led to.
     fn enter(&mut self, state: M::State, via: Option<usize>, without: Option<M::State>) {
         let (placed, mut first, mut lowest) =
             self.path.last().map_or((0, 0, 0), |step| (step.placed, step.first, step.lowest));
@@ -187,7 +191,7 @@ impl<'a, M: Model> OrderSearch<'a, M> {
         let mut next = self.candidates(first);
         // In most cases the act that ended first is the next one.
         next.sort_by_key(|place| std::cmp::Reverse(self.acts[*place].end));
-        self.path.push(SearchStep { state, via, without, placed, first, lowest, next, has_doubts: false });
+        self.path.push(SearchStep { state, via, without, placed, first, lowest, next, has_added_unknown: false });
     }
 
     fn leave(&mut self) {
@@ -211,10 +215,10 @@ impl<'a, M: Model> OrderSearch<'a, M> {
     }
 
     /// Returns the acts of unknown outcome that may follow. Of acts with the same effect, it returns only the first.
-    fn acts_in_doubt(&self, first: usize) -> Vec<usize> {
+    fn unknown_candidates(&self, first: usize) -> Vec<usize> {
         let first_end = self.acts[self.first_to_end(first)].end.unwrap_or(u64::MAX);
         let mut found: Vec<usize> = Vec::new();
-        for &place in self.doubtful.iter().filter(|place| !self.done.doubtful.has(**place)) {
+        for &place in self.unknown.iter().filter(|place| !self.done.unknown.has(**place)) {
             if self.acts[place].begin > first_end {
                 break;
             }

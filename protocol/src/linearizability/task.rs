@@ -3,6 +3,8 @@
 //! The worker that starts an attempt is treated like a client of the task: the start is an act of known outcome. The
 //! model assumes that task records are kept for longer than the history lasts.
 //!
+//! An *act* is one operation of a history, with its response. A *fence* is the fencing token of an attempt.
+//!
 //! # Invariants
 //!
 //! * A task ends once, and all clients that see its end see the same one.
@@ -151,12 +153,12 @@ impl ModelState {
             ModelStage::Ended(known) => known == ending,
             ModelStage::Absent => false,
         };
-        let is_founded = match ending {
+        let is_justified = match ending {
             ModelEnd::Done(fence) => self.starts.values().any(|started| *started == fence),
             ModelEnd::Lost => self.is_once,
             ModelEnd::Failed | ModelEnd::Cancelled => true,
         };
-        (is_possible && is_founded).then(|| self.at(ModelStage::Ended(ending)))
+        (is_possible && is_justified).then(|| self.at(ModelStage::Ended(ending)))
     }
 
     fn at(&self, stage: ModelStage) -> Self {

@@ -5,8 +5,9 @@
 //! worker keeps running the attempt, although it cannot renew its session. The next master must not expire that session
 //! before the worker has found it.
 //!
-//! Such an attempt keeps its session and its fencing token. The master adopts it by welcoming its worker to the same
-//! session, and only has to keep that session alive until then (D26 in `docs/internals/rules.md`).
+//! Such an attempt keeps its session and its fencing token. When the worker reconnects, the master confirms its old
+//! session with a `Welcome` message, and the attempt simply continues. So the master only has to keep that session
+//! alive until then (D26 in `docs/internals/rules.md`).
 //!
 //! An outage ends with a new epoch, or when the only voter of a cluster resumes after a pause. That voter keeps its
 //! epoch, and cluster time has advanced, so all sessions are due to expire at the same moment.
@@ -52,7 +53,8 @@ impl Master {
         self.adoption.last_step = now;
     }
 
-    /// Renews the sessions that the following `Expire` must not end.
+    /// Renews the sessions that must survive the `Expire` command, which the caller adds next and which ends all
+    /// sessions that are due.
     pub(super) fn prolong_sessions(&self, now: Nanos, commands: &mut Vec<Command>) {
         let prolonged = self.workers.due().filter(|worker| self.is_prolonged(now, worker));
         let sessions: Vec<_> = prolonged.filter_map(|worker| Some(worker.session.as_ref()?.session)).collect();
@@ -64,7 +66,8 @@ impl Master {
     /// Returns true if the session of a worker is due to expire, but is kept because one of its attempts may survive
     /// outages.
     pub(super) fn is_prolonged(&self, now: Nanos, worker: &WorkerState) -> bool {
-        // A renewal that waits for a quorum is an outage, too.
+        // A renewal that has arrived (`asked`) or waits for a quorum (`proposed`) counts like an outage: the worker is
+        // alive, and only the cluster is late.
         let is_excused = now < self.adoption.until || worker.asked.is_some() || worker.proposed.is_some();
         is_excused
             && worker.session.as_ref().is_some_and(|session| session.deadline <= self.clock.time(now))
@@ -84,6 +87,6 @@ impl Master {
 /// The minimum time that a worker has to find the master again.
 const RETURN_TIME: Duration = Duration::from_secs(10);
 
-/// The additional time for each worker. It is twice the gap between two handshakes, because a refused node waits before
-/// it retries.
+/// The additional time for each worker. A node leaves a minimum gap between the handshakes of new links. This time is
+/// twice that gap, because a refused worker waits before it retries.
 const ADMISSION_TIME: Duration = Duration::from_millis(4);

@@ -4,6 +4,11 @@
 //! attempt, which means that it sends the attempt to the worker. If the worker dies, gives up or exceeds the time
 //! limit, the master *takes the attempt back*: it proposes to end the grant, so that the task can run again.
 //!
+//! A worker greets the master with a *hello*, and the master confirms its session with a *welcome*. The hello and each
+//! renewal are *reports*, which list the attempts that the worker holds. A *fence* is the fencing token that identifies
+//! a grant. A *suspect* is a task under which so many workers have died that one more death could fail it. The master
+//! takes an attempt back by adding it to `releases`.
+//!
 //! # Invariants
 //!
 //! * An attempt is taken back for one reason at a time, and only by an entry in the log.
@@ -32,7 +37,8 @@ use crate::worker::LAST_WORDS;
 
 impl Master {
     /// Handles evidence that a process is dead. Its at-least-once attempts are taken back immediately and granted again
-    /// (D5 in `docs/internals/rules.md`). The client sessions in this process end, unless they require proof (F12).
+    /// (D5 in `docs/internals/rules.md`). The client sessions in this process end, unless they require proof, which
+    /// only the kernel of its machine can give (F12).
     pub(super) fn on_evidence(&mut self, now: Nanos, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
         let session = self.workers.get(&node).and_then(|worker| worker.session.as_ref());
         let run = session.map(|session| session.incarnation);
@@ -70,11 +76,12 @@ impl Master {
                 self.take_back_for_death(now, task, fence);
             }
         }
+        // End the session. Any attempt may have begun, whatever its fence.
         self.endings.insert(session, Begun { through: Fence(u64::MAX), fences: Vec::new() });
     }
 
     /// Handles an attempt that a worker gives up. If it has been taken back already, the message proves that the worker
-    /// did not die (D56).
+    /// did not die. The master then *excuses* the attempt, so that no death counts against its task (D56).
     pub(super) fn on_hand_back(&mut self, node: NodeId, task: TaskId, fence: Fence, never_started: bool) {
         if let Some(worker) = self.workers.get_mut(&node)
             && worker.ledger.granted(fence) == Some(task)
@@ -120,8 +127,9 @@ impl Master {
     }
 
     /// Compares the attempts that a worker holds with its grants (F11). A missing attempt is dispatched again. Either
-    /// the dispatch was lost, or the worker recognises the fence and hands the attempt back. After a hello, which has
-    /// no `seen`, the dispatch waits for the welcome.
+    /// the dispatch was lost, or the worker recognises the fence and hands the attempt back. `seen` is the highest
+    /// fence that the worker has seen. A missing attempt above it may still be in flight, so it is dispatched again
+    /// only if a second report lacks it. After a hello, which has no `seen`, the dispatch waits for the welcome.
     pub(super) fn reconcile(&mut self, report: &WorkerReport, seen: Option<Fence>, effects: &mut Effects) {
         let node = report.node;
         self.repeat_stops(node, effects);
@@ -178,8 +186,8 @@ impl Master {
         let Some(worker) = self.workers.get(&grant.node).filter(|it| it.may_dispatch_under(grant.session)) else {
             return;
         };
-        let is_over = self.releases.get(&(task, grant.fence)).is_some();
-        if is_over || !matches!(dispatch, DispatchState::Never | DispatchState::Earlier) {
+        let is_taken_back = self.releases.get(&(task, grant.fence)).is_some();
+        if is_taken_back || !matches!(dispatch, DispatchState::Never | DispatchState::Earlier) {
             return;
         }
         let spec = &record.spec;
@@ -275,6 +283,7 @@ impl Master {
         let (task, timeout) = (granted.id, granted.spec.timeout);
         let worker = self.workers.entry(grant.node).or_default();
         worker.ledger.insert(LedgerKey::Attempt(grant.fence), LedgerEntry::running(granted, grant.since, reserved));
+        // Only an external worker has a route. Its node watches the time limit, which begins with the fetch.
         if !timeout.is_zero() && worker.route.is_none() {
             self.due.insert((self.due_time(grant, timeout), task, grant.fence));
         }
@@ -362,8 +371,9 @@ impl Master {
         !self.grants_of(grant.node).into_iter().map(|(_, task)| task).filter(is_on_trial).eq([task])
     }
 
-    /// Returns the time at which an attempt has run for too long. The worker's own clock stops it first, and the worker
-    /// reports the result one heartbeat interval earlier.
+    /// Returns the time at which an attempt has run for too long. The worker stops the attempt at its timeout, and
+    /// waits up to `LAST_WORDS` for the handler's result. The master allows one more heartbeat interval for that result
+    /// to arrive.
     fn due_time(&self, grant: &Assigned, timeout: Duration) -> ClusterTime {
         grant.since + timeout + LAST_WORDS + self.profile.heartbeat
     }

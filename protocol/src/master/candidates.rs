@@ -1,7 +1,13 @@
-//! The candidates: the state of the workers during one placement.
+//! The candidates: the state of the workers during one placement, which is one pass that assigns ready tasks to
+//! workers.
 //!
 //! A placement reads the index of offers but does not change it. Instead, it keeps its own record of each worker that
 //! it examines, and counts its new grants there.
+//!
+//! A worker's *offer* lists its task types (kinds), labels, slots and resources, and its *ledger* lists its attempts.
+//! Its resources are *spare* if no attempt holds them and no earmark reserves them; a *gap* is the spare resources of
+//! one worker. A *suspect* is a task that may have killed its earlier workers. It gets a *trial*: a run on a worker
+//! where nothing else starts.
 //!
 //! # Invariants
 //!
@@ -77,6 +83,7 @@ pub(super) struct Candidate<'a> {
     offer: &'a WorkerOffer,
     /// The free slots of each kind.
     room: FreeSlots<'a>,
+    /// The limits for each nesting depth of tasks. `None` unless parent tasks wait at this worker.
     depths: Option<Box<DepthRoom>>,
     pub(super) resource_holders: ResourceHolders<'a>,
     /// The resources that no attempt holds.
@@ -146,6 +153,8 @@ impl<'a> Candidates<'a> {
         let index = self.cluster.workers.offers();
         let has_room = |node: &NodeId| self.examined.get(node).is_none_or(|candidate| candidate.has_room());
         let needs: Vec<&Requirements> = self.cluster.live_tasks.searched_requirements().take(self.free).collect();
+        // Take the shorter list: one free worker for each pair of kind and first label that ready tasks ask for, or all
+        // free workers.
         let sample: BTreeSet<NodeId> = if needs.len() < self.free {
             needs
                 .into_iter()

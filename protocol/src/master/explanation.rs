@@ -1,5 +1,5 @@
-//! The explanation of why tasks wait. The master asks the filter about every worker and reports the reasons, without
-//! making any decision.
+//! The explanation of why tasks wait. The master asks the filter, which accepts or refuses a worker for a task, about
+//! every worker and reports the reasons, without making any decision.
 //!
 //! For example, the result for one task may be that three workers lack its handler, and that a fourth has no free slot
 //! until a certain task ends. A *hold* is a reason that does not depend on a worker, such as the limit of the task's
@@ -27,6 +27,7 @@ impl Master {
         self.workers.refresh(time);
         let cluster = self.cluster_view(time);
         let mut candidates = Candidates::new(cluster);
+        // This places nothing. It only closes the workers that are set aside for tasks that may have killed workers.
         placement::isolate(cluster, &mut candidates, 0);
         // A job reserves places under its limit for larger members. That depends on the order of its members, so only a
         // trial placement can find these places.
@@ -51,6 +52,8 @@ impl Master {
 /// Asks the filter about every worker, and groups the workers by the reason for which they are rejected.
 fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidates<'_>) -> TaskWait {
     let (workers, requirements) = (candidates.cluster_view().workers, class.requirements);
+    // `unserved` is the fallback if no worker can run the task at all. `collecting` applies only at the worker where
+    // the task's earmark has collected all its resources. `ordinary` applies at all other workers.
     let unserved = PlacementRequest {
         class,
         blame: Blame::unserved(class, candidates.cluster_view()),

@@ -11,6 +11,10 @@
 //! The master keeps faults in memory only. The next master rebuilds them from the failure histories of unfinished tasks
 //! and from the reports in the workers' offers.
 //!
+//! A **site** is a worker with all the GPUs that one attempt used there, so it covers one or more places. The module
+//! `learning` runs two periodic jobs: the *review* drops old faults and finds the places that are due for a probe, and
+//! the *survey* looks up where the works with faults are running.
+//!
 //! # Invariants
 //!
 //! * A failure counts for one work, at the worker that ran the attempt or at its GPUs (M10 in
@@ -52,7 +56,8 @@ pub(super) struct BlameGroup {
 /// The kind, job, submitter and tenant of a [`BlameGroup`].
 type WorkKey<'a> = (&'a str, Option<JobId>, &'a str, &'a str);
 
-/// The parts of a worker's offer that name a failing work.
+/// The report that a work fails at a worker. The master stores it in that worker's offer in the log, where operators
+/// and the next master find it.
 #[derive(Clone, Debug)]
 pub(super) struct FaultReport {
     pub(super) failing: Failing,
@@ -118,6 +123,7 @@ impl Faults {
 
     pub(super) fn on_failed(&mut self, task: &LiveTask, site: Site, why: &str, now: ClusterTime) {
         let faults = self.entry(task);
+        // A task that has failed at another place, too, is probably broken itself. It is a victim of neither place.
         let mut is_victim = true;
         for earlier in failed_places(task).filter(|earlier| !earlier.overlaps(site)) {
             is_victim = false;

@@ -57,8 +57,8 @@ impl<'a> JobRoom<'a> {
 
 impl Master {
     /// Returns true if a task has resources and [`Self::free_finished_slots`] has already freed them. Its end then
-    /// needs no new placement. Workers usually have free slots beside such tasks, so that placement would visit all
-    /// queues in vain.
+    /// needs no new placement. Such a placement would be expensive: resources usually run out before slots do, so it
+    /// would find free slots and visit all queues in vain.
     pub(super) fn is_freed_already(&self, task: TaskId) -> bool {
         self.live_tasks.granted(task).is_some_and(|(granted, grant, _)| {
             granted.options.resources().is_some()

@@ -11,6 +11,10 @@
 //!
 //! The stage `reserved` means that the grant is in flight through the log. It has nothing to do with earmarks.
 //!
+//! The stage `expected` is the same for an *early grant*: a grant in the log entry that also records the task. Until
+//! that entry is applied, the task has no id, and a *ticket* identifies it. The *depth* of a task is its nesting level
+//! below its top-level ancestor.
+//!
 //! # Invariants
 //!
 //! * The sums follow from the entries. Only [`Sums::add`] and [`Sums::subtract`] change them.
@@ -178,7 +182,8 @@ impl WorkerLedger {
         WaitEnd::after(self.iter().filter(|entry| is_in_the_way(entry)).filter_map(LedgerEntry::blocker))
     }
 
-    /// Returns the changes since the last call. The first call returns all entries.
+    /// Returns the slots that were taken or freed since the last call, for the sums of each tenant's share of the
+    /// cluster. The first call returns all entries.
     pub(super) fn report(&mut self) -> impl Iterator<Item = ShareChange> {
         let all = || self.entries.values().filter_map(|entry| ShareChange::of(entry, true)).collect();
         self.sums.unreported.get_or_insert_with(all).drain(..)

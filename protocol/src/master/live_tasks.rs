@@ -7,6 +7,10 @@
 //! A new master reads the pending tasks that have had an attempt in batches. So it can start to work immediately,
 //! however many there are.
 //!
+//! A *task class* is a set of ready tasks with equal requirements that avoid the same workers. A *suspect* is a task
+//! under which so many workers have died that it may be the cause. A *placement* is one pass that assigns ready tasks
+//! to workers.
+//!
 //! # Invariants
 //!
 //! * A task is in `items` from its first grant until it finishes. Before that, it is in `fresh`. If an earlier master
@@ -39,10 +43,12 @@ use crate::version::Version;
 /// All tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct LiveTasks {
+    /// The tasks that have had an attempt.
     items: BTreeMap<TaskId, Box<AttemptedTask>>,
     ready: BTreeMap<TaskClass, BTreeSet<TaskRank>>,
     /// The task classes of the ready hooks.
     hooks: BTreeSet<TaskClass>,
+    /// The tasks that must not be placed before a certain time, by that time.
     waiting: BTreeSet<(ClusterTime, TaskId)>,
     /// Ready tasks that wait for a preferred worker, by the time at which that wait ends.
     avoidance_ends: BTreeSet<(ClusterTime, TaskId)>,
@@ -56,6 +62,7 @@ pub(super) struct LiveTasks {
     unread: ReturnedTasks,
     /// The time for which a task waits after the loss of an attempt.
     pub(super) loss_pause: Duration,
+    /// The members of jobs whose grant or result is proposed.
     pub(super) members: MembersInFlight,
     /// True if a task with resources has ever been in `ready`.
     had_resources: bool,
@@ -107,7 +114,7 @@ pub(super) enum DispatchState {
     Missing,
     /// The grant was dispatched again, because the reports do not name it.
     Again,
-    /// The worker has reported the result, and the log has judged it.
+    /// The worker has reported the result, and the log has accepted or rejected it.
     Judged,
 }
 
@@ -175,8 +182,8 @@ impl LiveTasks {
         }
     }
 
-    /// Returns the first task of each set of requirements with resources, if it lacks its permits because no worker can
-    /// run it now.
+    /// Returns the *blocked* tasks: tasks with resources that have returned the permits of their limits, because no
+    /// worker can run them at present. Only the first task of each set of requirements is returned.
     pub(super) fn blocked(&self) -> impl Iterator<Item = WaitingTask> {
         self.fresh.blocked().map(|((Reverse(priority), id), requirements)| WaitingTask { id, priority, requirements })
     }
@@ -186,7 +193,7 @@ impl LiveTasks {
         self.fresh.pauses()
     }
 
-    /// Returns true if children are deeper than their parents.
+    /// Returns true if the cluster version gives a child a greater nesting depth than its parent.
     pub(super) fn has_depths(&self) -> bool {
         self.fresh.has_depths()
     }
@@ -195,7 +202,7 @@ impl LiveTasks {
         self.fresh.version()
     }
 
-    /// Returns true if a job has a limit or a stop.
+    /// Returns true if a job has a concurrency limit, or has been stopped.
     pub(super) fn is_limited(&self, job: JobId) -> bool {
         self.fresh.room_of(job) < i64::MAX
     }

@@ -3,6 +3,10 @@
 //! Every handler only records facts. [`Master::decide`] runs at the end of every step and turns them into one proposal.
 //! The module `sessions` records facts about nodes, and `attempts` records facts about tasks.
 //!
+//! A *decision* is a command that the master wants in the log. A *placement* is one pass that assigns ready tasks to
+//! workers, and a *fence* is the fencing token that identifies a grant. A *fault* is the record of failures at a worker
+//! (`faults`). A *suspect* is a task that may have killed its workers, and its *trial* is its next run, in isolation.
+//!
 //! # Invariants
 //!
 //! * A decision is not proposed again while its proposal may be in flight, unless that proposal was dropped.
@@ -46,6 +50,7 @@ pub(super) struct Master {
     pub(super) profile: Profile,
     pub(super) epoch: Epoch,
     pub(super) clock: ClusterClock,
+    /// The period after an outage in which workers may return with their attempts.
     pub(super) adoption: Adoption,
     pub(super) live_tasks: LiveTasks,
     pub(super) workers: WorkerTable,
@@ -55,7 +60,8 @@ pub(super) struct Master {
     pub(super) openings: Decisions<NodeId, SessionChange>,
     /// Attempts to take back.
     pub(super) releases: Decisions<(TaskId, Fence), ReleaseCause>,
-    /// Lost attempts whose workers have proved to be alive. They are proposed only once.
+    /// Lost attempts whose workers have proved to be alive. The master proposes to *excuse* them, so that no death
+    /// counts against their tasks. That proposal is made only once.
     pub(super) excuses: BTreeSet<(TaskId, Fence)>,
     /// Results that the log has yet to accept or reject, and the nodes that reported them.
     pub(super) finishes: Decisions<(TaskId, Fence), (NodeId, Outcome)>,
@@ -71,9 +77,11 @@ pub(super) struct Master {
     pub(super) releasing: Decisions<Host, ()>,
     /// Grants in flight for tasks that have no id yet, and the chosen nodes.
     pub(super) tickets: BTreeMap<Ticket, NodeId>,
+    /// The tasks that have found no worker, and whose permits are to be passed on to other tasks.
     pub(super) passed_over: PassedOver,
     /// The times at which attempts have run for too long.
     pub(super) due: BTreeSet<(ClusterTime, TaskId, Fence)>,
+    /// The next time at which something in the replicated state expires, such as a session.
     pub(super) next_expiry: ClusterTime,
     /// No `Expire` is proposed before this time, because one is in flight.
     pub(super) expire_after: Nanos,
@@ -403,6 +411,7 @@ impl Master {
             ClusterChange::Stopping(stopping) => self.on_stopping(stopping, effects),
             ClusterChange::Stopped { task, fence } => self.on_stopped(task, fence),
             ClusterChange::Void { task, released } => self.on_void(now, task, released),
+            // The entry that recorded the task was applied, so its ticket needs no slot any more.
             ClusterChange::Redeemed { ticket } => {
                 if let Some(node) = self.tickets.remove(&ticket)
                     && let Some(worker) = self.workers.get_mut(&node)
@@ -498,14 +507,15 @@ impl Master {
             || (self.is_expiry_due(now) && self.workers.expired().next().is_some())
     }
 
-    /// Takes back the spared attempts of workers whose sessions have ended by now, before these sessions expire in the
-    /// log.
+    /// Takes back the *spared* attempts of workers whose sessions have ended, before these sessions expire in the log.
+    /// An attempt is spared if the death of its worker must not count against its task, as the expiry would.
     fn take_back_spared_of_expired(&mut self, now: Nanos) {
         if !self.is_expiry_due(now) {
             return;
         }
-        let over: Vec<NodeId> = self.workers.expired().filter(|node| self.workers[node].proposed.is_none()).collect();
-        for node in over {
+        let expired: Vec<NodeId> =
+            self.workers.expired().filter(|node| self.workers[node].proposed.is_none()).collect();
+        for node in expired {
             if !self.is_prolonged(now, &self.workers[&node]) {
                 self.take_back_spared(now, node);
             }
@@ -635,6 +645,7 @@ impl Master {
         }
     }
 
+    /// Returns true if `decide` has work to do immediately.
     fn has_fresh(&self) -> bool {
         self.needs_placement || self.live_tasks.has_unread() || self.has_unproposed()
     }

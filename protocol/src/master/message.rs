@@ -31,7 +31,7 @@ pub enum Input {
         /// The changes.
         changes: Vec<ClusterChange>,
     },
-    /// The response to [`crate::replica::Input::Renew`].
+    /// The response to [`crate::replica::Input::Renew`], with which the master asks to renew the sessions of workers.
     Renewed {
         /// The epoch of the leadership to which this belongs.
         epoch: Epoch,

@@ -3,6 +3,8 @@
 //! A worker's **offer** lists its kinds, labels, slots and resources. The index has a **group** of workers for each
 //! kind and each label, so a placement can start with the smallest group that a task's requirements name.
 //!
+//! A worker's resources are **spare** if no attempt holds them and no earmark reserves them.
+//!
 //! # Invariants
 //!
 //! * A worker is in the group of each of its kinds and labels. No group is empty.
@@ -24,6 +26,7 @@ use crate::types::NodeId;
 pub(super) struct OfferIndex {
     listed: BTreeMap<NodeId, (WorkerOffer, OfferEntry)>,
     groups: AllGroups,
+    /// Custom resources are those other than CPUs, memory and GPUs.
     custom: ByAmount,
     /// The sum of the offers with each kind.
     offered: BTreeMap<String, Amounts>,
@@ -71,12 +74,13 @@ pub(super) struct OfferEntry {
 pub(super) struct LoadRank {
     /// True if its slots are taken, and it would only prefetch the task (D44 in `docs/internals/rules.md`).
     pub(super) is_busy: bool,
-    /// The depths at which it accepts no task. They are compared before the load, so a search can skip all workers with
-    /// the same closed depths in one step.
+    /// The nesting depths at which it accepts no task, because parent tasks wait there. They are compared before the
+    /// load, so a search can skip all workers with the same closed depths in one step.
     pub(super) closed: Depths,
     /// The load divided by the slots, as a fixed-point number with 64 binary places, which distinguishes all fractions
     /// of 32-bit numbers. The slots of a busy worker include those for prefetching.
     share: u64,
+    /// True if it runs on the master's node. It then loses a tie.
     is_at_master: bool,
     pub(super) node: NodeId,
 }
@@ -164,6 +168,7 @@ impl OfferIndex {
         self.groups.named.labels.get(name)?.get(value).map(|group| self.or_all(group))
     }
 
+    /// Returns the group of all workers in place of a group that contains them all, because that group stores no ranks.
     fn or_all<'a>(&'a self, group: &'a OfferGroup) -> &'a OfferGroup {
         if group.size() == self.all().size() { self.all() } else { group }
     }

@@ -6,6 +6,10 @@
 //! was still in flight. So the master compares the two offers again at each report of the worker, and whenever the log
 //! changes the worker's session.
 //!
+//! The master records an offer with an *opening*: the command that opens a worker's session or changes an open one. It
+//! also adds one part of its own to the recorded offer, `failing`, which reports the tasks that keep failing at this
+//! worker. That part is ignored when offers are compared.
+//!
 //! # Invariants
 //!
 //! * As long as a worker reports, the log eventually holds the offer of its latest `Hello` (D21 in
@@ -36,6 +40,7 @@ impl Master {
         let is_latest =
             |it: &WorkerOffer| *it == worker.offer || it.without_failing() == worker.offer.without_failing();
         let is_recorded = worker.session_of(incarnation).is_some_and(|session| is_latest(&session.offer));
+        // A pending opening with an older offer would overwrite the recorded one.
         let stays = self.openings.get(&node).is_none_or(|opening| is_latest(&opening.offer));
         if is_recorded && (stays || is_on(Bug::OverlooksPendingOffer)) {
             return;
@@ -63,7 +68,9 @@ impl Master {
     /// Decides to record the session of a node again, if its time to live does not suit the size of the cluster.
     fn correct_ttl(&mut self, now: Nanos, node: NodeId) {
         let Some(session) = self.workers.get(&node).and_then(|worker| worker.session.as_ref()) else { return };
-        // The margin keeps the sessions as they are while the size fluctuates around a threshold.
+        // A large cluster multiplies the profile's time to live by a *stretch* factor. The factor of a cluster that is
+        // a quarter larger is accepted, too, so the sessions stay as they are while the size fluctuates around a
+        // threshold.
         let nodes = self.workers.nodes();
         let factor = |nodes| self.profile.stretch_of(self.node_ttl(nodes));
         let suits = (factor(nodes)..=factor(nodes + nodes / 4)).contains(&self.profile.stretch_of(session.ttl));
@@ -124,6 +131,7 @@ impl Master {
         self.live_tasks.version() >= Version::V9
     }
 
+    /// Makes this opening the pending one of a node, unless a newer process has one, or an equal one is recent.
     fn decide_opening(&mut self, node: NodeId, opening: SessionChange) {
         if let Some(known) = self.openings.get(&node) {
             let is_same = known.incarnation == opening.incarnation && known.offer == opening.offer;

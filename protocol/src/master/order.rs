@@ -5,6 +5,10 @@
 //! worker is left. A tenant's *share* is the fraction of the cluster that its attempts hold, and a *rival* is another
 //! submitter or tenant.
 //!
+//! A *task class* is a set of ready tasks that can be treated alike, and a *worker search* finds the workers for one or
+//! more classes. A *turn* is the sequence number of a submitter's or tenant's last grant. To *backfill* is to use
+//! reserved resources and finish before their owner needs them.
+//!
 //! # Invariants
 //!
 //! * The highest priority goes first. Among equal priorities, the submitter with the smallest share goes first, then
@@ -65,17 +69,20 @@ pub(super) struct PlacementOrder<'a> {
     has_rival_submitters: bool,
     /// The oldest task of each task class and priority. Created when the oldest task first has its turn.
     ages: Option<Ages<'a>>,
-    /// The tasks that were returned, if the tasks have different priorities.
+    /// The tasks that `next` has returned, if the tasks have different priorities. A task can then be found both by its
+    /// priority and by its age.
     returned: BTreeSet<TaskId>,
-    /// The highest and the lowest priority, until they differ.
+    /// The highest and the lowest priority seen. Once they differ, the lowest one is not kept exact, because only the
+    /// difference matters.
     priorities: Option<(i32, i32)>,
 }
 
 /// The sort key of a queue's next task: its priority, the share rank of its tenant, and its age.
 type QueueHead = (Reverse<i32>, ShareRank, TaskId);
 
-/// The share and the last turn of a submitter, and then the same two values for its tenant. In a [`QueueHead`], it is a
-/// lower bound.
+/// The share and the last turn of a submitter, and then the same two values for its tenant. Shares and turns only grow
+/// during a placement, so the value in a [`QueueHead`] is a lower bound. `first` recomputes it, and puts the head back
+/// if it has grown.
 type ShareRank = [(ShareFraction, u64); 2];
 
 struct ClassQueue<'a> {

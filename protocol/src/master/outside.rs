@@ -9,6 +9,10 @@
 //! * A time limit starts when the program has fetched the attempt, so only the worker's node can tell when it has
 //!   passed.
 //!
+//! An external worker counts its *moves* from one node to another. That number takes the place of a node's incarnation,
+//! and has its type. The worker's *route* is its present node with that number. A *welcome* is the master's
+//! confirmation of a session.
+//!
 //! # Invariants
 //!
 //! * The master listens only to the node that reports the highest number of moves for the worker. That node is welcomed

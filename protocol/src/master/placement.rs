@@ -3,6 +3,11 @@
 //! [`place`] takes the tasks from `order`, finds a worker for each with a [`WorkerSearch`], and returns the grants and
 //! earmarks as a [`PlacementPlan`].
 //!
+//! A *task class* is a set of ready tasks that can be treated alike. A *suspect* is a task under which several workers
+//! have died, and its *trial* is the first part of its next run, during which another death is blamed on it. The
+//! *depth* of a task is its nesting level. To *backfill* is to use earmarked resources and finish before their owner
+//! needs them.
+//!
 //! # Invariants
 //!
 //! * A worker gets no more attempts than it has slots, and only tasks whose kind and labels it offers. If slots belong
@@ -12,7 +17,8 @@
 //! * Failure hooks are the other exception: they may start out of turn or beyond the slots; see [`hooks`].
 //! * A worker at which parents wait gets a limited number of tasks of each depth; see `filter`.
 //! * The highest priority that any worker can take goes first. Among equal priorities, the submitter with the smallest
-//!   share goes first, with the oldest task of its tenant with the smallest share. No shortcut decides between them.
+//!   share goes first, with the oldest task of its tenant with the smallest share. Neither prefetching nor a grant at
+//!   submission is used when submitters or tenants compete for a slot.
 //! * One in [`AGED_EVERY`](crate::state::bounds::AGED_EVERY) grants goes to the oldest task of all, regardless of its
 //!   priority, so that no task starves. A grant counts for this only if the ready tasks have different priorities.
 //! * If very many tenants of one submitter have tasks with equal requirements, the last two rules hold among the next
@@ -220,6 +226,8 @@ fn ready_queues<'a>(
     let (mut queues, mut searches, mut number) = (Vec::with_capacity(count), WorkerSearches::new(count), 0);
     // The last task class, and the number of tenants in a row whose task classes differ in nothing else.
     let (mut last, mut tenants): (Option<TaskClassRef<'_>>, usize) = (None, 0);
+    // `ends` has the last visited tenant of each list that may have more tenants than one placement visits. The next
+    // placement continues there.
     let (mut ends, mut had_attempts) = (Vec::new(), false);
     for (class, tasks) in ready {
         let is_like_last = last.is_some_and(|last| last.requirements.is_like(class.requirements));
@@ -315,6 +323,7 @@ pub(super) fn isolate<'a>(
     if cluster.live_tasks.suspects().is_empty() {
         return placements;
     }
+    // The number of workers that may still be closed.
     let mut left = count_workers_for_suspects(cluster).div_ceil(2);
     let mut on_trial = BTreeSet::new();
     for item in cluster.live_tasks.suspects().iter().filter_map(|&task| cluster.live_tasks.item(task)) {

@@ -4,6 +4,8 @@
 //! once that *opening* is applied. The worker then renews the session regularly, and each confirmed renewal gets
 //! another `Welcome`.
 //!
+//! A worker that leaves sends `Goodbye`. In the identifiers, "outside" means an external worker.
+//!
 //! # Invariants
 //!
 //! * The master welcomes a worker when the opening that the worker requested is applied, or when the replica has
@@ -60,6 +62,8 @@ impl Master {
         }
         let outside = self.workers.get(&node).and_then(|worker| worker.outside());
         if outside.is_none() && known.is_some_and(|known| known < incarnation) {
+            // The node has restarted. Take back the attempts whose tasks must not be blamed for that death, before the
+            // end of the old session counts against them.
             self.take_back_spared(now, node);
         }
         let worker = self.workers.entry(node).or_default();
@@ -134,7 +138,8 @@ impl Master {
         if wanted < incarnation || is_this {
             self.openings.remove(&node);
         }
-        // Opening and changing a session renews it.
+        // Opening and changing a session renews it. The deadline shows if this entry is at least as new as the worker's
+        // request. Only then may the worker count the time to live from `sent`.
         if let Some(sent) = sent
             && is_this
             && deadline >= at + ttl
@@ -210,6 +215,8 @@ impl Master {
         }
     }
 
+    /// Records a session that the log has opened or changed. For an external worker, the session's incarnation is the
+    /// number of its moves between nodes.
     pub(super) fn open(&mut self, mut session: NodeSession) {
         self.sessions.insert(session.session, session.node);
         let worker = self.workers.entry(session.node).or_default();
@@ -258,6 +265,7 @@ impl Master {
         }
     }
 
+    /// Records that the link to a worker has come up or has broken. Dispatches on the earlier link may have been lost.
     pub(super) fn relink(&mut self, node: NodeId, is_linked: bool) {
         self.workers.entry(node).or_default().relink(is_linked);
         for (fence, task) in self.grants_of(node) {

@@ -24,16 +24,17 @@ pub(super) enum ShareLevel {
 /// The turns that have been taken under one master.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct FairTurns {
-    /// The number of placements since an old task had its turn. Placements among tasks of one priority do not
-    /// count.
+    /// The number of tasks that were placed since the oldest task had its turn. They count only while the ready tasks
+    /// have different priorities.
     placed: u8,
-    /// The number of the last turn of a tenant.
+    /// The number of the latest turn. Each placed task takes the next number for its submitter and tenant.
     last: u64,
     /// The last turns, by submitter.
     submitters: BTreeMap<String, SubmitterTurns>,
     /// The submitters and tenants, ordered by their last turns.
     order: BTreeMap<u64, (String, String)>,
-    /// The tenant with which the next placement begins if there are too many for one.
+    /// The tenant with which the next placement (pass over the ready tasks) begins, if there are too many tenants for
+    /// one pass.
     begin: String,
 }
 
@@ -45,12 +46,12 @@ struct SubmitterTurns {
 }
 
 impl FairTurns {
-    /// Returns true if the next placement is for the oldest task.
+    /// Returns true if the next grant goes to the oldest task.
     pub(super) fn is_for_the_oldest(&self) -> bool {
         self.placed + 1 >= AGED_EVERY
     }
 
-    /// Counts a placement among tasks of different priorities.
+    /// Counts a grant among tasks of different priorities.
     pub(super) fn count(&mut self) {
         self.placed = (self.placed + 1) % AGED_EVERY;
     }
@@ -95,8 +96,8 @@ impl FairTurns {
     }
 
     /// Makes the next placement begin with the tenant at which this one has stopped. `ends` has that tenant for each
-    /// list of tenants that was too long to visit completely. The nearest one is chosen, so that no tenant of any list
-    /// is skipped.
+    /// list of tenants that was too long to visit completely. The first one after the present beginning is chosen,
+    /// wrapping around in alphabetical order, so that no tenant of any list is skipped.
     pub(super) fn move_on<'a>(&mut self, ends: impl Iterator<Item = &'a str>) {
         if let Some(end) = ends.min_by_key(|end| (*end <= self.begin.as_str(), *end)) {
             self.begin = end.to_owned();

@@ -1,7 +1,8 @@
-//! The worker searches of one placement, identified by number.
+//! The worker searches of one placement, identified by number. A *placement* is one pass that assigns ready tasks to
+//! workers. A *worker search* finds the best workers for a *task class*, a set of tasks that can be treated alike.
 //!
 //! A search for tasks with resources starts only when it is needed. In a full cluster, the first task usually takes the
-//! only gap, and searches for all the other task sizes would be wasted.
+//! only free resources, and searches for all the other task sizes would be wasted.
 
 use super::candidates::{Candidates, WorkerSearch};
 use super::live_tasks::TaskClassRef;

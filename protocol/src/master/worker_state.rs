@@ -1,9 +1,12 @@
 //! One worker as the master sees it: its session, its link and its attempts.
 //!
+//! A worker greets the master with `Hello`, which carries its *offer*: its task types, labels, slots and resources. The
+//! master *welcomes* it by confirming its session. A *report* is a `Hello` or a renewal.
+//!
 //! # Invariants
 //!
-//! * The ledger has exactly the tickets, grants in flight and applied grants that name this node, and its stopping
-//!   attempts.
+//! * The ledger, the list of the worker's attempts, has exactly the grants in flight and the applied grants that name
+//!   this node, and its stopping attempts. That includes grants in flight for tasks that have no id yet.
 //! * Nothing is dispatched to a worker before it was welcomed on the current link. By then, it knows its session.
 
 use std::collections::BTreeSet;

@@ -3,6 +3,10 @@
 //! The table notes each worker that is borrowed mutably, and indexes it again later. So no handler has to know which
 //! fields the indexes depend on.
 //!
+//! A worker's *offer* lists its task types, labels, slots and resources, and its *ledger* lists its attempts. The
+//! *extra slot* is one slot beyond a node's own, in which it runs the command of a hook. Some indexes are built only
+//! when the first task needs them.
+//!
 //! # Invariants
 //!
 //! * The indexes are determined by the workers that are not in `changed`, the time, the pauses and the earmarks.
@@ -35,12 +39,14 @@ pub(super) struct WorkerTable {
     changed: BTreeSet<NodeId>,
     indexed: BTreeMap<NodeId, IndexKeys>,
     offers: OfferIndex,
+    /// The workers by the deadlines of their sessions.
     deadlines: BTreeSet<(ClusterTime, NodeId)>,
     /// The external workers, by the nodes that represent them.
     routes: BTreeSet<(NodeId, NodeId)>,
     renewals: BTreeSet<(Renewal, NodeId)>,
     /// The nodes whose extra slot is free, with their spare resources and no load rank. `None` until there is a hook.
     extra_slots: Option<OfferIndex>,
+    /// The number of grants in flight, over all workers.
     reserved: usize,
     /// True if `offers` has the spare resources.
     indexes_resources: bool,
@@ -183,7 +189,8 @@ impl WorkerTable {
         self.collected.iter().filter_map(|&node| Some((node, self.earmarks.complete(node)?)))
     }
 
-    /// Brings the indexes up to this time. The master's estimate of the time may also fall.
+    /// Brings the indexes up to this time. It may be earlier or later than the time of the last refresh. Workers with a
+    /// deadline between the two are indexed again.
     pub(super) fn refresh(&mut self, now: ClusterTime) {
         let before = std::mem::replace(&mut self.now, now);
         if before != now {

@@ -5,6 +5,10 @@
 //! and its node reports that to the leader. When a quorum has reported the bundle, the leader logs it as *stored*, and
 //! only then do its tasks leave memory.
 //!
+//! Bundles have consecutive *serial numbers*, and the *catalog* is the replicated list of them. A report has two such
+//! numbers: `written`, up to which the node has the bundles that still wait for a quorum, and `complete`, up to which
+//! it has all bundles, except for those that no voter has. It also has the archive settings that its node wants.
+//!
 //! # Invariants
 //!
 //! * A bundle is logged as stored only if a quorum of the voters has reported it, in both halves of a joint
@@ -33,7 +37,8 @@ use crate::version::Version;
 pub(super) struct Archiving {
     /// The work that the caller has not taken yet. `None` if this node has no archiver.
     work: Option<Vec<ArchiveWork>>,
-    /// The stamp of the catalog, the quota and the holders that were last passed to the archiver.
+    /// The facts that were last passed to the archiver: the catalog's stamp, which changes when a file must be written
+    /// or removed, the quota, and the nodes that must hold the files.
     told: Option<((u64, u64), ArchiveHolders)>,
     /// The losses that the archiver of this node has found.
     losses: Losses,
@@ -58,6 +63,8 @@ impl Replica {
 
     /// Returns the work for the archiver since the last call.
     pub fn take_archive_work(&mut self) -> Vec<ArchiveWork> {
+        // This node is dismissed if it is neither a voter nor a learner, and a working master shows that this is
+        // current.
         let is_dismissed = self.part() == Part::Outside && self.is_master_fresh(self.now);
         let master =
             self.known_master.map(|it| it.node).filter(|_| is_dismissed && self.state.version() >= Version::V11);
@@ -175,13 +182,14 @@ impl Replica {
         if is_unchanged || stored == 0 || is_empty || is_on(Bug::LeavesArchiveBehind) {
             return true;
         }
-        // The files of a voter are gone with its disk when another node has taken its place.
+        // Ignore the report of a node that another one has replaced, because its files are gone with its disk.
         let old_voters = BTreeSet::from_iter(old.iter().copied());
         self.archiving
             .reports
             .retain(|node, _| *node == self.node || !self.known_nodes.is_displaced(*node, &old_voters));
         let heard = self.consensus.heard(now);
         let is_allowed = self.archiving.keeps_files(stored, old, voters, |node| heard.contains(node));
+        // Log the wait only when it begins.
         if !std::mem::replace(&mut self.archiving.holds_change, !is_allowed) && !is_allowed {
             effects.note("the voters change as soon as enough of the new ones have copied the archive");
         }

@@ -1,4 +1,4 @@
-//! Commands that are gathered for the next log entry.
+//! The leader's batch: the commands that are gathered for the next log entry.
 //!
 //! While the disks are writing one entry, new commands wait here, and then form the next entry together. They wait in
 //! two lanes, so that a flood of client requests cannot delay the commands that keep sessions and tasks running.
@@ -48,6 +48,7 @@ pub(super) struct CommandBatch {
 /// Commands of one priority, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct PriorityLane {
+    /// Each command with its size in bytes, and with the request that waits for its response.
     waiting: VecDeque<(Command, usize, Option<WaitingRequest>)>,
     bytes: usize,
 }
@@ -105,9 +106,11 @@ impl CommandBatch {
             return Err(Full::Command { len: size as u64, limit: limit as u64 });
         }
         let lane = if is_urgent(&command) { &mut self.urgent } else { &mut self.asked };
-        // A grant belongs to a submission that waits already, and grants are few, so no limit applies.
+        // An early grant, which assigns a task in the entry that records it, belongs to a submission that waits
+        // already. Such grants are few, so no limit applies.
         let is_grant = matches!(command, Command::Master(MasterCommand::AssignSubmitted { .. }));
-        // Count a large command of the tree only up to the usual limit. Otherwise it would fit only into an empty lane.
+        // A command for the ZooKeeper tree may exceed the usual size limit. Count it only up to that limit. Otherwise
+        // it would fit only into an empty lane.
         if lane.bytes + size.min(wire::MAX_COMMAND) > WAITING_MAX && !is_grant {
             return Err(Full::Batch);
         }
@@ -135,8 +138,8 @@ impl CommandBatch {
         commands > 0 && (!is_store_busy || bytes >= ENTRY_SIZE)
     }
 
-    /// Takes the commands for one entry, which begins with `date` and `renewal`. While the log is full, it takes only
-    /// urgent ones.
+    /// Takes the commands for one entry, which begins with `date` (the leader's wall-clock time) and `renewal` (the
+    /// sessions to renew). While the log is full, `has_room` is false, and it takes only urgent ones.
     pub(super) fn take(&mut self, date: Option<Command>, renewal: Option<Command>, has_room: bool) -> EntryContents {
         let mut taken = renewal.as_ref().map_or(0, size_of);
         let urgent = self.urgent.count_fitting(&mut taken);
@@ -150,6 +153,8 @@ impl CommandBatch {
                     proposed.waiters.push(Placed { place: commands.len(), waiter, write: write_of(command) })
                 }
                 None => {
+                    // A command without a waiting request comes from the master, except these three, which the replica
+                    // adds itself.
                     proposed.has_decisions |=
                         !matches!(command, Command::Heard { .. } | Command::Ticks(_) | Command::Archive(_))
                 }

@@ -138,8 +138,10 @@ impl BlockingQueries {
     }
 
     /// Returns true if a query waits for the end of a task, or for a change of a key, claim, coordination primitive,
-    /// shard, actor or job. Such a query should learn of commits immediately.
+    /// shard, actor or job. A follower then asks the leader to report each commit immediately.
     pub(super) fn wants_commits(&self) -> bool {
+        // The subjects sort in the order of their variants. So this looks for a `Task`, or for `Keys` or any later
+        // variant.
         let first_of = |least| self.queries.range(least..).next().map(|(subject, _)| subject);
         !self.is_empty()
             && (matches!(first_of(Subject::Task(TaskId(0))), Some(Subject::Task(_)))

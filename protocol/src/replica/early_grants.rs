@@ -21,15 +21,16 @@ use crate::types::{Nanos, Seq, SessionId};
 pub(super) struct EarlyGrants {
     /// Tasks about which the master was not asked yet.
     tasks: Vec<master::IncomingTask>,
-    /// The number of requests without a response.
+    /// The number of requests to the master that have no response yet.
     open: usize,
     /// The time at which the wait for these responses ends.
     until: Nanos,
 }
 
 impl EarlyGrants {
-    /// Adds the tasks of a submission that has joined the batch. If there are too many, those with the highest priority
-    /// are taken.
+    /// Adds the tasks of a submission that has joined the batch of commands for the next entry. They have no ids yet,
+    /// so each is identified by a *ticket*: its client, its request, and its position in that request. If there are too
+    /// many, those with the highest priority are taken.
     pub(super) fn note(
         &mut self,
         client: SessionId,

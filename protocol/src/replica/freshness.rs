@@ -34,6 +34,8 @@ impl Freshness {
 
     /// Records the commit index that the leader has announced.
     pub(super) fn note_commit(&mut self, now: Nanos, commit: Index, applied: Index) {
+        // The first call clears an earlier goal that has been reached. The second clears the new goal if it is reached
+        // already.
         self.note_applied(applied);
         self.goal.get_or_insert((commit, now));
         self.note_applied(applied);

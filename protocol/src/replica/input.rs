@@ -1,4 +1,7 @@
 //! Inputs of a replica, and the status that it reports.
+//!
+//! The *replica* is the state machine that runs consensus and applies the log on one node. An *image* is the encoded
+//! state, as in a snapshot. A node *without a place in the log* is neither a voter nor a learner.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -240,7 +243,7 @@ pub struct Fetching {
     pub from: NodeId,
     /// The last entry in it.
     pub last: u64,
-    /// The number of chunks that are staged.
+    /// The number of chunks that are staged, that is, stored but not installed yet.
     pub staged: u32,
     /// The number of all chunks, or zero before the first one has arrived.
     pub count: u32,

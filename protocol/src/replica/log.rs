@@ -1,5 +1,9 @@
 //! The replica's use of the log: commands become entries, and committed entries change the state.
 //!
+//! A *heavy* entry takes so long that another thread applies it. An *early grant* assigns a task in the entry that
+//! records it. A *date* is the leader's wall-clock time, with which each entry begins. A *context* is a number that
+//! ties a response of consensus to its request. `mastering` is the epoch in which this node's master works.
+//!
 //! # Invariants
 //!
 //! * A decision of the master enters the log only in the epoch in which it was made (F7 in `docs/internals/rules.md`).
@@ -28,12 +32,14 @@ impl Replica {
     /// * The last entry is still being stored, and more commands fit into the next one.
     /// * Too many entries wait for their commit, for this node's disk or for a heavy entry.
     /// * The master is being asked for early grants.
-    /// * This new leader does not know yet whether entries carry dates.
+    /// * This new leader has not applied its log yet, so it does not know if the cluster version requires dates.
     pub(super) fn propose_batch(&mut self, now: Nanos, effects: &mut Effects) {
         self.gathering.expire(now, self.consensus.commit());
         if self.may_need_dates() {
             return;
         }
+        // True if consensus has refused the last entry. Its renewals are still unrecorded then, and must not cause an
+        // endless loop.
         let mut is_refused = false;
         loop {
             let has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
@@ -189,7 +195,8 @@ impl Replica {
         changes: &mut Vec<ClusterChange>,
         effects: &mut Effects,
     ) {
-        // Most commands make at most two changes, and a few more are about deadlines. Growth would copy them all.
+        // Most commands make at most two changes, and an entry has a few more about deadlines. Reserve the space,
+        // because a growing vector would copy them all.
         changes.reserve(2 * (commands.len() + 1));
         self.answer_commands(entry, commands, effects, |replica, command| {
             let Self { state, event_history, now, .. } = replica;

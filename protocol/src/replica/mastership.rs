@@ -70,7 +70,8 @@ impl Replica {
         effects.local.push(input);
     }
 
-    /// Starts the master of this epoch again after a leadership transfer was aborted.
+    /// Starts the master of this epoch again after a leadership transfer was aborted, if this leader has applied the
+    /// first entry of its epoch.
     pub(super) fn resume(&mut self, effects: &mut Effects) {
         if self.consensus.is_at_work() {
             self.begin_mastering(effects);

@@ -6,6 +6,10 @@
 //! 3. A committed entry changes the state. Then the clients that wait for it are answered. Another thread applies an
 //!    entry that would take long (`heavy`).
 //!
+//! An *image* is the encoded state, as in a snapshot. A *context* is a number that ties a response of consensus or of
+//! the master to its request. A node's *part* is its role in the log: voter, learner, or `Outside` if it does not hold
+//! the log.
+//!
 //! # Invariants
 //!
 //! * The response to a write says what the log decided. It is sent only after the entry at its index was applied with
@@ -198,7 +202,7 @@ pub struct Replica {
     placed: BTreeMap<Index, (Epoch, Vec<Placed>)>,
     /// Reads that consensus has not confirmed yet.
     reads: BTreeMap<u64, UnconfirmedRead>,
-    /// The clients that wait for the master's reasons, by context.
+    /// The clients that wait for the master to explain why their tasks wait, by context.
     explaining: BTreeMap<u64, WaitingRequest>,
     /// Queries that wait for a change.
     blocking_queries: BlockingQueries,
@@ -226,7 +230,8 @@ pub struct Replica {
     /// opposite.
     removed_since: Option<(Nanos, Nanos)>,
     known_nodes: KnownNodes,
-    /// The factor for retry delays that was last passed to the client; see `voters::crowd`.
+    /// The factor by which this node's client lengthens its retry delays in a large cluster, as last passed to it; see
+    /// `voters::crowd`.
     crowd: u32,
     /// Queries about the roster that wait for answers of the voters.
     roll_calls: Vec<RollCall>,
@@ -235,7 +240,8 @@ pub struct Replica {
     leads_at: Nanos,
     /// The last published role of this node in the log.
     told_part: Part,
-    /// The batch with the last bootstrap promise or accepted genesis.
+    /// The number of the store's batch with the last bootstrap promise or accepted genesis. Bootstrap messages wait
+    /// until it is durable.
     promised_seq: u64,
     /// True after a fatal error, for example an entry that cannot be read. The replica then ignores all inputs.
     is_broken: bool,
@@ -243,15 +249,18 @@ pub struct Replica {
     now: Nanos,
     /// The next time at which expired requests are removed; never while none waits.
     sweep_at: Nanos,
-    /// The time until which a host of actors counts as waiting for commits. A busy one is often between two queries.
+    /// The time until which this node asks for immediate commit notices, because a host of actors has just fetched
+    /// mail. A busy host is often between two queries, so its waiting queries alone would not show that need.
     hosting_until: Nanos,
-    /// An accepted genesis, which is published when this batch is durable.
+    /// An accepted genesis, with the number of the store's batch that contains it. It is published when that batch is
+    /// durable.
     accepted: Option<(u64, Genesis)>,
-    /// Checks the promises of the cluster.
+    /// Checks the invariants of the cluster, such as one master per epoch.
     monitor: Monitor,
     task_times: TaskTimes,
     /// The node's own snapshot, and the image that it receives.
     local_snapshots: LocalSnapshots,
+    /// Forces a snapshot after an erasure, so that the erased data leaves the log.
     erasure_cut: ErasureCut,
     /// Images that this node sends to others.
     snapshot_sender: SnapshotSender,
@@ -673,7 +682,8 @@ impl Replica {
                 }
                 consensus::Effect::Dropped { context, why } => self.on_dropped(context, why, effects),
                 consensus::Effect::Role { role, epoch, leader } => self.on_role(role, epoch, leader, effects),
-                // A heavy entry has stopped this step before the no-op, with which the lease begins (L3).
+                // The leader's lease begins only when the no-op, the first entry of its epoch, is applied (L3). A heavy
+                // entry has paused applying before that, so the authority is not published yet.
                 consensus::Effect::Authority(Some(_))
                     if self.consensus.is_applying_paused() && self.consensus.lease_until(self.now).is_none() => {}
                 consensus::Effect::Authority(authority) => effects.publish.push(Event::Authority(authority)),

@@ -46,7 +46,8 @@ pub struct Violation {
 /// The memory of the monitor.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Monitor {
-    /// The first known master of each epoch, and true if another one was reported.
+    /// The first known master of each epoch, and true if a second master of that epoch was already reported as a
+    /// violation.
     masters: BTreeMap<Epoch, (NodeId, bool)>,
     /// The greatest fence. The next grant has a greater one.
     fence: Fence,
@@ -182,6 +183,7 @@ impl Monitor {
                         self.check_session(owner, "got a key", effects);
                     }
                 }
+                // `Right` is a change of a lock or another coordination primitive.
                 ClusterChange::Right(change) => self.on_right(at, change, effects),
                 ClusterChange::Judged { recorded: false, .. }
                 | ClusterChange::Shards(_)

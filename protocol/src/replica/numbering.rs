@@ -37,7 +37,8 @@ impl Numbering {
         Self { now_ms, age_ms: now_ms.saturating_sub(plausible(saved_ms)) }
     }
 
-    /// Returns the revision or task id that follows the last known one.
+    /// Returns the revision or task id that follows the last known one. If the clock is far behind, it jumps to the
+    /// next multiple of `LEAP` that is more than half a `LEAP` away.
     pub(super) fn number_after(self, last: u64) -> u64 {
         let leap = (last.saturating_add(LEAP / 2) / LEAP + 1).saturating_mul(LEAP);
         self.first(last, NUMBERS_PER_MS, leap)
@@ -54,7 +55,9 @@ impl Numbering {
         let by_clock = self.now_ms * per_ms;
         let least = match last.checked_sub(by_clock) {
             None => return by_clock,
-            // The lost cluster has begun at most this long ago, and has used less than a tenth of the clock's numbers.
+            // `last` is ahead of the clock by no more than the accepted skew. So the lost cluster began at most
+            // `SKEW_MS` ago, on a machine whose clock was ahead. In that time it has used less than a tenth of the
+            // numbers that the clock provides, so this margin is enough.
             Some(lead) if lead <= SKEW_MS * per_ms => last + SKEW_MS * per_ms / 10,
             Some(_) => leap,
         };

@@ -34,7 +34,7 @@ pub struct RecoveredIdentity {
     pub node: NodeId,
 }
 
-/// The data that a node holds of its cluster.
+/// The data that a node holds of its cluster, rebuilt from its disk. The cluster that replaces it is its *successor*.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Remembered {
     /// The cluster.
@@ -146,7 +146,7 @@ impl Remembered {
         self.state.summary()
     }
 
-    /// Returns the data of the only voter of the new cluster. `unix_ms` is the wall clock.
+    /// Returns the initial disk contents of the only voter of the new cluster. `unix_ms` is the wall clock.
     ///
     /// # Panics
     ///

@@ -118,6 +118,8 @@ impl Replica {
         // Only the master decides whether a node is alive.
         sessions.retain(|&session| !self.state.is_node_session(session));
         let time = self.consensus.cluster_time(self.now);
+        // Renew all sessions, and keep those that could not be renewed. If one of them still exists, its expiry is only
+        // proposed, so the client must retry.
         sessions.retain(|&session| self.renewals.renew(session, time, &self.state).is_none());
         if sessions.iter().any(|&session| self.state.has_session(session)) {
             return self.respond(waiter, Err(Denied::Busy), effects);
@@ -135,7 +137,8 @@ impl Replica {
         self.renewals.unconfirmed.push_back((self.now, Confirmation::Workers { epoch, leases }));
     }
 
-    /// Renews sessions whose owners have not asked for it.
+    /// Renews sessions whose owners have not asked for it. The master does that after an outage, for workers that may
+    /// still return.
     pub(super) fn prolong_sessions(&mut self, sessions: Vec<SessionId>) {
         let time = self.consensus.cluster_time(self.now);
         for session in sessions {

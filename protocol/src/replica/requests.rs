@@ -1,5 +1,9 @@
 //! Client requests: this node answers them, forwards them to the leader, or puts them into the log.
 //!
+//! A request's `origin` identifies it, and `origin.turn` counts its tries. A *waiter* is a request together with the
+//! node that gets the response. `is_outside` means that this node does not hold the log, and `state.is_worker` that a
+//! node has joined with a token.
+//!
 //! # Invariants
 //!
 //! * Waiting requests are bounded in number and time. A client that still waits sends its request again.
@@ -88,6 +92,8 @@ impl Replica {
                 return self.respond(waiter, Ok(Answer::Refused(Refused::TooLarge { len, limit })), effects);
             }
             RequestBody::Renew { sessions, heard } => {
+                // With `heard`, the client confirms that it has the replies to all requests before `first_incomplete`,
+                // so the state may drop its stored copies.
                 if let Some((session, first_incomplete)) = heard
                     && self.may_use(waiter.origin.node, session)
                     && self.state.keeps_before(session, first_incomplete)
@@ -98,7 +104,8 @@ impl Replica {
                 return self.renew_for_client(waiter, sessions, effects);
             }
             RequestBody::Write { session, .. } if !self.may_use(waiter.origin.node, session) => {
-                // A session with a greater id may be in an entry that this node has not applied yet.
+                // The id of a session is the revision that opened it. So a session with a greater id than the present
+                // revision may be in an entry that this node has not applied yet.
                 let is_known = session.0 <= self.state.revision().0;
                 let denied = if is_known { Ok(Answer::Refused(Refused::SessionExpired)) } else { Err(Denied::Busy) };
                 return self.respond(waiter, denied, effects);
@@ -120,7 +127,8 @@ impl Replica {
                 if waiter.origin.turn > 1 && operation.size() > LARGE_WRITE && self.rejoin(waiter, (session, seq)) {
                     return;
                 }
-                // The log would refuse the operation, too, but only after it has become an entry.
+                // The backlog of tasks has no space for this operation. The state would refuse it, too, but only after
+                // it has become an entry. A repeated request must still get its stored reply.
                 if self.state.is_crowded(&operation) && !self.state.has_answered(session, seq) {
                     return self.respond(waiter, Err(Denied::Busy), effects);
                 }
@@ -365,7 +373,7 @@ fn awaited_subject(query: &Query, answer: &Answer) -> Option<Subject> {
     }
 }
 
-/// The time within which a host that has got its mail usually asks for more.
+/// The time within which a host of actors that has got its messages usually asks for more.
 const BETWEEN_FETCHES: Duration = Duration::from_millis(50);
 
 /// The size in bytes above which another copy of a write costs more than the search for the earlier one.

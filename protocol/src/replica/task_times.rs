@@ -68,6 +68,7 @@ impl TaskTimes {
                         self.running.insert(task.id, now);
                     }
                     if task.attempts > 1 {
+                        // An attempt that continues a suspended workflow is no retry.
                         self.retries += u64::from(!(task.options.has_steps() && state.has_woken(task.id)));
                     } else if let Some(submitted) = state.submitted_at(task.id) {
                         self.waits.add(now, submitted);

@@ -4,7 +4,8 @@
 //! A node announces its build when it opens its session. The leader proposes the next version in two steps, because a
 //! process may end without the leader's knowledge, and an older build may run there now:
 //!
-//! 1. All sessions announce a build that speaks the next version, and belong to the processes that the links lead to.
+//! 1. All sessions announce a build that speaks the next version, and each belongs to the process (*run*) with which
+//!    the leader has its link to that node.
 //! 2. Every voter and learner answers a message that was sent after that.
 //!
 //! # Invariants
@@ -75,8 +76,8 @@ impl Replica {
         }
     }
 
-    /// Returns the version that a node must speak to get a place in the log. A version that this leader has proposed
-    /// counts, as it may be in the log already (V3).
+    /// Returns the version that a node must speak to become a voter or a learner. A version that this leader has
+    /// proposed counts, as it may be in the log already (V3).
     pub(super) fn needed_version(&self) -> Version {
         let Raising { epoch, proposed, .. } = self.raising;
         if epoch == self.consensus.epoch() { proposed.max(self.state.version()) } else { self.state.version() }

@@ -4,6 +4,9 @@
 //! When a schedule is due, for example at midnight, the leader proposes a list of the due times, and applying that list
 //! submits the tasks.
 //!
+//! The leader also *reviews* the schedules once per second, a limited number at a time. It looks for those whose next
+//! date lies too far ahead, as happens after a wall clock was wrong.
+//!
 //! # Invariants
 //!
 //! * The state makes every decision. A list of dates that is old or comes twice changes nothing.
@@ -72,7 +75,8 @@ impl Replica {
         self.wall_clock.date.filter(|_| self.state.version() >= Version::V4)
     }
 
-    /// Returns true if the entries that this node has not applied yet may raise the version to one with dates.
+    /// Returns true if this leader cannot know yet if its entries need dates. They do from cluster version 4 on, and
+    /// the entries that it has not applied yet may raise the version.
     pub(super) fn may_need_dates(&self) -> bool {
         self.state.version() < Version::V4 && self.speaks >= Version::V4 && !self.consensus.is_at_work()
     }
@@ -94,7 +98,8 @@ impl Replica {
             }
             if now >= clock.review.0 {
                 let (ahead, last) = self.state.dates_ahead(clock.review.1.as_deref(), date, cron);
-                // A wrong clock moves all schedules, so the next review follows immediately.
+                // A wrong clock affects all schedules. So if this review has found any, the next one follows
+                // immediately.
                 clock.review = (if ahead.is_empty() { now + REVIEW_EVERY } else { now }, last);
                 due.extend(ahead);
             }

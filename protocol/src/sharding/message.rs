@@ -1,4 +1,7 @@
 //! The frames between the senders and the hosts of sharded actors.
+//!
+//! A sender sends the messages for one actor in a *batch*. The host *settles* the batch when it reports what became of
+//! its messages. A *call* is a message whose sender waits for a reply, and a *cast* is one without a reply.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -46,8 +49,9 @@ pub enum Request {
 /// The facts about the callers that wait for a batch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Callers {
-    /// The greatest depth of the calls in this batch and behind it. A call from outside of an actor has the depth zero,
-    /// and a call from a handler is one deeper than the message that is being handled.
+    /// The greatest depth of the calls in this batch and of those that wait behind it at the sender. A call from
+    /// outside of an actor has the depth zero, and a call from a handler is one deeper than the message that is being
+    /// handled.
     pub depth: u8,
     /// The time that is left for each call of the batch, in order.
     pub timeouts: Vec<Duration>,

@@ -46,7 +46,8 @@ impl ShardPlacement {
         placement
     }
 
-    /// Returns the holder that may take a batch of this depth. A shard that is moving takes only calls from handlers.
+    /// Returns the holder that may take a batch of this depth. A shard that is moving takes only calls from the
+    /// handlers of other actors, which have a depth above zero.
     pub(super) fn holder(&self, key: &str, depth: u8) -> Option<ShardOwner> {
         self.last_holder(key).filter(|holder| !holder.is_revoked || (depth > 0 && self.settles_batches))
     }

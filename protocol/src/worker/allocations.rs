@@ -2,8 +2,8 @@
 //!
 //! The master counts them, too, but its count can be wrong: a handler may outlast its session, and an offer may shrink
 //! while a grant is in flight. So the worker checks each grant. For example, if a grant names a GPU that an old handler
-//! still uses, the worker hands the grant back. Its offer then lists the GPUs that are in use at that moment as taken,
-//! until their handlers return.
+//! still uses, the worker hands the grant back. Its offer, which tells the master what it can run, then lists the GPUs
+//! that are in use at that moment as taken, until their handlers return.
 //!
 //! # Invariants
 //!
@@ -76,7 +76,8 @@ impl Allocations {
         self.0.is_empty()
     }
 
-    /// Returns the attempts that keep resources while they wait, the oldest first, with their CPUs.
+    /// Returns the attempts that have memory or devices, which they keep even while they wait for other tasks. The
+    /// oldest comes first, and each comes with its CPUs.
     pub(super) fn resource_holders(&self) -> impl Iterator<Item = (Fence, u64)> {
         let resource_holders = self.0.iter().filter(|(_, (_, held))| held.resources.has_kept());
         resource_holders.map(|(&fence, (_, held))| (fence, held.resources.cpus))

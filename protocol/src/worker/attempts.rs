@@ -26,6 +26,7 @@ use crate::types::{Attempt, Fence, Nanos};
 pub(super) struct Attempts {
     running: BTreeMap<Fence, Running>,
     deadlines: BTreeSet<(Nanos, Fence)>,
+    /// The slots that running attempts lend while they wait for other tasks.
     pub(super) loans: Loans,
     ended: BTreeMap<Fence, UnjudgedResult>,
     /// Sorted by fence. Most attempts are added at the end, or near it.
@@ -44,8 +45,9 @@ pub(super) struct Running {
     pub(super) deadline: Nanos,
     /// True if its handler was told to stop because of that time.
     pub(super) is_late: bool,
-    /// The time for which it continues after its session has lapsed.
+    /// The time for which it continues after its session has ended by this worker's clock.
     pub(super) survive_outage: Duration,
+    /// The nesting level of its task: a child is one level deeper than its parent.
     pub(super) depth: Depth,
 }
 
@@ -85,6 +87,7 @@ enum LocalEnd {
 impl Attempts {
     /// Records that the handler of an attempt starts.
     pub(super) fn start(&mut self, fence: Fence, running: Running) {
+        // This attempt is deeper than a waiting parent, so it may be the child that the parent waits for.
         if self.loans.top_parent().is_some_and(|depth| depth < running.depth) {
             self.loans.on_child();
         }

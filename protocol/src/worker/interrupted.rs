@@ -36,7 +36,8 @@ impl Interrupted {
         ended.map(|(&fence, &(task, _))| ToMaster::HandBack { task, fence, never_started: false }).collect()
     }
 
-    /// Forgets the reported attempts, because the link has lasted until the next confirmation.
+    /// Forgets the reported attempts. The caller has got a further confirmation on the same link, which shows that the
+    /// master has received the reports.
     pub(super) fn forget_reported(&mut self) {
         self.attempts.retain(|_, (_, lost)| Some(*lost) == self.session);
     }

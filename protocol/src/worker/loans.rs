@@ -5,7 +5,8 @@
 //! nesting, so that it does not just admit the next parent (D40).
 //!
 //! But a parent may depend on any task, for example on one that writes a key. So if a slot stays idle, one parent after
-//! another becomes **overdue**, and then lends to any task until its attempt ends (D41).
+//! another becomes **overdue**, and then lends to any task until its attempt ends (D41). Until then, its loan is
+//! **bounded**.
 //!
 //! A resource holder keeps its memory or devices while it waits, so admitting more of them risks a deadlock. That
 //! therefore happens only after a long [`Stall`] (M14).
@@ -36,7 +37,7 @@ pub(super) struct Loans {
     bounded: BTreeSet<Fence>,
     /// The attempts that have ever waited for tasks, each with true if it is overdue.
     known: BTreeMap<Fence, bool>,
-    /// The time since which there are such attempts, and none has become overdue.
+    /// The time since which `known` is not empty and no further parent has become overdue.
     since: Option<Nanos>,
     /// The time since which a slot is idle beside a bounded loan, and no deeper attempt has started.
     idle_since: Option<Nanos>,
@@ -98,7 +99,8 @@ impl Loans {
         self.idle_since = is_stalled.then_some(self.idle_since.unwrap_or(now));
     }
 
-    /// Returns the time at which the next parent is overdue.
+    /// Returns the time at which the next parent is overdue: after one pause with an idle slot, or after `BUSY_PAUSES`
+    /// pauses if children keep using that slot. The pause grows with the number of overdue parents.
     pub(super) fn next_deadline(&self) -> Nanos {
         let Some((since, idle_since)) = self.since.zip(self.idle_since) else { return Nanos::NEVER };
         let pause = PAUSE * (1 + count(&self.parents) - count(&self.bounded));
@@ -134,7 +136,8 @@ impl Stall {
         *self = Self { resource_holders, waited, last_step: is_waiting.then_some(now) };
     }
 
-    /// Returns the number of resource holders, if they have waited so long that a further child needs no margin.
+    /// Returns the number of resource holders, if they have waited so long that a further child needs no *margin*. The
+    /// margin is memory or devices that the master otherwise keeps free for the children of a resource holder.
     pub(super) fn count(&self) -> Option<u32> {
         (self.waited >= STALL_AFTER).then_some(self.resource_holders.len() as u32)
     }

@@ -3,6 +3,11 @@
 //! Each step first handles expired deadlines, then the input, and then updates the offer and sends the messages that
 //! are due. The module `worker` describes the protocol with the master.
 //!
+//! The worker greets a master with a `Hello` that carries its *offer*: its task types, labels, slots and resources. The
+//! master *welcomes* it by confirming its session. A *fence* is the fencing token that identifies a grant. An attempt
+//! is *held* while it runs, and until the log has *judged* (recorded or rejected) its result. It is then *gone*. A
+//! *survivor* is an attempt that may continue for a while without a session.
+//!
 //! # Invariants
 //!
 //! * `seen` is the highest fence dispatched since the last hello. The master dispatches new grants in the order of
@@ -54,6 +59,7 @@ pub struct Worker {
     lapsed: Option<WorkerSession>,
     /// True if this master has welcomed the worker on the current link.
     is_welcome: bool,
+    /// Tracks if the master may not know the present offer yet.
     announcement: OfferAnnouncement,
     /// The reason why the cluster refuses this worker. Cleared by the next welcome.
     refused: Option<Refused>,
@@ -69,7 +75,8 @@ pub struct Worker {
     seen: Fence,
     /// The time of the next `Hello` or `Renew`.
     next_request_at: Nanos,
-    /// The factor by which the master has stretched the session, according to the last `Welcome`.
+    /// The factor by which the master has lengthened the session's time to live for a large cluster, according to the
+    /// last `Welcome`.
     stretch: u32,
     run_state: RunState,
     /// True if the program of an external worker is ending. Its session stays until it leaves.
@@ -82,8 +89,9 @@ pub struct Worker {
     /// The number of slots that waiting handlers lend, and the highest such number so far.
     lent: u32,
     most_lent: u32,
-    /// The limits on the use of the lent slots.
+    /// The limits on the use of the lent slots, for each nesting depth of tasks.
     nesting: Option<Nesting>,
+    /// The capacity for tasks that keep memory or devices while they wait. `None` unless such a task waits here.
     keeper_room: Option<KeeperRoom>,
     pub(super) prefetch: Prefetch,
     /// True if the attempts run in a program outside of this node.
@@ -103,8 +111,8 @@ struct WorkerSession {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum RunState {
     Working,
-    /// Only children start. `Goodbye` is sent when nothing is held any more, or at this time. The time is set when
-    /// the handlers are told to stop, or when nothing is held.
+    /// Only tasks that are deeper than the waiting parents start. `Goodbye` is sent when nothing is held any more, or
+    /// at this time. The time is set when the handlers are told to stop, or when nothing is held.
     Draining(Nanos),
     Gone,
 }
@@ -179,7 +187,7 @@ impl Worker {
     /// Returns the time at which [`Input::Tick`] has something to do.
     #[must_use]
     pub fn next_deadline(&self) -> Nanos {
-        let speak = if self.run_state != RunState::Gone && self.reachable_master().is_some() {
+        let request = if self.run_state != RunState::Gone && self.reachable_master().is_some() {
             self.next_request_at
         } else {
             Nanos::NEVER
@@ -189,7 +197,7 @@ impl Worker {
         let goodbye = if let RunState::Draining(until) = self.run_state { until } else { Nanos::NEVER };
         let outage = self.survivors().map(|(_, until)| until).min().unwrap_or(Nanos::NEVER);
         let offer = self.attempts.loans.next_deadline().min(self.prefetch.next_deadline());
-        speak.min(end).min(stop).min(goodbye).min(outage).min(offer)
+        request.min(end).min(stop).min(goodbye).min(outage).min(offer)
     }
 
     /// Returns true if the worker has left the cluster. Before that, its attempts have ended and their results were
@@ -315,6 +323,8 @@ impl Worker {
                 self.announcement.on_answer(sent);
                 self.stretch = self.config.profile.stretch_of(ttl);
                 self.next_request_at = self.next_request_at.min(now + self.renewal());
+                // End the session early here: by an allowance for clock drift, and by the time that handlers get to
+                // return.
                 let span = shortened(ttl).saturating_sub(GRACE);
                 self.on_welcome(now, WorkerSession { id: session, end: sent + span }, effects);
             }
@@ -623,8 +633,8 @@ impl Worker {
         }
     }
 
-    /// Returns the interval between two requests. The long session of an external worker leaves no time to spare,
-    /// because it must cover the lease of the program.
+    /// Returns the interval between two requests. A longer session is renewed less often, except for an external
+    /// worker. Its session is long only because it must cover the lease of the program, so it has no time to spare.
     fn renewal(&self) -> Duration {
         let stretch = if self.session.is_some() && !self.is_outside { self.stretch } else { 1 };
         self.config.profile.renewal * stretch

@@ -1,5 +1,8 @@
 //! Inputs of the worker, its orders to the executor, and its messages to the master.
 //!
+//! A *fence* is the fencing token that identifies the grant of an attempt. The log *judges* a result when it records or
+//! rejects it. The *executor* runs the handlers.
+//!
 //! # Invariants
 //!
 //! * A message about an attempt names its fence, because the log judges by the fence alone (F13).
@@ -43,8 +46,8 @@ pub enum Input {
         /// The peer.
         node: NodeId,
     },
-    /// Starts a graceful shutdown. The worker takes only tasks below waiting parents, hands the rest back, and sends
-    /// `Goodbye` when its attempts have ended.
+    /// Starts a graceful shutdown. The worker takes only tasks that may be children of its waiting parents, hands the
+    /// rest back, and sends `Goodbye` when its attempts have ended.
     Drain,
     /// Stops the attempts that still run, because the time for the graceful shutdown has ended. The worker sends
     /// `Goodbye` when they have returned, or at the latest 2 seconds and one election timeout after this input.
@@ -119,7 +122,7 @@ impl Input {
 pub enum Loan {
     /// No task: the handler is working.
     None,
-    /// Tasks of other depths: the handler waits for a task.
+    /// Tasks of other nesting depths, such as its children: the handler waits for a task.
     ToChildren,
     /// Any task: the program has not said what the attempt waits for.
     ToAny,

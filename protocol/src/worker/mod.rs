@@ -11,11 +11,13 @@
 //! # Invariants
 //!
 //! * Messages from an epoch below the highest one seen are ignored (F8 in `docs/internals/rules.md`).
-//! * An attempt starts at most once per fence. An attempt that was handed back, stopped or judged does not start again.
+//! * An attempt starts at most once per fence, the fencing token of its grant. An attempt that was handed back, stopped
+//!   or judged does not start again.
 //! * When the session ends by the worker's clock, its attempts are told to stop. The session ends later in the
 //!   replicated state, if clock rates differ by at most 10 % (F26).
 //! * An attempt that survives outages continues for its `survive_outage` time after that, unless a master says that the
-//!   session has ended. A welcome to the same session adopts it (D26).
+//!   session has ended. If a master confirms the same session in that time, the attempt continues as if there had been
+//!   no outage (D26).
 //! * Neither a failure nor a stop is reported before the handler has returned (D14).
 //! * A result is reported until it is judged, or until the worker leaves.
 

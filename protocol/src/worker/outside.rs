@@ -17,7 +17,8 @@
 //!   in `docs/internals/rules.md`).
 //! * After a move, no attempt starts that the program may have had before (D18).
 //! * A worker that has lost its session ends. It never gets another one.
-//! * In an outage, the node hands back no attempt that survives it. The program brings it along with a move (D26).
+//! * In an outage, the node does not hand back an attempt that may survive outages. The program keeps running it, and
+//!   names it when it moves to a node (D26).
 
 pub(super) mod handout;
 pub(super) mod intake;
@@ -112,7 +113,8 @@ pub struct Moved {
 pub enum ExternalWorkerEvent {
     /// Pass this attempt on to the program, unless it has brought it along.
     Start(Run),
-    /// Report the attempts up to this fence as lost, unless the program has fetched them.
+    /// Prefetched attempts have waited too long for a slot. Report the attempts up to this fence as lost, unless the
+    /// program has fetched them.
     Recall(Fence),
     /// The heartbeats up to this number may be answered.
     Renewed(u64),
@@ -158,7 +160,8 @@ impl OutsideWorker {
         let former_lease = if moved.is_some() { silent_at } else { now };
         let (had_session, mut started) = (moved.is_some(), Effects::new());
         if let Some(moved) = moved {
-            // This end is too early to renew any lease.
+            // Until the master confirms the session, assume an end just short of a full lease. So no heartbeat is
+            // answered before that confirmation.
             machine.adopt(moved, now + shortened(program.ttl) - Duration::from_nanos(1), &mut started);
         }
         let worker =
@@ -178,7 +181,9 @@ impl OutsideWorker {
     pub(super) fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) -> bool {
         let mut inner = Effects::new();
         if self.silent_at.take_if(|silent_at| *silent_at <= now).is_some() {
-            // Without a master, the node answers no heartbeat, so the silence says nothing about the program.
+            // Without a master, the node answers no heartbeat, so the silence says nothing about the program. If it has
+            // attempts that survive outages, end the worker here without handing them back, so that the program can
+            // move with them.
             let could_answer = self.machine.session_end().is_some_and(|end| now + shortened(self.program.ttl) <= end);
             if !could_answer && self.program.can_move && self.machine.has_survivors() {
                 return false;

@@ -6,8 +6,10 @@
 //!
 //! # Invariants
 //!
-//! * An attempt beyond the slots is recalled after [`PREFETCH_WAIT`], or when a loan ends the prefetching.
-//! * The size doubles, halves or falls further, so that the offer rarely changes.
+//! * An attempt beyond the slots is recalled after [`PREFETCH_WAIT`], or when a handler begins to wait for another task
+//!   and lends its slot, which pauses the prefetching.
+//! * The *size*, the number of further attempts, is zero or a power of two, and falls only when the pace has halved. So
+//!   the worker rarely has to announce a new offer.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -78,7 +80,8 @@ impl Prefetch {
         (self.size, self.window) = (0, None);
     }
 
-    /// Pauses, and makes all recalls due. A lent slot must not go to a parent that waits here (D40).
+    /// Pauses, and makes all recalls due. A lent slot is meant for children, so it must not go to a prefetched attempt,
+    /// which may be another parent (D40).
     pub(super) fn on_loan(&mut self, now: Nanos) {
         if self.size > 0 {
             self.queued.iter_mut().for_each(|(due, _)| *due = now);

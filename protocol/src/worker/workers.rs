@@ -1,7 +1,8 @@
 //! All workers of a node: its own one, and the external workers that work through it.
 //!
-//! Each of them is a separate state machine with its own session. This module routes the inputs to them. An external
-//! worker can move between nodes, and its time at one node is called a *stay*.
+//! Each of them is a separate state machine with its own session. "Outside" in the identifiers means an external
+//! worker. This module routes the inputs to them. An external worker can move between nodes, and its time at one node
+//! is called a *stay*.
 //!
 //! # Invariants
 //!
@@ -39,7 +40,8 @@ pub struct Workers {
     /// link to every node.
     masters: BTreeSet<NodeId>,
     is_leaving: bool,
-    /// True if the node's own worker is drained, and that is not published yet.
+    /// True if the node's own worker has left. `Event::Drained` is held back until the external workers have ended,
+    /// too.
     owes_drained: bool,
 }
 
@@ -66,8 +68,8 @@ impl Workers {
         due.into_iter().for_each(|id| self.step_outside(now, id, effects, |_| Input::Tick));
         if let Input::Message { from, message } | Input::Outside(_, OutsideInput::Message { from, message }) = &input {
             self.masters.insert(*from);
-            // A link reports that it is writable only after it has refused a message, and it may have accepted all of
-            // the last ones.
+            // A link reports that it is writable only after it has refused a message. If it has accepted all repeated
+            // messages so far, no such report comes for the rest. So each acknowledged result sends one more.
             if matches!(message, ToWorker::FinishAck { .. }) {
                 self.send_unsent(now, 0, effects);
             }

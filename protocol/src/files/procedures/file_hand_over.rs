@@ -1,5 +1,9 @@
 //! The hand-over: a node that is drained, removed or stopped gives each needed file to a staying voter or to the store,
 //! durably and in any size (O3).
+//!
+//! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
+//! node, or the output store, that has a second copy. The stages in `HandOverStage` run in their order, except that the
+//! drains are read again after the files were given away.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -13,7 +17,8 @@ use super::{NO_VOTER, Next, Procedure, StepContext, take_front};
 use crate::client::Consistency;
 use crate::files::{BATCH, DiskFile, Effect, FileRef, Intent, MaintenancePass, OutputDir, Request, Response};
 
-/// Hands over the needed files and the history, and reports the outputs that remain. A log keeps no node from leaving.
+/// Hands over the needed files and the task history, and reports the outputs that remain. Task logs are handed over
+/// too, but a log that remains does not keep the node from leaving.
 #[derive(Default)]
 pub(super) struct FileHandOver {
     stage: HandOverStage,
@@ -23,6 +28,7 @@ pub(super) struct FileHandOver {
     has_given: bool,
     /// The reason why the sweep has not checked all files.
     sweep_failure: Option<String>,
+    /// The reason why something could not be handed over. The procedure fails with it.
     obstacle: Option<String>,
 }
 
@@ -30,13 +36,18 @@ pub(super) struct FileHandOver {
 enum HandOverStage {
     #[default]
     ReadingVoters,
+    /// Finds out which of the present partners are dead or are leaving, too.
     ProbingPartners,
+    /// Compares the files on the disk with the records of their tasks, to bring the ledger up to date.
     Sweeping,
+    /// Reads which voters are drained. They may be switched off next, so other partners are preferred.
     ReadingDrains,
     Giving,
+    /// Only after a failed sweep: counts the outputs on the disk that are not in the ledger.
     CountingUnchecked,
     GivingHistory,
-    /// This comes last, because a shutdown may run out of time.
+    /// Copies each file to a third node, to replace the copy on this one. This comes last, because a shutdown may run
+    /// out of time.
     MakingExtraCopies,
 }
 
@@ -64,7 +75,9 @@ impl Procedure for FileHandOver {
             }
             HandOverStage::ReadingDrains => {
                 cx.voters.confirm_drains();
-                // The second read is for another drain that has ended before the files arrived at its node.
+                // The drains are read a second time after the files were given away. A receiver may have been drained
+                // meanwhile, and may have finished its own hand-over before these files arrived. They are then given
+                // away again.
                 if !dismiss_drained_partners(cx) && self.has_given {
                     return self.count_remaining_files(cx);
                 }
@@ -150,11 +163,12 @@ fn files_to_give(cx: &StepContext<'_>) -> Vec<FileRef> {
     files
 }
 
-/// Reports the outputs among these files, and a number of further ones, as the backlog. Returns their total number.
-fn report(files: impl IntoIterator<Item = FileRef>, further: u64, cx: &mut StepContext<'_>) -> u64 {
+/// Reports the work that remains in the hand-over: the outputs among `files`, plus `unchecked` outputs of unknown size.
+/// Returns their total number.
+fn report(files: impl IntoIterator<Item = FileRef>, unchecked: u64, cx: &mut StepContext<'_>) -> u64 {
     let outputs = files.into_iter().filter(|file| !file.id.is_log());
     let (count, bytes) =
-        outputs.fold((further, 0), |(count, bytes), file| (count + 1, file.bytes.saturating_add(bytes)));
+        outputs.fold((unchecked, 0), |(count, bytes), file| (count + 1, file.bytes.saturating_add(bytes)));
     cx.passes.get_mut(MaintenancePass::HandOver).report(count, bytes);
     count
 }
@@ -177,7 +191,8 @@ fn dismiss_drained_partners(cx: &mut StepContext<'_>) -> bool {
     true
 }
 
-/// Succeeds if any other voter stays. If the whole cluster stops, a hand-over would wait for a quorum in vain.
+/// The check before the hand-over of a stopping node. It succeeds if any other voter responds and is not leaving. If
+/// the whole cluster stops, a hand-over would wait for a quorum in vain.
 pub(in crate::files) struct LastProbe;
 
 impl Procedure for LastProbe {

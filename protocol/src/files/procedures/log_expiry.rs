@@ -1,7 +1,9 @@
-//! The expiry of logs. A log is deleted when it is older than the retention of the history and its task has no record.
+//! The expiry of task logs. A log is deleted when it is *old*, which means older than the retention of the task
+//! history, and the cluster has no record of its task. The records are read in pages, with a pause after each page.
 //!
-//! The end of a failed attempt's log also stays while the history lists its task, because the voters may retain their
-//! history for longer than this node.
+//! Besides the *whole log* of a task, a node may have a separate file with the last part of a failed attempt's log.
+//! That file also stays while the history lists its task, because the voters may retain their history for longer than
+//! this node.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -56,6 +58,7 @@ impl Procedure for LogExpiry {
                 self.unrecorded = failed.filter(|(_, logs)| !logs.is_empty()).collect();
                 Next::Ask(Request::DeleteWholeLogs(whole))
             }
+            // A deletion has ended, or was skipped. Continue with the next task of this page that has no record.
             Response::Done => match self.unrecorded.front() {
                 Some((task, _)) => Next::Ask(Request::IsInHistory(*task)),
                 None => Next::Sleep(self.pause),

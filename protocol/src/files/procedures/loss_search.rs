@@ -4,6 +4,9 @@
 //! reader misses its output, when its file vanishes from this disk or is damaged, or in an *audit*. The master audits
 //! all finished commands after its election, and whenever the process of a node has ended.
 //!
+//! An audit only adds suspects. A separate, regular search checks each suspect again, and confirms or drops it. Here a
+//! *command* is a task that runs a program, and its output is *needed* unless it may be evicted.
+//!
 //! # Invariants
 //!
 //! * A suspect is reported only after a check of its own, and only until its output is found or is not needed any more.
@@ -21,7 +24,8 @@ use crate::{Nanos, NodeId, TaskId};
 pub(in crate::files) struct LossSuspects {
     /// Each suspect, with true if its last check has confirmed the loss.
     tasks: BTreeMap<TaskId, bool>,
-    /// The other processes that have been seen since the start of the last complete audit of this master.
+    /// The processes of other nodes that ran at the start of the last complete audit, or at a later check that found no
+    /// audit due. When one of them has ended, the next audit is due. `None` until this master has completed an audit.
     audited: Option<BTreeSet<PeerProcess>>,
 }
 
@@ -35,7 +39,7 @@ pub struct LostOutputs {
 }
 
 impl LossSuspects {
-    /// Has the output of a task checked soon.
+    /// Makes a task a suspect, so that the next search checks its output.
     pub(in crate::files) fn add(&mut self, task: TaskId) {
         if self.tasks.len() < SUSPECTS_MAX {
             self.tasks.entry(task).or_insert(false);
@@ -70,7 +74,8 @@ pub(in crate::files) struct LossSearch {
 enum Scope {
     /// The suspects that are still to be checked.
     Suspects(VecDeque<TaskId>),
-    /// All finished commands after a task. The set has the other processes that ran at the start of the audit.
+    /// All finished commands with an id after this one; `None` if no command is left to check. The set has the other
+    /// processes that ran at the start of the audit.
     Audit(Option<TaskId>, BTreeSet<PeerProcess>),
 }
 
@@ -144,7 +149,8 @@ impl LossSearch {
         Next::Ask(Request::ReadRecords { tasks: self.batch.clone(), uploads: Vec::new() })
     }
 
-    /// This node comes first, so that a file in the store costs one lookup.
+    /// Lists the nodes to ask: this node, the other voters, and then the remaining nodes that wrote a missing file.
+    /// Every node also looks in the store, and this node comes first, so a file in the store costs one lookup.
     fn choose_nodes(&mut self, cx: &StepContext<'_>) {
         let holders = Vec::from_iter([cx.node].iter().chain(cx.voters.others().unwrap_or_default()).copied());
         let writers = self.missing.iter().map(|(writer, _)| *writer).filter(|writer| !holders.contains(writer));
@@ -180,12 +186,12 @@ impl LossSearch {
                 (Scope::Suspects(_), false) => _ = cx.suspects.tasks.remove(&task),
             }
         }
-        Next::Sleep(cx.now.since(self.began) * REST)
+        Next::Sleep(cx.now.since(self.began) * PAUSE_FACTOR)
     }
 }
 
-/// The pause after a batch is so many times as long as its work.
-const REST: u32 = 9;
+/// The pause after a batch, as a multiple of the time that the batch took. So the search works a tenth of the time.
+const PAUSE_FACTOR: u32 = 9;
 
 /// Maximum number of suspects of a node.
 const SUSPECTS_MAX: usize = 10_000;

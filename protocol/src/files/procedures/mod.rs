@@ -1,4 +1,6 @@
-//! The procedures of the activities. Each is a short sequence of requests, with the decisions between them.
+//! The procedures that manage the files of tasks on a node. Each piece of work, such as a sweep of the disk or the
+//! transfer of one file, runs one procedure: a short sequence of requests, with the decisions between them. A file's
+//! *second place*, or *partner*, is the other node or the output store that has a copy of it.
 //!
 //! | procedure | decision |
 //! |---|---|
@@ -82,14 +84,15 @@ impl Next {
         Self::End(Response::Failed(reason.into()))
     }
 
-    /// Ends with a response that a procedure has no further step for, which is the failure of its last request.
+    /// Ends the procedure with the failure of its last request. Procedures call this for every response that they do
+    /// not handle, so a successful response here is a bug.
     fn give_up(response: Response) -> Self {
         assert!(!response.is_success(), "{response:?} does not fit its request");
         Self::End(response)
     }
 }
 
-/// Returns the procedure of an ordered pass.
+/// Returns the procedure for a maintenance pass that another node has requested.
 pub(super) fn for_pass(pass: MaintenancePass, cx: &mut StepContext<'_>) -> Box<dyn Procedure> {
     match pass {
         MaintenancePass::Repair => Box::new(Repair::ordered()),
@@ -131,6 +134,6 @@ const NO_VOTER: &str = "no other voter is available";
 /// Number of files whose records are read together.
 const PAGE: usize = 500;
 
-/// Pause for each file that a routine leaves in place. So a job that is retained costs the master little, and the files
-/// of a removed job are deleted quickly.
+/// The pause that a periodic sweep adds for each file that it checks and does not delete. So a job that is retained
+/// costs the master little, and the files of a removed job are deleted quickly.
 const PAUSE_PER_KEPT: Duration = Duration::from_millis(10);

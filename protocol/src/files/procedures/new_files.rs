@@ -1,9 +1,11 @@
-//! The files of an attempt that has just ended, or of a completed upload.
+//! The first copy of new files: the files of an attempt that has just ended, or of a completed upload. Each file is
+//! entered in the *ledger*, the list of files that this node must keep. It is then sent to a second place, its
+//! *partner*, which is a voter or the output store.
 //!
 //! # Invariants
 //!
-//! * An outcome is reported after its files have a second place, or after none could be had. The outcome itself never
-//!   depends on that (O1).
+//! * The outcome of an attempt is reported after its files have a second place, or after the search for one has failed.
+//!   The outcome itself never depends on that (O1).
 
 use super::{Next, Procedure, StepContext, TransferOrder};
 use crate::Attempt;
@@ -43,6 +45,7 @@ impl Procedure for NewFiles {
                 Some(attempt) => Next::Ask(Request::KeepLog(attempt)),
                 None => self.transfer(cx),
             },
+            // The response to `KeepLog`: the file that holds the log, with its length and hash.
             Response::Hashes(log) => {
                 log.iter().for_each(|file| enter(*file, cx));
                 self.files.extend(log);
@@ -54,7 +57,8 @@ impl Procedure for NewFiles {
     }
 }
 
-/// After a restore, an attempt can have the number of an earlier one whose file is still in the ledger.
+/// Enters a file in the ledger, and replaces any entry with the same name. After a restore, an attempt can have the
+/// number of an earlier one whose file is still in the ledger.
 fn enter(file: FileRef, cx: &mut StepContext<'_>) {
     cx.ledger.forget(file.id);
     cx.ledger.enter(file, cx.now);

@@ -1,5 +1,8 @@
 //! The search for partners for a batch of files. It first asks the voters which files they have, and sends only the
 //! rest.
+//!
+//! A file's *partner* is the other node, or the output store, that has a second copy of it. The intent is `Pair` for an
+//! ordinary copy, and `Leave` if this node hands its files over and needs a durable copy.
 
 use std::collections::VecDeque;
 
@@ -25,7 +28,8 @@ impl PartnerSearch {
         Self { files, intent, voters: VecDeque::new(), asked: None, refusal: None, has_candidate: false }
     }
 
-    /// A hand-over does not settle for the copy of a drained voter before it has offered the file to the others.
+    /// Lists the voters to ask. If only some voters are drained, a hand-over does not ask those: a copy that one of
+    /// them has already would end the search before the file was offered to a voter that stays.
     fn choose_voters(&mut self, cx: &StepContext<'_>) {
         self.voters = cx.ranked_voters(0).into();
         let drained = self.voters.iter().filter(|voter| cx.voters.is_drained(voter.node)).count();
@@ -49,7 +53,8 @@ impl PartnerSearch {
                 self.files.iter().for_each(|file| cx.ledger.end_retry(file.id, cx.now));
                 Next::fail(refusal)
             }
-            // A file with a partner may still belong in the store.
+            // All files get a transfer, even those that have just found a partner, because they may still have to be
+            // uploaded to the store. A transfer does nothing if neither is needed.
             None => Next::Transfer(self.files.iter().map(|file| TransferOrder::for_partner(*file, intent)).collect()),
         }
     }

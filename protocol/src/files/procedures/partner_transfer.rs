@@ -1,9 +1,12 @@
 //! The transfer of one file to a second place: to the store if it works, or else to a voter.
 //!
+//! That second place is the file's *partner*. After an upload, this node looks for a *witness*: another voter that sees
+//! the file in the store. Without one, it sends the file to the voters, one after the other, until one takes it.
+//!
 //! # Invariants
 //!
-//! * A file counts as stored only when another voter, if there is one, has seen it in the store. A directory that is
-//!   not mounted takes files, too (O4).
+//! * A file counts as stored only when another voter, if there is one, has seen it in the store. The upload alone
+//!   proves nothing: if the shared directory is not mounted, the write succeeds on the local disk (O4).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -26,6 +29,7 @@ impl TransferOrder {
         Self { file, procedure: Box::new(transfer) }
     }
 
+    /// Returns the transfer of a further copy to one of these voters, which replaces the copy of a leaving node.
     pub(super) fn for_extra_copy(file: FileRef, voters: Vec<PeerProcess>) -> Self {
         Self { file, procedure: Box::new(ExtraCopy::new(file, voters)) }
     }
@@ -39,10 +43,12 @@ impl TransferOrder {
 pub(super) struct PartnerTransfer {
     file: FileRef,
     intent: Intent,
+    /// The time since the original of the file was written.
     age: Duration,
     stage: TransferStage,
     /// The voters that have not been asked in this stage.
     voters: VecDeque<PeerProcess>,
+    /// The reason why the file has no partner yet.
     obstacle: String,
 }
 

@@ -1,6 +1,11 @@
 //! Repair: a needed file without a living partner is copied again, or else counted as lacking a copy (O2).
 //!
-//! A node whose disk is short may have to stop. So it hands over the files that have no partner, in any size.
+//! A node that is short of disk space may have to stop. So it hands over the files that have no partner, in any size.
+//!
+//! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
+//! node, or the output store, that has a second copy. A file without a partner has a scheduled *retry*. A repair first
+//! dismisses the partners that are lost. It then takes the due retries in batches: it checks that the files are still
+//! needed (`FileCheck`), and looks for new partners (`PartnerSearch`).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -14,7 +19,8 @@ use crate::files::{BATCH, FileId, FileRef, Intent, PeerProcess, Request, Respons
 
 /// Makes the retries that are due. Stops at a batch without any success, to spare voters that are full.
 pub(in crate::files) struct Repair {
-    /// True if a node waits for this repair. It then makes all scheduled retries, whether they are due or not.
+    /// True if another node has requested this repair and waits for it. It then makes all scheduled retries, whether
+    /// they are due or not.
     is_ordered: bool,
     intent: Intent,
     due: VecDeque<FileId>,
@@ -38,16 +44,19 @@ impl Procedure for Repair {
         }
         match response {
             Response::Voters(_) if self.is_ordered => Next::call(PartnerProbe::default()),
+            // The probe has ended. No retry is more than `PAUSE_MAX` away, so this includes all of them.
             Response::Done => self.repair(PAUSE_MAX, cx),
             Response::Voters(_) => {
                 cx.dismiss_lost_partners();
                 if cx.ledger.has_retries() { Next::Ask(Request::IsDiskShort) } else { Next::Resume(NOT_SHORT) }
             }
+            // The response to `IsDiskShort`. When a shortage begins, all retries are made immediately.
             Response::Answer(is_short) => {
                 let has_become_short = !std::mem::replace(cx.was_short, is_short) && is_short;
                 self.intent = if is_short { Intent::Leave } else { Intent::Pair };
                 self.repair(if has_become_short { PAUSE_MAX } else { Duration::ZERO }, cx)
             }
+            // The `FileCheck` of a batch has ended.
             Response::Files(kept) => {
                 let batch = cx.needed_files(kept.iter().map(|file| file.id));
                 self.batch = Some(batch.clone());
@@ -76,7 +85,8 @@ impl Repair {
         self.check_next_batch()
     }
 
-    /// A routine sweep is slow, so the ledger may have files that are not needed any more.
+    /// Checks which files of the next batch are still needed. The periodic sweep of the disk is slow, so the ledger may
+    /// have files that are not needed any more.
     fn check_next_batch(&mut self) -> Next {
         let batch = take_front(&mut self.due, BATCH);
         if batch.is_empty() { Next::DONE } else { Next::call(FileCheck::new(batch, Occasion::Urgent)) }
@@ -105,6 +115,7 @@ impl Procedure for PartnerProbe {
     }
 }
 
+/// Stands in for the response to `IsDiskShort` when no retry is scheduled, so that the disk need not be asked.
 const NOT_SHORT: Response = Response::Answer(false);
 
 /// Time after which a node whose files all have partners reads the voters again. Thousands of workers may do that.

@@ -1,9 +1,11 @@
-//! The sweep of the store, in which the master deletes the objects that are not needed any more.
+//! The sweep of the output store, in which the master deletes the objects that are not needed any more. It lists the
+//! objects page by page, reads the records of their tasks and uploads, and deletes the objects without a record.
 //!
 //! # Invariants
 //!
-//! * An object is deleted only after a linearizable read has not found its task or upload. That was recorded before the
-//!   object was listed, so a node that is behind or cut off deletes nothing (O5).
+//! * An object is deleted only after a linearizable read has not found its task or upload. The record is created before
+//!   the object, so a missing record has been removed. A node that is behind or cut off gets no response to that read,
+//!   and deletes nothing (O5).
 
 use std::time::Duration;
 
@@ -12,6 +14,7 @@ use crate::files::{FileRecords, Request, Response, StoreStatus, StoredObject};
 
 /// Checks each object of this cluster once.
 pub(in crate::files) struct StoreSweep {
+    /// The number that distinguishes this listing of the store from the listings of other sweeps.
     listing: u64,
     is_first_page: bool,
     is_routine: bool,

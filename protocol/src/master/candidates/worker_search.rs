@@ -2,6 +2,11 @@
 //!
 //! The search reads workers from the index, the most promising one first, and asks the filter about each. It keeps its
 //! position, so the next task of the class continues where the previous one stopped.
+//!
+//! A *task class* is a set of ready tasks with equal requirements that avoid the same workers. The *filter* accepts or
+//! refuses a worker, and ranks it: first by *blame*, the failures of such tasks there, and then by load. A smaller rank
+//! is better. The index knows only the load at the start of the placement, so its ranks are lower bounds. The search
+//! therefore asks the filter for the true rank of the first worker, and puts the worker back if that rank is worse.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, btree_set};
@@ -41,6 +46,7 @@ impl<'a> WorkerSearch<'a> {
         Some(Self { with_spare: Some(with_spare), ..ranked })
     }
 
+    /// Returns a search that reads the workers in the order of their load. `known` is a worker that is known to fit.
     fn ranked(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
         let task = PlacementRequest::new(class, known, candidates)?;
         let group = candidates.cluster.workers.offers().narrowest(class.requirements)?;
@@ -128,6 +134,8 @@ impl<'a> WorkerSearch<'a> {
             && let at_best = (WorkerRank { blame: self.task.blame.best, load_rank: next })
             && self.read.peek().is_none_or(|first| at_best < first.0)
         {
+            // This worker accepts no task of this nesting depth. Skip all workers with the same closed depths, which
+            // are adjacent in the index.
             if next.closed.contains(self.requirements().depth) {
                 self.unread = self.free.range((Bound::Excluded(next.last_with_same_depths()), Bound::Unbounded));
                 continue;

@@ -1,5 +1,7 @@
 //! The maintenance of faults: the master records the outcomes of attempts, and checks where the affected works are
-//! running. The parent module defines these terms.
+//! running. A *work* is a group of similar tasks, a *place* is a worker or a GPU, and a *fault* is the record of a
+//! work's failures at a place. A *site* is a worker with the GPUs of one attempt. The periodic *review* drops old
+//! faults, and the *survey* looks up the sites at which the remaining works run.
 
 use super::{FAULT_TIMEOUT, key_of};
 use crate::master::candidates::Candidates;
@@ -74,8 +76,9 @@ impl Master {
         }
     }
 
-    /// Ends the complete earmarks at workers that their tasks now avoid. Those tasks will not start there, so the
-    /// earmarks would only block other works (M10 in `docs/internals/rules.md`).
+    /// Ends the earmarks that have collected all their resources at a worker that their task has since come to avoid.
+    /// Those tasks will not start there, so the earmarks would only block other works (M10 in
+    /// `docs/internals/rules.md`).
     pub(in crate::master) fn end_blamed_earmarks(&mut self, now: ClusterTime) {
         if self.faults.is_empty() {
             return;

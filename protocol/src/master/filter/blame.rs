@@ -5,7 +5,8 @@
 //! to a place to find out whether it works again. For example, if a task fails on a worker whose disk is full, its
 //! retry goes to another worker, even though the broken one is idle.
 //!
-//! * While its avoidance is `Required`, a retry waits for the best place that exists, even if that place is busy.
+//! * For a limited time after its failure (`must_avoid`), a retry waits for the best place that exists, even if that
+//!   place is busy.
 //! * A failing place gets only probes, as long as another place exists (M11 in `docs/internals/rules.md`).
 //! * While its work is running at a better place, a retry returns to the place of its failure only as a probe. If
 //!   several tasks have failed there, then for a limited time it is enough that a better place exists (M12).
@@ -77,8 +78,8 @@ impl<'a> Blame<'a> {
         }
     }
 
-    /// Returns the records for a task whose earmark has already chosen its worker. Other workers are compared only if
-    /// there were failures.
+    /// Returns the records for a task that has an earmark, so that its worker is already chosen. Other workers are
+    /// compared only if there were failures.
     pub(super) fn collecting(class: TaskClassRef<'a>, candidates: &Candidates<'a>) -> Self {
         let blame = Self::unserved(class, candidates.cluster_view());
         if blame.has_no_failures() { blame } else { Self::new(class, None, candidates).unwrap_or(blame) }
@@ -124,8 +125,8 @@ impl<'a> Blame<'a> {
         })
     }
 
-    /// Returns true if the task could use a worker after the attempts there have ended, and an earmark would not just
-    /// keep GPUs that it avoids.
+    /// Returns true if it makes sense for the task to earmark this worker. The task must be allowed to use the worker
+    /// once the attempts there have ended. And if GPUs are free, it must be allowed to use at least one of them.
     pub(in crate::master) fn may_collect(&self, worker: &Candidate<'_>) -> bool {
         let (free, allows) = (self.free_gpus(worker), |place| self.bar(place, worker).is_none());
         (free == Some(GpuSet::NONE) || places(worker.node, free).any(allows))
@@ -165,8 +166,10 @@ impl<'a> Blame<'a> {
         faults.to_probe.iter().copied().filter(|&worker| self.fault(worker.into()).is_some_and(is_due)).collect()
     }
 
+    /// Returns the rule that keeps the task from this place, if there is one.
     fn bar(&self, place: Site, worker: &Candidate<'_>) -> Option<Bar<'a>> {
         let suspicion = self.suspicion(place);
+        // True if the task itself has failed at this worker.
         let is_return = suspicion.tried > Tried::ByOthers;
         if is_return && self.class.must_avoid && suspicion > self.best {
             return Some(Bar::Required);
@@ -210,6 +213,7 @@ impl<'a> Blame<'a> {
         Some((chosen.last()?.0, chosen.iter().fold(GpuSet::NONE, |all, it| all | it.2)))
     }
 
+    /// Returns the suspicion of the best places of a worker, as if all its GPUs were free.
     fn when_idle(&self, node: NodeId) -> Suspicion {
         self.choose(node, self.all_gpus(node), |_| true).unwrap_or_default().0
     }
@@ -224,6 +228,8 @@ impl<'a> Blame<'a> {
         Some(offer.all - offer.taken - self.cluster.workers[&worker.node].ledger.gpus() - worker.new_gpus)
     }
 
+    /// Returns the time from which this task may be a probe. A task on its last try never is, because the probe could
+    /// end it, and neither is a task that must run in isolation.
     fn next_probe(&self, fault: &FaultRecord) -> Option<ClusterTime> {
         let may_fail = !self.class.requirements.is_last_try || is_on(Bug::ProbesWithLastTry);
         fault.next_probe().filter(|_| may_fail && !self.class.is_isolated)

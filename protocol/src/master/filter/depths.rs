@@ -1,9 +1,10 @@
 //! The filter rule for depths: while parents wait at a worker, it accepts a limited number of tasks of each depth (D40
 //! in `docs/internals/rules.md`).
 //!
-//! A top-level task has the top depth, and a child is one level deeper than its parent. A waiting parent lends its
-//! slot, but still counts against the limit of its own depth. The slot can therefore go to a child but not to the next
-//! parent, and the number of open attempts on a worker is at most its slots times the number of depths.
+//! The *depth* of a task is its nesting level. A task without a parent has `Depth::TOP`, and a child is one level
+//! deeper than its parent. A waiting parent lends its slot, but still counts against the limit of its own depth. The
+//! slot can therefore go to a child but not to the next parent, and the number of open attempts on a worker is at most
+//! its slots times the number of depths.
 //!
 //! No child starves: it competes only with attempts of its own depth, and these either run or wait for deeper tasks.
 //! [`Depth::MAX`] has no limit, because its tasks wait for each other.
@@ -43,6 +44,8 @@ impl DepthRoom {
         let Nesting { per_depth, min_depth, .. } = self.nesting;
         let per_depth = if is_on(Bug::IgnoresDepths) { u32::MAX } else { per_depth };
         let min_depth = if min_depth > Depth::TOP && is_on(Bug::EndsWithoutChildren) { Depth::MAX } else { min_depth };
+        // A depth is closed if it is at its limit, or shallower than `min_depth`. A worker that is ending sets
+        // `min_depth` so that it gets only children. For that comparison, a hook counts as a task without a parent.
         let is_closed = |it: &Depth| it.as_parent() < min_depth || self.loads.0[it.index()] >= per_depth as usize;
         Depths(Depth::bounded().filter(is_closed).map(|depth| 1_u64 << depth.index()).sum())
     }

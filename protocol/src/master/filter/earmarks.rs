@@ -11,7 +11,7 @@ use crate::state::{Requirements, Resources, WorkerOffer};
 use crate::types::{ClusterTime, NodeId, TaskId};
 use crate::waits::{Blocker, Unfit, WaitEnd};
 
-/// The spare resources and the earmarks of a worker, during one placement.
+/// The earmarks of a worker and its *spare* resources, which are neither in use nor reserved, during one placement.
 pub(in crate::master) struct Spare<'a> {
     pub(in crate::master) amounts: Resources,
     earmarks: Vec<Earmark>,
@@ -29,6 +29,8 @@ impl<'a> Spare<'a> {
     }
 
     pub(super) fn check(&self, task: &PlacementRequest<'_>, now: ClusterTime) -> Result<(), Unfit> {
+        // `end` is the time at which the task's time limit would expire. A task without a limit gets a reason of its
+        // own if a short limit would let it pass. The owner of a complete earmark (`Collect`) always passes.
         let passes = |end| self.in_the_way(task.class.requirements, end).next().is_none();
         match task.class.time_limit.map(|limit| now + limit) {
             end if task.purpose == GrantPurpose::Collect || passes(end) => Ok(()),
@@ -92,10 +94,12 @@ impl<'a> Spare<'a> {
         kept
     }
 
+    /// Returns the earmarks that such a task must respect. Some earmarks do not apply to child tasks.
     fn binding(&self, requirements: &Requirements) -> impl Iterator<Item = &Earmark> {
         self.earmarks.iter().filter(move |earmark| earmark.binds(requirements.depth))
     }
 
+    /// Returns the earmarks that such a task could delay, if it runs until `end`.
     fn in_the_way(&self, requirements: &Requirements, end: Option<ClusterTime>) -> impl Iterator<Item = &Earmark> {
         self.binding(requirements).filter(move |earmark| !earmark.lets_pass((end, &requirements.resources)))
     }

@@ -62,8 +62,8 @@ impl Flapping {
         profile: &Profile,
     ) {
         let was_paused = self.paused.remove(&session.node).is_some();
-        // An idle external worker that stops responding counts as having left, because its node ends the session for
-        // it.
+        // For a paused worker, even an orderly end counts as a loss. An idle external worker that stops responding
+        // seems to leave in an orderly way, because its node ends the session for it.
         let Some(process) = WorkerProcess::of(session).filter(|_| is_lost || was_paused) else { return };
         let pause = match self.losses.get(&process) {
             None if self.losses.len() >= MAX_NODES => return,

@@ -3,6 +3,10 @@
 //! Each rule consists of one line in [`Candidates::admit`], one code in [`Unfit`], and one case in
 //! [`Candidates::end_of`], which tells when that reason will stop applying.
 //!
+//! A *placement* is one pass that assigns ready tasks to workers, and a *task class* is a set of tasks that it can
+//! treat alike. A worker's *offer* lists its task types, labels, slots and resources. *Blame* is the record of where
+//! the task and similar tasks have failed. The child modules explain the individual rules.
+//!
 //! # Invariants
 //!
 //! * Every grant has passed [`Candidates::admit`]. The indexes only determine which workers are checked first.
@@ -72,7 +76,8 @@ impl Candidates<'_> {
     /// Returns the rank of a worker for a task, or the first rule that refuses it.
     pub(super) fn admit(&mut self, task: &PlacementRequest<'_>, node: NodeId) -> Result<WorkerRank, Unfit> {
         let (cluster, requirements) = (self.cluster_view(), task.class.requirements);
-        // Prefetched tasks would take every slot that becomes free.
+        // A worker with an earmark prefetches nothing. Prefetched tasks would take every slot that becomes free, and
+        // leave none for the earmark's task.
         let may_prefetch = self.may_prefetch && !cluster.workers.earmarks().has(node);
 
         self.check_offer(requirements, node)?;
@@ -110,7 +115,8 @@ impl Candidates<'_> {
             Unfit::FLAPPING.unless(!self.cluster_view().is_paused_for(node, requirements))?;
             return Unfit::SLOTS_TAKEN.unless(!self.skips_shared || offer.shares.is_empty());
         }
-        // The index has every reachable worker that offers slots and is not drained.
+        // The index has every reachable worker that offers slots and is not drained, so this worker is refused. The
+        // rest only finds the most specific reason.
         if let Some(worker) = workers.get(&node)
             && let Some(session) = &worker.session
         {

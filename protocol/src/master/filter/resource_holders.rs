@@ -89,6 +89,8 @@ impl<'a> ResourceHolders<'a> {
         Cow::Owned(wider)
     }
 
+    /// Returns the margin that a task must leave, or `None` if it needs none. `keeper_room` is the part of the offer
+    /// that a worker sends while resource holders wait there, and `deepest` is the greatest depth among them.
     fn margin(&self, requirements: &Requirements) -> Option<Margin> {
         let room = self
             .offer
@@ -96,6 +98,9 @@ impl<'a> ResourceHolders<'a> {
             .filter(|_| requirements.depth != Depth::MAX && !is_on(Bug::LendsToResourceHolders))?;
         let own = HolderUsage { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
+        // No margin if the task borrows nothing, or is the first holder that is deeper than all waiting ones. Otherwise
+        // it leaves enough for a child if it borrows only from other depths, and everything if it borrows from its
+        // peers. A stall waives the first margin immediately, and the second only once the stall is overdue.
         if self.all.leaves(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {
             None
         } else if peers.leaves(requirements, own) || requirements.depth.as_parent() > room.deepest {

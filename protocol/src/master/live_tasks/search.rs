@@ -12,9 +12,9 @@ use crate::master::order::ReadyTasks;
 use crate::state::{Requirements, WorkerOffer};
 
 impl LiveTasks {
-    /// Returns the ready tasks by task class. It omits isolated suspects, paused kinds, and most tasks that no worker
-    /// with one of these offers can run. If there are very many tenants, it includes only some of them, starting at
-    /// `tenant`.
+    /// Returns the ready tasks by task class. It omits tasks that must run in isolation because they may have killed
+    /// workers, paused kinds, and most tasks that no worker with one of these offers can run. If there are very many
+    /// tenants, it includes only some of them, starting at `tenant`.
     pub(in crate::master) fn ready<'a>(
         &'a self,
         offers: &[&'a WorkerOffer],
@@ -45,8 +45,9 @@ impl LiveTasks {
         visited.filter(|(class, _)| !class.is_isolated && !self.pauses().is_paused(&class.requirements.kind))
     }
 
-    /// Returns one set of requirements for each beginning that [`LiveTasks::ready`] finds only if it is given a
-    /// matching offer.
+    /// Returns one set of requirements for each beginning that needs a matching offer. With few queues,
+    /// [`LiveTasks::ready`] visits them all. With many, it visits only the beginnings of the offers that it is given,
+    /// so the caller uses this list to choose these offers.
     pub(in crate::master) fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
         let seek = move |requirements: Requirements| {
             let begin = TaskClass::plain(requirements);

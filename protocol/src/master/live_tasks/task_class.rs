@@ -5,7 +5,8 @@
 //! class, which avoids that worker.
 //!
 //! A **suspect** is a task under which so many workers have died that it may be the cause. Suspects have classes of
-//! their own, because they are placed in isolation.
+//! their own, because they are placed in isolation. The first part of such a run is the suspect's **trial**: if the
+//! worker dies during it, the suspect is blamed. A **site** is a worker, or some of its GPUs.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -120,6 +121,8 @@ impl Avoidance {
         let Some(failure_history) = failure_history else { return Self::Off };
         let span = TIMEOUT + trial(Some(failure_history));
         if is_suspect(failure_history) {
+            // For one span, a suspect waits for a quiet worker that it does not avoid. For a second span, it waits for
+            // any quiet worker. After that, it stops waiting.
             return match since + span {
                 until if now < until => Self::Required(until),
                 until if now < until + span => Self::Isolated(until + span),

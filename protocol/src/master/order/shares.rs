@@ -19,7 +19,8 @@ use crate::mutants::{Bug, is_on};
 use crate::state::{Requirements, Resources};
 use crate::types::ClusterTime;
 
-/// The sums over all ledgers of the entries that take slots.
+/// The slots and resources that each submitter and tenant holds. They are summed over the *ledgers* of all workers,
+/// which have one entry for each attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct TenantSums {
     /// The sums by kind, and then by submitter.
@@ -82,8 +83,9 @@ impl<'a> FairShares<'a> {
         self.fraction(&self.held(level, requirements), requirements)
     }
 
-    /// Returns true if tasks with `requirements` are running, and one more would give their submitter a larger share
-    /// than the submitter of `rival`. If both have the same submitter, it compares their tenants.
+    /// Returns true if tasks with `requirements` have their fair share already: some are running, and one more would
+    /// give their submitter a larger share than the submitter of `rival`. If both have the same submitter, it compares
+    /// their tenants.
     pub(in crate::master) fn has_enough(&self, requirements: &Requirements, rival: &Requirements) -> bool {
         let level = if requirements.submitter == rival.submitter { ShareLevel::Tenant } else { ShareLevel::Submitter };
         let after_start = |requirements: &Requirements| {

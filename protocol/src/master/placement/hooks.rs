@@ -30,8 +30,8 @@ pub(in crate::master) enum HookSlot {
 }
 
 impl HookSlot {
-    /// Returns true if such a hook may use this slot. A command with resources also competes for them before other
-    /// tasks.
+    /// Returns true if such a hook may use this slot. A hook that runs a command (`EXEC`) uses the extra slot. If it
+    /// asks for resources, it may also take the next slot, so that other tasks do not take these resources first.
     fn suits(self, requirements: &Requirements) -> bool {
         match self {
             Self::Next => requirements.kind != EXEC || !requirements.resources.is_empty(),
@@ -67,7 +67,8 @@ pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: 
 fn find_next_slot<'a>(class: TaskClassRef<'a>, task: TaskId, candidates: &mut Candidates<'a>) -> Option<NodeId> {
     let node = pick(&mut WorkerSearch::new(class, candidates)?, task, std::iter::empty, candidates)?;
     let worker = &candidates.cluster_view().workers[&node];
-    // Endless hooks would otherwise starve the other tasks of a worker with one slot.
+    // One in `AGED_EVERY` grants is left to other tasks. Endless hooks would otherwise starve them on a worker with one
+    // slot.
     let is_turn_of_others = (worker.hooks_in_a_row + 1).is_multiple_of(AGED_EVERY.into());
     (!worker.has_hook() && !is_turn_of_others).then_some(node)
 }

@@ -12,8 +12,9 @@
 //!
 //! # Invariants
 //!
-//! * The reserved amounts shrink only when the margin of a resource holder does (M14). Otherwise, a task that borrows a
-//!   collected GPU would make the earmark release its CPUs.
+//! * The reserved amounts shrink only when the task asks for less, which happens when the margin that it must leave for
+//!   the children of waiting parents shrinks (M14). Otherwise, a task that borrows a collected GPU would make the
+//!   earmark release its CPUs.
 
 use crate::master::ledger::{LedgerEntry, LedgerStage, WorkerLedger};
 use crate::mutants::{Bug, is_on};
@@ -32,8 +33,8 @@ pub(in crate::master) struct Earmark {
     surplus: Resources,
     /// True while the task waits for the permits that it has claimed.
     pub(super) lacks_permits: bool,
-    /// True if the earmark blocks only tasks of the top depth, because its task waits for permits or for parents to
-    /// end. The children of these parents must be able to start.
+    /// True if the earmark blocks only tasks without a parent (`Depth::TOP`), because its task waits for permits or for
+    /// parents to end. The children of these parents must be able to start.
     pub(super) is_weak: bool,
     /// True if all that the task asks for is free.
     pub(super) is_complete: bool,
@@ -61,6 +62,8 @@ impl Earmark {
     pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], forecast: &ResourceForecast<'_>) {
         let ahead: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
         let free = forecast.free(&forecast.used, &ahead);
+        // If the devices are free and time limits show when the rest will be, everything is reserved immediately. Tasks
+        // that end in time can still use it.
         let is_foreseeable = free.covers_devices(asked) && forecast.earliest_with(asked, &ahead).is_some();
         let collected = if is_foreseeable { asked.clone() } else { collected_from(&free, asked) };
         for (name, amount) in asked.iter() {
@@ -70,7 +73,8 @@ impl Earmark {
         self.is_complete = !self.is_weak && free.covers(asked);
         let (time, free_then) = forecast.earliest_with(&self.kept, &ahead).unzip();
         self.latest_start = time;
-        // Lent CPUs are free already, so the end of their lender would count them twice.
+        // A waiting parent lends its CPUs to other tasks, so they count as free already. The forecast would count them
+        // again at the parent's end, so the present free amounts are used instead.
         self.surplus = free_then.filter(|_| forecast.offer.held_by_parents.cpus == 0).unwrap_or(free);
         self.surplus -= &self.kept;
     }
@@ -92,7 +96,8 @@ impl Earmark {
         }
     }
 
-    /// Reduces free amounts to those that a task without a time limit may get at some depth.
+    /// Reduces `free` to the amounts that this earmark leaves to a task without a time limit. A weak earmark reduces
+    /// nothing, because child tasks may ignore it.
     pub(in crate::master) fn withhold(&self, free: &mut Resources) {
         for (name, _) in self.kept.iter().filter(|_| !self.is_weak) {
             free.set(name, free.get(name).min(self.surplus.get(name)));

@@ -9,7 +9,7 @@
 //! idle (M4 in `docs/internals/rules.md`).
 //!
 //! An earmark is **behind parents** if waiting parents hold the resources that it lacks. Their children must be able to
-//! run, so such an earmark is **weak**: it blocks only tasks of the top depth, such as further parents (M5). The
+//! run, so such an earmark is **weak**: it blocks only tasks that have no parent, such as further parents (M5). The
 //! earmark of a task that waits for its permits is weak, too; see `permits`.
 //!
 //! A task under a limit returns its permits while it is behind parents at every worker, because their children may need
@@ -17,6 +17,9 @@
 //! worker for it.
 //!
 //! Earmarks exist only in the master's memory. The next master creates them again before it lets a task overtake.
+//!
+//! The wait of a task is divided into **periods**, which end 10, 20, 40, … minutes after its first earmark. In each
+//! period, the task may earmark one more worker.
 //!
 //! # Invariants
 //!
@@ -39,7 +42,8 @@ use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 /// All earmarks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Earmarks {
-    /// True if earmarked resources count as spare. Until a task has a time limit, no search needs to find them.
+    /// True if earmarked resources count as spare. Only tasks with a time limit may borrow them, so this is false until
+    /// the first such task appears.
     pub(in crate::master) are_spare: bool,
     /// The earmarks of each worker, in their order.
     by_worker: BTreeMap<NodeId, Vec<Earmark>>,
@@ -145,8 +149,8 @@ impl Earmarks {
         self.at(node).find(|earmark| earmark.is_complete).map(|earmark| self.task_of(earmark))
     }
 
-    /// Returns the earmarks that apply at this time. A waiting parent may depend on any task, so a weak earmark is
-    /// suspended in every second period.
+    /// Returns the earmarks that apply at this time. A weak earmark is suspended in every second period, because a
+    /// waiting parent may depend on a task that the earmark blocks, and that would be a deadlock.
     pub(in crate::master) fn in_force(&self, node: NodeId, now: ClusterTime) -> impl Iterator<Item = &Earmark> {
         let period = move |task| period(now.since(self.by_task[&task].since));
         self.at(node).filter(move |it| !it.is_weak || period(it.task).is_multiple_of(2))
@@ -220,6 +224,7 @@ impl Master {
     /// permits, which no placement sees.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
         let (cluster, jobs) = (self.cluster_view(now), self.live_tasks.job_room());
+        // A claimant is next in line for the permits of a limit, and keeps its earmark until it gets them.
         let is_claimant = |WaitingTask { id, requirements, .. }: &WaitingTask| {
             cluster.live_tasks.fresh().priority_of_claimant(*id).is_some()
                 && cluster.workers.earmarks().lacks_permits(*id)

@@ -57,6 +57,7 @@ impl<'a> Overtaking<'a> {
         if larger.len() < left || larger.contains_key(&next.task) {
             return false;
         }
+        // All places are taken if at least `left` of the larger members could ever start.
         let last =
             larger.into_iter().filter(|(_, requirements)| cluster.can_collect_anywhere(requirements)).nth(left - 1);
         self.kept_places.extend(last.map(|member| (job, member)));
@@ -77,12 +78,15 @@ impl<'a> Overtaking<'a> {
             return false;
         }
         let offer = cluster.workers.offers().offer(node).expect("the worker was picked");
+        // An earmark that waits for parents to end would block only tasks without a parent.
         let binds =
             |larger: &Resources| next.class.requirements.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
         for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
             let (id, priority, requirements) = (passed.task, passed.priority, passed.class.requirements);
             let worker = candidates.examine(node);
             let wanted = worker.resource_holders.with_margin(requirements);
+            // The larger task earmarks the worker if `next` would take what it lacks, if it could start here later, and
+            // if it may have another earmark: one per placement, within its job's limit and within its fair share.
             if offer.resources.covers(&requirements.resources)
                 && worker.spare.is_contested(&worker.free, (id, wanted.as_ref()), next.class.requirements)
                 && cluster.can_collect(node, requirements)

@@ -2,8 +2,8 @@
 //!
 //! A task under a limit gets its permits before it gets a worker. The master reports each task that has found no worker
 //! although other tasks could use its permits, so that the state can pass the permits on. This is called *passing over*
-//! the task. If that task finds resources while the other tasks have the permits, the master earmarks the resources for
-//! it.
+//! the task. The task then has a *claim*: it is next in line for the permits. If it finds resources while the other
+//! tasks have the permits, the log rejects its grant, and the master earmarks the resources for it.
 
 use std::collections::BTreeSet;
 
@@ -28,6 +28,7 @@ impl Master {
     /// tasks could use.
     pub(in crate::master) fn propose_passing_over(&mut self, commands: &mut Vec<Command>) {
         let PassedOver { proposed, is_current } = &mut self.passed_over;
+        // The contested tasks hold permits that other tasks could use.
         let Some(contested) = self.live_tasks.fresh().contested() else {
             if !proposed.is_empty() {
                 proposed.clear();

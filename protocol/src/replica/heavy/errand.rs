@@ -27,7 +27,7 @@ pub(super) enum ErrandWork {
     FreeState(Box<State>),
 }
 
-/// A heavy entry, with the new state and the other results of applying it.
+/// A heavy entry (one that takes long to apply), with the new state and the other results of applying it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct AppliedEntry {
     pub(super) id: LogId,
@@ -36,10 +36,11 @@ pub struct AppliedEntry {
     pub(super) history: ChangeHistory,
     /// One response for each command.
     pub(super) answers: Vec<Answer>,
+    /// The events for the event history.
     pub(super) events: Vec<Fact>,
-    /// All changes in their order, for the monitor.
+    /// All changes in their order, for the monitor that checks the cluster's invariants.
     pub(super) changes: Vec<ClusterChange>,
-    /// The changes other than key changes, which go to `history`.
+    /// The changes other than key changes. The key changes go to `history` instead.
     pub(super) changes_beside_keys: Vec<ClusterChange>,
     /// The changed keys, sorted.
     pub(super) keys: Vec<Arc<str>>,

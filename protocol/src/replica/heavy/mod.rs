@@ -3,10 +3,11 @@
 //! An entry is *heavy* if it changes so many records that applying it would delay heartbeats. An example is the end of
 //! a session that owns very many keys.
 //!
-//! 1. The replica adds up the costs of the entries that it applies in one step. The entry with which the sum exceeds
-//!    the limit is heavy. So a long series of ordinary entries is interrupted, too.
+//! 1. The replica adds up the *costs* of the entries that it applies in one step, measured in changed records. The
+//!    entry with which the sum exceeds the limit is heavy. So a long series of ordinary entries is interrupted, too.
 //! 2. Consensus counts that entry and all later ones as not applied. It still replicates, commits and votes.
-//! 3. An [`Errand`] applies the entry to a copy of the state. Meanwhile the leader proposes only urgent commands.
+//! 3. An [`Errand`], a computation on another thread, applies the entry to a copy of the state. Meanwhile the leader
+//!    proposes only urgent commands, such as renewals and decisions of the master.
 //! 4. The replica adopts the copy in one step, and continues with the next entry. Another errand frees the old state.
 //!
 //! # Invariants
@@ -41,7 +42,7 @@ pub(super) struct Heavy {
     errands: Vec<Errand>,
     /// The result for the next entry, during the step in which it arrives.
     applied: Option<Box<AppliedEntry>>,
-    /// The contexts of reads that consensus has confirmed in the step that reached the heavy entry.
+    /// The numbers (contexts) of the reads that consensus has confirmed in the step that reached the heavy entry.
     reads: Vec<u64>,
 }
 
@@ -105,8 +106,9 @@ impl Replica {
         self.step_consensus(now, consensus::Input::Tick, effects);
         for context in reads {
             let Some(question) = self.reads.get(&context) else { continue };
-            // A leader proposes little during a pause, so it catches up. A follower might hold the read again and
-            // again.
+            // Repeat the held read. A leader proposes little while applying is paused, so it soon catches up. A
+            // follower that is behind another heavy entry might hold the read again and again, so it refuses the read,
+            // and the client tries elsewhere.
             let has_caught_up = !self.consensus.is_applying_paused();
             if self.consensus.role() == Role::Leader || (has_caught_up && self.reads_here(&question.query)) {
                 self.step_consensus(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);

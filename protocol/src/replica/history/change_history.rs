@@ -64,6 +64,7 @@ impl ChangeHistory {
         }
         let begin = self.changes.partition_point(|change| change.revision <= watch.after);
         let mut told = Changes { changes: Vec::new(), next: watch.after.max(newest) };
+        // `whole` is the number of collected changes before the present revision. The response may be cut only there.
         let (mut bytes, mut whole) = (0, 0);
         for change in self.changes.range(begin..).filter(|change| change.key.starts_with(&watch.prefix)) {
             let is_same = told.changes.last().is_some_and(|last| last.revision == change.revision);
@@ -80,8 +81,8 @@ impl ChangeHistory {
             }
             told.changes.push(change.clone());
         }
-        // A transaction that opens access lists reveals values that it does not contain, so the size of the transaction
-        // does not bound the size of its changes.
+        // A ZooKeeper transaction that relaxes access control lists makes existing values visible to watches. It does
+        // not contain these values, so the size of the transaction does not bound the size of its changes.
         let is_too_large = bytes > MAX_ANSWER && told.changes.iter().map(encoded_len).sum::<usize>() > MAX_ANSWER;
         if is_too_large { Err(told.changes[0].revision) } else { Ok(told) }
     }

@@ -9,7 +9,8 @@
 //!
 //! * Each event has a greater id than those before it.
 //! * No event after `dropped` was dropped.
-//! * No event is about an erased task (D48 in `docs/internals/rules.md`). Its removal leaves no gap.
+//! * No event is about an erased task (D48 in `docs/internals/rules.md`). The removal of such an event is not reported
+//!   to clients as a gap.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Bound;
@@ -31,7 +32,8 @@ pub(in crate::replica) struct EventHistory {
     dropped: EventId,
     /// True if there are events since the last call of [`EventHistory::take_news`].
     has_news: bool,
-    /// The number of erased ranges whose events are removed.
+    /// The state's count of erased ranges of task ids at the last removal of their events. A change shows a new
+    /// erasure.
     erased_ranges: u64,
 }
 
@@ -128,6 +130,8 @@ impl EventHistory {
     /// Adds an event at the present place in the log, and drops the oldest one of its class if there are too many.
     pub(in crate::replica) fn record(&mut self, at: Nanos, time: ClusterTime, fact: Fact) {
         let Fact { class, name, node, subject, task, scope, predicate } = fact;
+        // An id has the index of the log entry, the number of the event within that entry (`place`), and a counter for
+        // the observations that follow it (`seen`). So events from the log have the same ids on all nodes.
         let EventId { entry, place, seen } = self.position;
         let id = match class {
             EventClass::Observed => EventId { entry, place, seen: seen.saturating_add(1) },

@@ -4,8 +4,8 @@
 //! # Invariants
 //!
 //! * No entry is written for an event, and a successful task causes none.
-//! * An event about a task, a schedule or a kind has its name as the scope. So clients with another prefix do not see
-//!   it.
+//! * An event about a task, a schedule or a task type has a *scope*: the name of the task type or the schedule. A
+//!   client whose token is restricted to a prefix sees the event only if the scope begins with that prefix.
 
 use std::collections::BTreeSet;
 
@@ -93,7 +93,8 @@ impl Replica {
         self.observe(Fact::observed("node.suspected", "does not answer, so it is suspected to have failed").node(node));
     }
 
-    /// Records that the link to a node broke. Links to other processes come and go.
+    /// Records that the link to a node with a session broke. The links of other processes, such as clients, end
+    /// routinely, and cause no event.
     pub(in crate::replica) fn observe_broken_link(&mut self, node: NodeId) {
         if self.state.session_run(node).is_some() {
             self.observe(Fact::observed("link.lost", "is no longer linked to the node that reports this").node(node));
@@ -190,7 +191,8 @@ fn task_end(state: &State, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
 /// Returns the event for the end of a node's session.
 fn node_end(command: &Command) -> Fact {
     match command {
-        // A goodbye names a bounded range of attempts. Only a proof of death covers all of them.
+        // `begun` has the attempts that may have started. A node's leave message names a bounded range of them. The
+        // master uses the maximum only if it has proof that the process has died.
         Command::Master(MasterCommand::EndNode { begun, .. }) if begun.through < Fence(u64::MAX) => {
             Fact::rare("node.left", "left the cluster")
         }
@@ -241,6 +243,7 @@ fn order(command: &Command, answer: &Answer) -> Option<Fact> {
     let Command::Client { operation, .. } = command else { return None };
     match (operation, answer) {
         (Operation::Schedule(ScheduleOperation::Tick { name, expected, ticks, next }), Answer::Submitted(_))
+            // The schedule has moved past its expected time without a task for that time.
             if next > expected && ticks.first() != Some(expected) =>
         {
             let fact = Fact::frequent("schedule.missed", "submitted no task, because the scheduled time was missed");

@@ -25,7 +25,8 @@ use crate::types::NodeId;
 pub enum TaskNews {
     /// A task has ended.
     Ended(EndedTask),
-    /// The ends up to this mark will not be reported, for example because a snapshot has replaced their entries.
+    /// The ends up to the serial number in this mark will not be reported, for example because a snapshot has replaced
+    /// their entries.
     Skipped(Mark, GapCause),
     /// A client searches.
     Asked(Box<HistoryQuestion>),

@@ -7,8 +7,9 @@
 //! # Invariants
 //!
 //! * The changes are complete and in order, unless the news says that some are missing.
-//! * The news of a step must reach the server before the messages of that step leave the node. Otherwise a write could
-//!   be acknowledged while the lease still vouches for an older copy (K6 in `docs/internals/rules.md`).
+//! * The news of a step must reach the server before the messages of that step leave the node. On the leader, the
+//!   server answers reads from its copy for as long as the leader's lease lasts. Otherwise it could serve an older copy
+//!   after a write was acknowledged (K6 in `docs/internals/rules.md`).
 
 use crate::replica::Replica;
 use crate::state::{ClusterChange, Tree, TreeChange};

@@ -12,8 +12,8 @@ use crate::types::{Index, Nanos};
 /// The erasures that are still in this node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct ErasureCut {
-    /// The number of erased ranges after the last entry. It begins at zero, so a restart repeats the last cut, which a
-    /// crash may have prevented.
+    /// The state's count of erased ranges of task ids after the last entry. A change shows a new erasure. It begins at
+    /// zero, so a restart repeats the last cut, which a crash may have prevented.
     ranges: u64,
     /// The entry of the last erasure, and the time at which a snapshot is due.
     pending: Option<(Index, Nanos)>,
@@ -50,8 +50,8 @@ impl ErasureCut {
     }
 }
 
-/// The time from an erasure to its snapshot. Many erasures can share one snapshot, and 15 seconds remain to write it
-/// within a minute.
+/// The time from an erasure to its snapshot. Many erasures can share one snapshot. The data should be gone within a
+/// minute, which leaves 15 seconds to write the snapshot.
 const DELAY: Duration = Duration::from_secs(45);
 
 #[cfg(test)]

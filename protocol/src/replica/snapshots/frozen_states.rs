@@ -2,7 +2,7 @@
 //! Backups are made in this way.
 //!
 //! The replica freezes a copy, which shares all unchanged parts with the live state. It encodes each chunk when that is
-//! requested, so the image is never held as a whole.
+//! requested, so the *image*, the encoded state, is never held as a whole.
 //!
 //! # Invariants
 //!
@@ -110,7 +110,7 @@ struct ImageCursor {
     state: State,
     /// The number of chunks that were read.
     read: u32,
-    /// The chunk that was read last, because its response may have been lost. `None` after the last one.
+    /// The chunk that was read last. It is kept because its response may have been lost. `None` after the last chunk.
     latest: Option<Bytes>,
     /// The chunks that follow.
     rest: Box<dyn Iterator<Item = Bytes> + Send>,
@@ -128,7 +128,7 @@ impl ImageCursor {
             self.latest = self.rest.next();
             self.read = self.read.saturating_add(1);
             if self.latest.is_none() {
-                // Only this last response may still be repeated.
+                // The image has ended, so free the state. Only this last, empty response may still be repeated.
                 self.state = State::default();
                 self.rest = Box::new(std::iter::empty());
             }

@@ -57,8 +57,9 @@ impl Replica {
         }
     }
 
-    /// Shortens the log after a snapshot has become durable. The log keeps the entries that trail this snapshot, and
-    /// all after the images that other nodes still fetch.
+    /// Shortens the log after a snapshot has become durable. The log keeps some entries before the end of this
+    /// snapshot, so that a follower that is slightly behind needs no snapshot. It also keeps all entries after the
+    /// images that other nodes still fetch.
     fn on_saved(&mut self, now: Nanos, meta: SnapMeta, effects: &mut Effects) {
         let fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
         let behind = fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
@@ -78,7 +79,8 @@ impl Replica {
         self.consensus.entries(first..=last).iter().rev().take_while(fits).count() as u64
     }
 
-    /// Installs a received image as soon as no snapshot of this node is being written, and no heavy entry applied.
+    /// Installs a received image as soon as no snapshot of this node is being written, and no heavy entry is being
+    /// applied.
     pub(in crate::replica) fn install(&mut self, now: Nanos, effects: &mut Effects) {
         let is_busy = self.consensus.is_installing() || self.consensus.is_applying_paused();
         let Some(meta) = self.local_snapshots.ready().filter(|_| !is_busy).cloned() else {
@@ -94,7 +96,8 @@ impl Replica {
 
     /// Writes a snapshot when enough has been applied since the last one.
     pub(in crate::replica) fn save(&mut self, now: Nanos, effects: &mut Effects) {
-        // The thresholds only rise below, so most steps need not compute the size of the state.
+        // The code below only raises the thresholds. So check the plain ones first, and most steps need not compute the
+        // size of the state.
         if !self.local_snapshots.should_save(self.compaction) {
             return;
         }

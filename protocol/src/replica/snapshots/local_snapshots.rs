@@ -4,7 +4,8 @@
 //! A follower that lacks entries which the leader has already removed must fetch the leader's snapshot. It asks for a
 //! few chunks at a time. It gives each chunk to its store and to a decoder, so it holds the whole state when the last
 //! chunk is *staged*, that is, written to disk. Lost chunks are requested again. While chunks arrive, the receiver
-//! continues with the image that it has begun, even if newer ones are named. Otherwise, it might never complete one.
+//! continues with the image that it has begun, even if the leader announces (*names*) newer ones. Otherwise, it might
+//! never complete one.
 //!
 //! # Invariants
 //!
@@ -41,7 +42,7 @@ pub(in crate::replica) struct LocalSnapshots {
     installing: Option<(SnapMeta, Box<State>)>,
     /// The node's own snapshot that the store is writing.
     saving: Option<SnapMeta>,
-    /// Entries and bytes that were applied since the last snapshot.
+    /// The number of entries, and the number of bytes, that were applied since the last snapshot.
     since: (u64, u64),
     /// True if the next snapshot does not wait for the thresholds.
     is_urgent: bool,
@@ -258,6 +259,7 @@ impl LocalSnapshots {
 
     fn ask(&mut self, now: Nanos, effects: &mut Effects) {
         let Some(fetch) = &mut self.fetch else { return };
+        // Only the first chunk is requested until it has revealed the number of chunks.
         let end = fetch.count.map_or(1, |count| count.min(fetch.staged + WANTED_MAX));
         for place in fetch.asked..end {
             if !fetch.early.contains_key(&place) {

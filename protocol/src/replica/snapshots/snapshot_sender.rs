@@ -1,8 +1,10 @@
-//! Images that this node sends to others, and how long it keeps them.
+//! Images that this node sends to others, and how long it keeps them. An *image* is the encoded state of a snapshot,
+//! divided into chunks. It is identified by the last log entry that it covers.
 //!
 //! The sender answers requests for chunks. It records how many chunks its store is reading for each peer, and which
-//! image each peer received a chunk of last. An image is useless to a peer if the log after it was removed. So the log
-//! waits for active fetches. The store also keeps an image that is being fetched when a newer one replaces it.
+//! image each peer received a chunk of last. An image is useless to a peer if the log after it was removed. So the node
+//! keeps these entries while a fetch is active. The store also keeps an image that is being fetched when a newer one
+//! replaces it.
 //!
 //! # Invariants
 //!

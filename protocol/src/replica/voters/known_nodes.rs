@@ -9,6 +9,10 @@
 //! has been silent. After `replace_after`, the voter counts as *lost*, and the policy chooses a replacement among the
 //! linked members.
 //!
+//! The *policy* is the pure function that chooses the next change. The *shortlist* limits the members that one check
+//! looks at, and *probation* records how well nodes keep up. The roster's `preferred` nodes are those to which an
+//! operator has promised a vote. A *run* is one incarnation of a node.
+//!
 //! # Invariants
 //!
 //! * The voters change only after a majority of the old and of the new ones has answered a message that was sent after
@@ -70,7 +74,7 @@ pub(in crate::replica) struct KnownNodes {
     decided: Option<(Nanos, BTreeSet<NodeId>)>,
     /// The time of the next check.
     check_at: Nanos,
-    /// True if this leadership was offered to a transfer target.
+    /// True if this leader has already tried to transfer its leadership because it is to lose its vote.
     has_offered: bool,
     /// The condition that the next step waits for, in words.
     waits_for: Option<String>,
@@ -239,7 +243,8 @@ impl KnownNodes {
         let lost = self.lost(now, &facts, state.roster());
         let roster = &self.inherited(state.roster());
         let stable = self.probation.stable(now, self.profile, &facts.learners & &facts.heard);
-        // A voter that is silent may only be frozen, with a link that has not broken yet.
+        // A lost node counts as unreliable if it failed although it was reachable. For a voter, the link alone does not
+        // show that: a silent voter may just be frozen, with a link that has not broken yet.
         let has_failed = |node: &NodeId| {
             self.links.contains_key(node) && (facts.answering.contains(node) || facts.learners.contains(node))
         };
@@ -393,7 +398,8 @@ impl KnownNodes {
             let is_current = self.linked_run(node).is_none_or(|run| state.session_run(node) == Some(run));
             let offer = state.announced_by(node).filter(|_| is_current);
             facts.zones.extend(offer.map(|offer| (node, offer.zone())));
-            // A learner without a session may have restarted with other settings.
+            // A learner that is ready for a vote but has no session is barred, too: it may have restarted with
+            // `--never-vote`.
             let is_due = facts.learners.contains(&node) && facts.caught_up.contains(&node);
             if offer.map_or(is_due && facts.heard.contains(&node), |offer| offer.never_votes) {
                 facts.barred.insert(node);
@@ -427,7 +433,7 @@ impl KnownNodes {
         for &node in members.difference(&facts.heard) {
             let since = *self.silent.entry(node).or_insert(now);
             // A learner that is dropped too early can become one again. A voter gets more time, and so does a node with
-            // a slow disk.
+            // a slow disk. But a silent voter gets the short timeout if a replacement for it has appeared.
             let is_worth_more = facts.voters.contains(&node) || facts.answering.contains(&node);
             let is_silent = !facts.answering.contains(&node);
             let is_short = !is_worth_more || is_silent && self.has_newcomer(node, since, facts, roster);

@@ -120,8 +120,12 @@ pub(in crate::replica) fn next(view: &PolicyView<'_>) -> NextChange {
     if moves_votes && has_majority(view, view.voters) && has_majority(view, &voters) {
         // If no present voter keeps its vote, there is no transfer target, and the leader leaves last.
         let has_transfer_target = view.voters.intersection(&voters).any(|node| view.heard.contains(node));
-        let goes = !voters.contains(&view.leader) && has_transfer_target;
-        return if goes { NextChange::HandOver { voters, learners } } else { NextChange::Change { voters, learners } };
+        let transfers_first = !voters.contains(&view.leader) && has_transfer_target;
+        return if transfers_first {
+            NextChange::HandOver { voters, learners }
+        } else {
+            NextChange::Change { voters, learners }
+        };
     }
     // The learners may change in the meantime.
     let learners = if moves_votes { seats.learners(view, view.voters) } else { learners };
@@ -200,17 +204,19 @@ impl Seats {
     fn waits_for_another_learner(&self, view: &PolicyView<'_>) -> bool {
         let count = self.staying.len() + self.ready.len();
         let is_growth = self.staying.len() == view.voters.len() && !self.ready.is_empty();
-        let comes = self.catching_up.iter().any(|node| view.heard.contains(node));
-        let is_trap = count == 2 && view.roster.target > 2 && self.ready.is_disjoint(&view.roster.preferred);
-        is_growth && (is_trap || comes && count.is_multiple_of(2))
+        let is_another_coming = self.catching_up.iter().any(|node| view.heard.contains(node));
+        let is_risky_pair = count == 2 && view.roster.target > 2 && self.ready.is_disjoint(&view.roster.preferred);
+        is_growth && (is_risky_pair || is_another_coming && count.is_multiple_of(2))
     }
 
     /// Returns the voters after the next change.
     fn voters(&self, view: &PolicyView<'_>) -> BTreeSet<NodeId> {
         let mut voters: BTreeSet<NodeId> = self.staying.union(&self.ready).copied().collect();
+        // The leaving voters that no ready learner replaces in this step. As many of them as the target allows keep
+        // their votes for the time being.
         let leaving_later = (view.voters.len() - self.staying.len()).saturating_sub(self.ready.len());
         let mut unfilled = usize::from(view.roster.target).saturating_sub(voters.len()).min(leaving_later);
-        let comes = !self.catching_up.is_empty() || !self.recruited.is_empty();
+        let is_another_coming = !self.catching_up.is_empty() || !self.recruited.is_empty();
         let excluded = |node: &NodeId| view.roster.excluded.contains(node);
         let mut leaving: Vec<NodeId> = view.voters.difference(&self.staying).copied().collect();
         // Voters that can still answer keep their votes first.
@@ -218,7 +224,7 @@ impl Seats {
         for node in leaving {
             // Without a successor, a lost voter keeps its vote, because it may return. So does a barred one, because
             // the quorum may need it. An excluded one leaves.
-            if unfilled > 0 && (comes || !excluded(&node)) {
+            if unfilled > 0 && (is_another_coming || !excluded(&node)) {
                 voters.insert(node);
                 unfilled -= 1;
             }

@@ -9,7 +9,8 @@ use std::time::Duration;
 use crate::profile::Profile;
 use crate::types::{Nanos, NodeId};
 
-/// The recent conduct of learners and of nodes that were given up.
+/// The recent behaviour of learners, and of nodes that the leader has *given up*, that is, counted as lost. A node
+/// *keeps up* while it responds and accepts the entries that it is sent.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Probation {
     /// The time since which each learner keeps up.
@@ -40,7 +41,7 @@ impl Probation {
     }
 }
 
-/// The time for which a learner must keep up, in sessions: 12 s with the profile `lan`.
+/// The time for which a learner must keep up, as a multiple of a session's time to live: 12 s with the profile `lan`.
 const STABLE_SESSIONS: u32 = 4;
 
 /// The time for which a failure counts. Each new attempt to make the node a voter may cost a snapshot.

@@ -31,8 +31,8 @@ pub(in crate::replica) struct AnnouncedMaster {
 }
 
 impl Replica {
-    /// Keeps this node out of the voters of a new cluster. The leader of an existing one reads the node's offer
-    /// instead.
+    /// Keeps this node out of the voters of a new cluster. In an existing cluster, the leader finds the same setting in
+    /// the node's session instead.
     pub fn never_vote(&mut self) {
         self.founding.never_vote();
     }
@@ -155,7 +155,9 @@ impl Replica {
 
     /// Returns true if this node belongs to a cluster but has no place in the log. Its own state is then empty or old.
     pub(in crate::replica) fn is_outside(&self) -> bool {
-        // The announcement of a master counts only while it is repeated and no leader sends entries to this node.
+        // A removed node may still find itself in its old configuration. It is *overtaken* if the master of a newer
+        // epoch announces itself, which a master does only to nodes without the log. That announcement counts only
+        // while it is repeated and no leader sends entries to this node.
         let leads = |master: AnnouncedMaster| master.epoch > self.consensus.epoch() && self.is_heard(master, self.now);
         let is_overtaken = || !self.consensus.is_fresh(self.now) && self.known_master.is_some_and(leads);
         self.consensus.is_founded() && (self.part() == Part::Outside || is_overtaken())

@@ -70,8 +70,8 @@ impl Replica {
     }
 
     fn end_roll_call(&mut self, now: Nanos, RollCall { waiter, mut view, since }: RollCall, effects: &mut Effects) {
-        // A node that asks whether it was promised a vote may be the successor of the node to which the vote was
-        // promised.
+        // An operator may have promised a vote to a node that another one has replaced since. Show the promise under
+        // the id of that successor, which may be the node that asks.
         view.roster.preferred = self.known_nodes.inherited(&view.roster).preferred;
         (view.seats, view.waits_for) = self.known_nodes.seats(
             now,

@@ -22,7 +22,8 @@ impl Shortlist {
         self.circle(links).take(WINDOW).chain(self.kept.iter().copied())
     }
 
-    /// Moves the window, and keeps the first of these nodes from each zone in turn.
+    /// Moves the window on, and keeps `KEPT` of these nodes: the best one of each zone, then the second best of each
+    /// zone, and so on.
     pub(super) fn advance<'a, T>(
         &mut self,
         links: &BTreeMap<NodeId, T>,

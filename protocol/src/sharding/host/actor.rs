@@ -4,6 +4,10 @@
 //! queued messages one at a time, and is stopped when it is idle or its shard moves. If it fails, the next instance
 //! continues with the queue. A batch is *settled* when the host has told its sender what has become of its messages.
 //!
+//! A *call* is a message whose sender waits for a reply, and a *cast* is one without a reply. The *depth* of a call
+//! counts the handlers that wait for it; `shard` explains how a revoked shard uses it. A fencing token is *spent* when
+//! an instance that had it has failed, and the next instance waits for a new one.
+//!
 //! # Invariants
 //!
 //! * An instance has at most one message at a time. All others stay in the queue, which outlives the instance.
@@ -83,8 +87,9 @@ impl HostedActor {
         self.instance.is_some()
     }
 
-    /// Returns true if a batch of this sender is unsettled. The sender may have given it up and sent the next one,
-    /// which must not take turns with it.
+    /// Returns true if a batch of this sender is unsettled. The sender may have given that batch up and sent the next
+    /// one. The host must refuse the new one, because the messages of the two would otherwise alternate and lose their
+    /// order.
     pub(super) fn has_batch_of(&self, sender: Endpoint) -> bool {
         self.batches().any(|batch| batch.from == sender)
     }
@@ -140,6 +145,8 @@ impl HostedActor {
         let may_start = !cx.shard.is_token_spent && self.retry_at().is_none_or(|at| at <= cx.now);
         let is_idle = matches!(self.instance, Some(InstanceRecord { phase: InstancePhase::Idle, .. }));
         if let Some(revoked_at) = cx.shard.revoked_at {
+            // The shard is moving. A batch stays only if it can still run here, and if the shard still takes it or the
+            // sender could not send its remainder again. All other batches go back to their senders.
             let can_run = (is_idle || may_start) && cx.now.since(revoked_at) < cx.settings.stop_timeout;
             let stays = |batch: &QueuedBatch, shard: &HostedShard| {
                 shard.takes(batch.depth, own_depth) || !batch.is_returnable()
@@ -201,6 +208,8 @@ impl HostedActor {
         cx.shard.remove_instance(instance.depth);
         let has_failed = end != InstanceEnd::Orderly && !is_on(Bug::KeepsSpentTokens);
         cx.shard.is_token_spent |= has_failed && instance.token == cx.shard.token;
+        // The rest handles a failed start: an instance that has ended before its first message, although messages wait
+        // and the host has not stopped it for a move.
         if instance.has_taken_message
             || self.queue.is_empty()
             || cx.shard.revoked_at.is_some() && end == InstanceEnd::Orderly

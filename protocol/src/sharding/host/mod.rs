@@ -3,12 +3,18 @@
 //! This file tracks the grants of shards, and accepts or rejects batches. `actor` decides what happens to each key, and
 //! the module `sharding` describes the path of a message.
 //!
+//! A *grant* gives this host one shard, and its *fence* identifies it. The session's *holding* is the list of all its
+//! grants. An *instance* is one run of a key's actor. A batch is *settled* when its sender has been told what became of
+//! its messages. The *depth* of a call counts the handlers that wait for it, and a fencing token is *spent* when an
+//! instance that had it has failed; see `shard`.
+//!
 //! # Invariants
 //!
 //! * An instance starts only under a grant that the host has not released, and only when the key's previous instance
 //!   has ended.
 //! * An instance that has not stopped within the stop timeout is killed, so no actor holds up its shard forever.
-//! * The unsettled batches take at most [`ACTOR_BYTES`] for one actor, and [`TOTAL_BYTES`] and two reserves in all.
+//! * The unsettled batches take at most [`ACTOR_BYTES`] for one actor, and for all actors [`TOTAL_BYTES`] plus twice
+//!   `RESERVE_BYTES`.
 
 mod actor;
 mod queue;
@@ -54,6 +60,8 @@ pub struct ShardHost {
     trouble: Option<(Arc<str>, Trouble)>,
     orders: Vec<ShardHostOrder>,
     released: Vec<Fence>,
+    /// True if a token was spent. The host then writes a release, even an empty one, because the new revision of its
+    /// holding becomes the next token.
     needs_revision: bool,
 }
 
@@ -147,7 +155,8 @@ impl ShardHost {
         self.responses.any_is_open()
     }
 
-    /// Returns true if no batch is left that the host would refuse now.
+    /// Returns true if the host has finished all queued batches that count as new work during a
+    /// shutdown, which begins with `ShardHostInput::Quiesce`.
     #[must_use]
     pub fn has_quiesced(&self) -> bool {
         let mut batches = self.actors.values().flat_map(HostedActor::batches);

@@ -14,10 +14,12 @@ pub(super) struct QueuedBatch {
     pub(super) id: u64,
     /// The size of all its messages, in bytes.
     pub(super) size: usize,
+    /// The number of nested handlers that wait for it; see `shard`.
     pub(super) depth: u8,
     /// True if the sender uses the older protocol: it can only send the whole batch again, and cannot read the newer
     /// responses.
     is_indivisible: bool,
+    /// The number of messages with which it arrived.
     len: usize,
     waiting: VecDeque<WaitingMessage>,
     failed: Vec<(u64, DeliveryFailure)>,
@@ -94,7 +96,8 @@ impl QueuedBatch {
         self.failed[first..].iter().map(readable).collect()
     }
 
-    /// Returns the response that tells the sender what has become of each message.
+    /// Returns the response that tells the sender what has become of each message. `is_moving` is true if the shard is
+    /// moving to another host. An untouched batch gets a plain `Retry`, unless the sender can be told about the move.
     pub(super) fn settle(self, is_moving: bool) -> Response {
         match self.waiting.front() {
             None if self.failed.is_empty() => Response::Handled(self.id),

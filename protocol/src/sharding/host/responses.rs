@@ -1,4 +1,7 @@
 //! The responses that a host owes to its senders, and those that are ready to be sent.
+//!
+//! A sender numbers its requests and messages from one counter. A batch is *open*, or unsettled, until the host has
+//! reported what became of its messages, and a call is open until it has its reply.
 
 use std::collections::BTreeMap;
 use std::mem;

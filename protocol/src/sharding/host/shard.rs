@@ -6,10 +6,11 @@
 //!
 //! Every call therefore has a *depth*: zero if it comes from outside of an actor, and otherwise one more than the
 //! message whose handler makes it. A revoked shard takes a call only if the call is deeper than the message of one of
-//! its running instances. The least depth in the shard then never falls, and rises when its oldest handlers have
-//! returned, so the shard becomes empty. And a handler only ever waits for a shard whose instances are all deeper than
-//! itself, so shards alone form no cycle. A cycle through a busy actor ends because a sender raises the depth of a call
-//! that keeps being refused (H20 in `docs/internals/rules.md`).
+//! its running instances. This has two effects. First, the shard becomes empty: no new instance is as shallow as its
+//! shallowest ones, so its least depth rises whenever those return. Second, moving shards cannot wait for each other in
+//! a cycle: a handler is refused only by a shard whose instances are all deeper than itself. A cycle can still pass
+//! through an actor that is busy with another message. It ends because a sender raises the depth of a call that keeps
+//! being refused (H20 in `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 

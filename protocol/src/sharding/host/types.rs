@@ -1,4 +1,8 @@
 //! The settings, inputs and orders of a host.
+//!
+//! The *host* runs the sharded actors of one kind on a node, and its *driver* carries out its orders. An *instance* is
+//! one run of a key's actor. A *grant* gives the host one shard, and the *holding* lists all its grants. The *depth* of
+//! a call counts the handlers that wait for it.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -18,7 +18,8 @@ use crate::types::Nanos;
 pub(super) struct LaneTotals {
     pub(super) bytes: usize,
     pub(super) messages: usize,
-    /// The id of the last message that a shutdown waits for. `marked_messages` counts these messages.
+    /// The id of the last message that a shutdown waits for. `marked_messages` counts the remaining messages up to that
+    /// id.
     pub(super) mark: u64,
     pub(super) marked_messages: usize,
 }
@@ -67,14 +68,16 @@ impl KeyLane {
 
     /// Returns the greatest depth of its calls. The messages in front of a call hold it up, so they share its depth.
     ///
-    /// The depth grows while the lane is stalled. A deeper handler may be waiting for the busy actor that has made the
-    /// call, and may itself hold up the shard that refuses it.
+    /// The depth grows while the lane is stalled. That breaks a deadlock: a moving shard refuses this call because its
+    /// own handlers are deeper, while one of these handlers waits for the busy actor that has made the call.
     pub(super) fn depth(&self, now: Nanos) -> u8 {
         let Some((depth, _)) = self.nested_calls.last_key_value() else { return 0 };
         let stalled = now.since(self.nested_since);
         depth.saturating_add(u8::try_from(stalled.as_millis() / WAIT_PER_DEPTH.as_millis()).unwrap_or(u8::MAX))
     }
 
+    /// Returns true if a message must fail. A call fails at its deadline. A message without a caller waits beyond its
+    /// deadline while the lane makes progress.
     pub(super) fn has_expired(&self, buffered: &Buffered, now: Nanos) -> bool {
         let is_progressing = self.is_in_flight || self.progressed.is_some_and(|at| now.since(at) < CAST_TIMEOUT);
         buffered.deadline <= now && (buffered.message.is_call || !is_progressing)

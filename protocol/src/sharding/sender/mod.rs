@@ -4,6 +4,10 @@
 //! per second, a *review* expires the messages that have waited too long, and asks the hosts about the batches that
 //! they have not settled. The module `sharding` describes the whole path of a message.
 //!
+//! A host *settles* a batch when it reports what became of its messages. A *call* is a message whose sender waits for a
+//! reply, and a *cast* is one without a reply. The *placement* says which host holds each shard. A host that stays
+//! silent is *given up*: its batches fail with an unknown outcome.
+//!
 //! # Invariants
 //!
 //! * A key has at most one batch in flight.
@@ -343,7 +347,8 @@ impl ShardSender {
             return self.advance(now, &key, orders);
         }
         returned.into_iter().rev().for_each(|message| lane.waiting.push_front(message));
-        // While an actor cannot start, its messages are at the host nearly all the time, so a review would miss them.
+        // Expire the returned messages here. While an actor cannot start, its messages are at the host nearly all the
+        // time, and a review expires only those in the lane.
         if lane.waiting.front().is_some_and(|first| lane.has_expired(first, now)) {
             lane.fail_waiting(
                 &DeliveryFailure::Expired,

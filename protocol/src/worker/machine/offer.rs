@@ -4,6 +4,9 @@
 //! when a handler begins to wait for a child task, it lends its slot, and the offer gets one more slot. Each change is
 //! announced with a `Hello`. A *share* is a set of slots and task types that an external program adds to the node's
 //! own.
+//!
+//! A waiting handler is a *parent*, and the *depth* of a task is its nesting level; `loans` explains how they limit
+//! lent slots. To *prefetch* is to accept attempts beyond the slots.
 
 use std::time::Duration;
 
@@ -28,7 +31,9 @@ impl Worker {
         }
         offer.resources -= &self.held_by_old_sessions;
         offer.held_by_parents.clone_from(&self.held_by_parents);
-        // Shares count against the limit for labels, too. They exist only in clusters that are too old for resources.
+        // Shares, resources and the fields below all count against an offer's limit for labels. If the offer becomes
+        // too large, the optional part is left out. Shares exist only in clusters that are too old for resources, so
+        // the resources are dropped then.
         if !offer.shares.is_empty() && check_offer(&offer).is_err() {
             offer.resources = Resources::default();
         }
@@ -98,7 +103,8 @@ impl Worker {
         if (self.lent, self.nesting) != (lent, nesting) {
             (self.lent, self.nesting) = (lent, nesting);
             self.most_lent = self.most_lent.max(lent);
-            // A `Hello` names all attempts, so a worker with many of them collects its changes for longer.
+            // A `Hello` lists all attempts, so it is expensive for a worker with many of them. Such a worker delays it
+            // for longer, and one `Hello` covers several changes.
             self.announce_offer(now + HELLO_PAUSE * lent);
         }
     }
@@ -133,7 +139,8 @@ impl Worker {
         }
     }
 
-    /// Announces a change of the capacity for tasks that keep resources while they wait (M14).
+    /// Announces a change of `KeeperRoom`, the capacity for resource holders: tasks that keep memory or devices while
+    /// they wait (M14).
     pub(super) fn review_resource_holders(&mut self, now: Nanos) {
         if self.held_by_parents.is_empty() && self.keeper_room.is_none() {
             return;

@@ -1,4 +1,4 @@
-//! One attempt on its way from a node to an external program, until the program reports it or loses it.
+//! A *handout*: one attempt that a node passes to an external program, until the program reports it or loses it.
 //!
 //! ```text
 //! queued --a poll takes it--> fetched --a request names it--> begun --a report--> ended
@@ -141,7 +141,8 @@ impl Handout {
     fn on_poll(&mut self, is_held: Option<bool>, key: Option<&str>) -> Option<Unreported> {
         match (&self.stage, is_held) {
             (HandoutStage::Queued, _) => None,
-            // No timer ends a stopping attempt with resources, even if the program has never got it.
+            // The program does not hold this stopping attempt. If it has resources, no timer would end it, so it ends
+            // here even if the program never got it.
             (_, Some(false)) if self.is_stopping && (self.has_begun() || self.has_resources) => Some(self.lose(LOST)),
             _ if self.is_stopping => None,
             (_, Some(true)) => self.step(HandoutInput::Named),

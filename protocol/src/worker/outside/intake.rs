@@ -24,7 +24,8 @@ pub struct PollFacts {
     pub has_parents: bool,
     /// True if it gets no attempts until it polls again.
     is_away: bool,
-    /// The highest fence that was recalled. This also applies to an attempt that is queued later.
+    /// The highest fence that was *recalled*: the attempts up to it have waited too long for a slot, and go back to the
+    /// master. This also applies to an attempt that is queued later.
     recalled: Fence,
     open_polls: usize,
     /// True if it has closed the connection of its last poll.

@@ -10,8 +10,9 @@
 //! # Invariants
 //!
 //! * A healthy voter loses its vote only while there are three voters or more, and all of them answer.
-//! * Such moves end. A move to another zone shrinks the majority of a zone (F36 in `docs/internals/rules.md`). A return
-//!   never enlarges it, and shortens a line of former voters (F37).
+//! * Votes do not move back and forth forever. A move to another zone shrinks the majority of a zone (F36 in
+//!   `docs/internals/rules.md`). A return never enlarges it, and shortens the stand-in's *line*, the list of former
+//!   voters that it stands in for (F37).
 
 use std::collections::BTreeSet;
 
@@ -71,11 +72,13 @@ fn spread(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
         return None;
     }
     let crowd = view.voters.difference(view.promoted).copied().filter(|node| view.zone(*node) == Some(zone));
+    // A stand-in loses its vote first, and the leader last.
     let old = crowd.max_by_key(|node| (view.former.contains_key(node), *node != view.leader))?;
     Some(moved(view, &[(old, new)]))
 }
 
-/// Returns the best of `nodes` to join these voters.
+/// Returns the best of `nodes` to join these voters. The criteria are, in this order: it is reliable, its zone gets no
+/// majority and has few voters, it is ready soon, and it was a voter before.
 fn best(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
     nodes.iter().copied().filter(|node| !voters.contains(node)).min_by_key(|node| {
         let beside = voters_in_zone_of(view, voters, *node);
@@ -93,6 +96,7 @@ fn voters_in_zone_of(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, node: Nod
     Some(voters.iter().filter(|voter| view.zone(**voter) == Some(zone)).count())
 }
 
+/// Returns the zone that has a majority of these voters, if there is one, with its number of voters.
 fn majority<'a>(view: &'a PolicyView<'_>, voters: &BTreeSet<NodeId>) -> Option<(&'a str, usize)> {
     let zones: Vec<&str> = voters.iter().filter_map(|node| view.zone(*node)).collect();
     majority_zone(&zones, voters.len())
