@@ -1,8 +1,8 @@
 //! The certificate authority (CA) that is derived from a secret.
 //!
-//! Every node derives the same key, so each one can issue its own certificate, and all nodes accept it. The authority
-//! is known only by its key and name. It signs with Ed25519; see
-//! [`browser_authority`](crate::browser_authority) for clients that do not accept that.
+//! Every node derives the same key, so each one can issue its own certificate, and all nodes accept it. A peer
+//! recognises the authority by its public key and its name, and needs no copy of one particular certificate. It signs
+//! with Ed25519; see [`browser_authority`](crate::browser_authority) for clients that do not accept that.
 
 use aws_lc_rs::signature::{Ed25519KeyPair, KeyPair as _};
 use rcgen::{
@@ -24,14 +24,15 @@ pub(crate) struct Certified {
     pub(crate) key: PrivateKeyDer<'static>,
 }
 
-/// A key pair, as rcgen wants it.
+/// A key pair, wrapped so that it can implement the traits of rcgen, the library that writes the certificates.
 struct Key(Ed25519KeyPair);
 
-/// The public key of another process, as rcgen wants it.
+/// The public key of another process, wrapped for the same reason.
 struct PublicKey([u8; 32]);
 
 impl CertificateAuthority {
-    /// Creates the authority with this private key. `id` is a part of its name.
+    /// Creates the authority with this private key. `id` is the public name of the secret, and becomes a part of the
+    /// authority's name.
     pub(crate) fn new(seed: &[u8; 32], id: &str) -> Self {
         let key = Key(Ed25519KeyPair::from_seed_unchecked(seed).expect("every seed of 32 bytes is a key"));
         let params = authority_params(id, 0);
@@ -98,7 +99,8 @@ pub(crate) fn authority_params(id: &str, below: u8) -> CertificateParams {
     params
 }
 
-/// Returns the content of the certificate of a process. The times are in seconds since 1970.
+/// Returns the content of an end-entity certificate, which belongs to a process instead of an authority. The times are
+/// in seconds since 1970.
 pub(crate) fn end_params(names: Vec<SanType>, from: u64, until: u64) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.not_before = date(from);
@@ -163,7 +165,8 @@ fn name(common: &str) -> DistinguishedName {
     name
 }
 
-/// Returns a time that a certificate can contain. A clock that is wrong by thousands of years gives 1970.
+/// Returns a time that a certificate can contain. A time that is out of range, because the clock is wrong by thousands
+/// of years, becomes 1970.
 pub(crate) fn date(seconds: u64) -> OffsetDateTime {
     let date = i64::try_from(seconds).ok().and_then(|seconds| OffsetDateTime::from_unix_timestamp(seconds).ok());
     date.unwrap_or(OffsetDateTime::UNIX_EPOCH)
@@ -177,7 +180,8 @@ mod tests {
     fn a_certificate_names_the_key_of_its_authority() {
         let authority = CertificateAuthority::new(&[7; 32], "test");
         let server = authority.issue_server(&["localhost".to_owned()], 0, 4_000_000_000).unwrap();
-        // The object identifiers 2.5.29.14 and 2.5.29.35.
+        // Searches for the encoded object identifiers 2.5.29.14 (subject key identifier) and 2.5.29.35 (authority key
+        // identifier).
         let has = |certificate: &[u8], extension: u8| {
             certificate.windows(5).any(|bytes| bytes == [6, 3, 0x55, 0x1d, extension])
         };

@@ -23,18 +23,20 @@ pub(crate) struct BrowserAuthority {
     params: CertificateParams,
 }
 
-/// A key pair, as rcgen wants it.
+/// A key pair, wrapped so that it can implement the traits of rcgen, the library that writes the certificates.
 struct Key(EcdsaKeyPair);
 
 impl BrowserAuthority {
     /// Creates the authority whose private key is derived from `seed`. `id` is a part of its name.
     pub(crate) fn new(seed: &[u8; 32], id: &str) -> Self {
+        // The library reads only encoded keys, so the seed is wrapped in the DER encoding of a private key.
         let mut document = Zeroizing::new([&BEFORE_KEY[..], seed, &AFTER_KEY].concat());
-        // A private key lies between zero and the order of the curve, which is above 2^255.
+        // A private key lies between zero and the order of the curve, which is above 2^255. So the highest bit is
+        // cleared, and the lowest bit is set.
         document[BEFORE_KEY.len()] &= 0x7f;
         document[BEFORE_KEY.len() + seed.len() - 1] |= 1;
         let key = EcdsaKeyPair::from_private_key_der(&ECDSA_P256_SHA256_ASN1_SIGNING, &document);
-        // It may have one intermediate authority: see `endorse`.
+        // The `1` allows one intermediate authority below this one, which `endorse` needs.
         Self { key: Key(key.expect("the number is in range")), params: authority_params(&format!("{id} https"), 1) }
     }
 

@@ -11,7 +11,8 @@ use tokio_rustls::rustls::{CertificateError, DigitallySignedStruct, Error, Signa
 
 use crate::subject;
 
-/// The usual checks of a server. The common name counts if the certificate has no other names.
+/// A verifier that makes the usual checks of a server's certificate. If the certificate has no subject alternative
+/// names, it compares the host with the common name (CN) of the subject instead.
 #[derive(Debug)]
 pub(crate) struct OrCommonName(pub(crate) Arc<WebPkiServerVerifier>);
 
@@ -25,13 +26,14 @@ impl ServerCertVerifier for OrCommonName {
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
         match self.0.verify_server_cert(shown, between, host, ocsp, now) {
-            // The names are checked last, so the authority and the dates are right.
+            // The inner verifier checks the names last, so this error proves that the authority and the dates are
+            // valid.
             Err(Error::InvalidCertificate(CertificateError::NotValidForNameContext { expected, presented }))
                 if presented.is_empty() =>
             {
                 let (subject, wanted) =
                     (subject::distinguished_name(shown).unwrap_or_default(), format!("CN={}", host.to_str()));
-                // No value can pass for an attribute, because a `=` in it is escaped.
+                // A value that contains `,CN=host` cannot match, because each `=` inside a value is escaped.
                 if subject.split(',').any(|attribute| attribute.eq_ignore_ascii_case(&wanted)) {
                     return Ok(ServerCertVerified::assertion());
                 }

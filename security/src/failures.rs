@@ -15,6 +15,7 @@ use crate::clock::is_about_dates;
 /// The time of the last handshake that failed for one cause. Clones share it.
 #[derive(Clone, Debug)]
 pub(crate) struct HandshakeFailures {
+    /// Returns true for the TLS errors that have this cause.
     has_cause: fn(&Error) -> bool,
     last: Arc<Mutex<Option<Instant>>>,
 }
@@ -51,5 +52,6 @@ fn is_about_issuer(error: &Error) -> bool {
     )
 }
 
-/// Time for which a failure counts. A refused node dials again several times within it.
+/// Time for which a failure counts. A refused node reconnects several times within it, so a lasting problem is always
+/// recent.
 const RECENT: Duration = Duration::from_secs(20);

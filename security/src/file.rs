@@ -1,6 +1,7 @@
 //! Reads the file with the secrets of a cluster.
 //!
-//! Each line has one secret. The first one is for sending, and all are accepted. A `#` begins a comment, and empty
+//! Each line has one secret. A process uses the first secret for everything that it sends, and accepts data from peers
+//! under any of them. This lets an operator replace a secret while the cluster runs. A `#` begins a comment, and empty
 //! lines are allowed.
 //!
 //! # Invariants
@@ -164,6 +165,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Secret>, FileError> {
 pub fn is_secret_text(path: &Path) -> bool {
     // In a configuration file, a path is relative to the directory of the file.
     let name = path.file_name().unwrap_or_default().to_string_lossy();
+    // A join token has an `@` before its addresses.
     let is_code = |code: &str| code.contains('@') || redaction::looks_random(code);
     [secret::PREFIX, token::PREFIX, join_token::PREFIX]
         .into_iter()

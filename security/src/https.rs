@@ -4,14 +4,17 @@
 //! an organisation. The certificate has the host names and addresses of the node, so that every HTTP client can check
 //! it.
 //!
-//! A secret gives two authorities, and a node has a certificate of each. The hello of a client decides which it gets:
+//! A secret gives two authorities, and a node has a certificate of each. The signature algorithms in a client's TLS
+//! `ClientHello` decide which certificate it gets:
 //!
 //! | client | certificate | the client may trust |
 //! |---|---|---|
 //! | offers Ed25519, like `tenure`, curl and Python | of the [`CertificateAuthority`], endorsed by the other one | either authority |
 //! | does not, like browsers | of the [`BrowserAuthority`] | that authority |
 //!
-//! So a client that knows only the first authority, as the clients of release 0.3.0 do, is served, too.
+//! *Endorsed* means that the chain also has a certificate that the `BrowserAuthority` has issued for the
+//! `CertificateAuthority`. A client that knows only the `CertificateAuthority`, as the clients of release 0.3.0 do, is
+//! served, too.
 //!
 //! # Invariants
 //!
@@ -54,6 +57,7 @@ pub struct HttpsServer {
     issued: Mutex<Option<Issued>>,
 }
 
+/// An acceptor with the current certificates, and the keys from which it was made.
 struct Issued {
     keys: Arc<KeySet>,
     /// The time at which it was issued, in seconds since 1970.
@@ -64,6 +68,7 @@ struct Issued {
 /// The certificates of a server.
 #[derive(Debug)]
 struct Certificates {
+    /// The certificate for clients that offer Ed25519.
     usual: Arc<CertifiedKey>,
     /// The certificate for clients that do not offer Ed25519.
     for_browsers: Arc<CertifiedKey>,
@@ -95,6 +100,7 @@ impl HttpsServer {
     /// Creates the settings of a node that clients reach at these host names and addresses.
     #[must_use]
     pub fn new(keyring: Arc<Keyring>, names: Vec<String>) -> Self {
+        // On a reload, the keyring checks a new certificate of an organisation against these names.
         keyring.names().hosts.clone_from(&names);
         Self { keyring, names, issued: Mutex::default() }
     }
@@ -139,7 +145,7 @@ impl HttpsServer {
 impl Certificates {
     /// Shows one certificate to all clients.
     fn only(own: &Certified) -> io::Result<Self> {
-        let usual = signing(own)?;
+        let usual = certified_key(own)?;
         Ok(Self { for_browsers: usual.clone(), usual })
     }
 
@@ -154,7 +160,7 @@ impl Certificates {
         let mut usual = authority.issue_server(names, from, until).map_err(io::Error::other)?;
         usual.chain.push(browsers.endorse(authority).map_err(io::Error::other)?);
         let for_browsers = browsers.issue_server(names, from, until).map_err(io::Error::other)?;
-        Ok(Self { usual: signing(&usual)?, for_browsers: signing(&for_browsers)? })
+        Ok(Self { usual: certified_key(&usual)?, for_browsers: certified_key(&for_browsers)? })
     }
 }
 
@@ -202,8 +208,8 @@ impl HttpsClient {
 }
 
 impl Keyring {
-    /// Returns the authorities that issue the certificates for HTTPS, as PEM text. Clients need them. Those for
-    /// browsers come first, because some programs import only the first certificate of a file.
+    /// Returns the authorities that issue the certificates for HTTPS, as PEM text. Clients need them. The authorities
+    /// for browsers come first, because some programs import only the first certificate of a file.
     #[must_use]
     pub fn authorities(&self) -> String {
         let keys = self.keys();
@@ -235,7 +241,8 @@ pub fn is_host(text: &str) -> bool {
     ServerName::try_from(text).is_ok()
 }
 
-fn signing(own: &Certified) -> io::Result<Arc<CertifiedKey>> {
+/// Converts a certificate and its key to the form with which rustls signs handshakes.
+fn certified_key(own: &Certified) -> io::Result<Arc<CertifiedKey>> {
     CertifiedKey::from_der(own.chain.clone(), own.key.clone_key(), &provider()).map(Arc::new).map_err(io::Error::other)
 }
 
@@ -250,7 +257,8 @@ fn server(certificates: Certificates) -> Result<ServerConfig, Error> {
 }
 
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    // The first group protects recorded traffic also against later quantum computers. Some clients know only the last.
+    // The first key exchange group protects recorded traffic also against later quantum computers. Some clients know
+    // only the last.
     let kx_groups = vec![kx_group::X25519MLKEM768, kx_group::X25519, kx_group::SECP256R1];
     Arc::new(CryptoProvider { kx_groups, ..default_provider() })
 }

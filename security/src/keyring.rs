@@ -3,6 +3,9 @@
 //! HKDF-SHA256 gives each purpose its own key. The cluster's name is a part of the input, so two clusters with the same
 //! secret have different keys.
 //!
+//! A node derives the keys from its secret file. A worker that has joined with a join token has no secret. It gets a
+//! certificate and the gossip keys from a member, and the code calls these credentials a *grant*.
+//!
 //! # Invariants
 //!
 //! * The derivation never changes, because nodes of all releases must get the same keys.
@@ -33,16 +36,18 @@ pub struct Keyring {
     cluster: String,
     source: KeySource,
     keys: watch::Sender<Arc<KeySet>>,
-    /// The names for which a new certificate must be valid.
+    /// The names under which this process shows its certificate. A reload checks a new certificate against them.
     names: Mutex<CertificateNames>,
+    /// Recent handshakes that failed because a certificate had expired or was not valid yet.
     pub(crate) date_failures: HandshakeFailures,
-    /// Only the handshakes that this process has dialled count, because any stranger can call it.
+    /// Recent handshakes that failed because the two sides have different secrets. Only outgoing connections count,
+    /// because any stranger can connect to this process.
     pub(crate) secret_failures: HandshakeFailures,
 }
 
 /// The source of the keys.
 enum KeySource {
-    /// The process has the secret.
+    /// The process is a node with the secret. It reads the files again only in `reload`.
     Files(KeyringFiles),
     /// The process is a client with the secret. It reads the file again when that has changed.
     Client(FileStamp),
@@ -74,17 +79,18 @@ pub struct TlsFiles {
 pub struct KeySet {
     /// The keys of each secret. The first one is for sending, all are accepted.
     pub(crate) all: Vec<Arc<DerivedKeys>>,
-    /// The certificates that replace the derived ones, if there are some.
+    /// The certificates that this process uses instead of issuing its own: the files of an organisation, or the
+    /// credentials of a worker.
     pub(crate) given: Option<ProvidedCertificates>,
 }
 
 /// The keys that are derived from one secret.
 pub(crate) struct DerivedKeys {
-    /// A public name of the secret.
+    /// The public name of the secret: a short id that is derived from it, and is safe to send and to show.
     pub(crate) id: [u8; 4],
     /// The key from which the keys for datagrams are derived.
     pub(crate) gossip: Prk,
-    /// The same key, for workers.
+    /// The raw bytes of `gossip`. Workers get them with their credentials, because they cannot derive them.
     shared: Zeroizing<[u8; 32]>,
     /// The authority for the certificates of nodes. A worker has none.
     pub(crate) authority: Option<CertificateAuthority>,
@@ -156,20 +162,20 @@ impl Keyring {
         Ok(())
     }
 
-    /// Lets a client continue with the next secret of its file, after a node has refused the first one of `refused`.
-    /// While the secret is replaced, the file of a client may be a step ahead of the nodes, or behind them. A node
-    /// always keeps the order of its file.
+    /// Lets a client continue with the next secret of its file, after a node has refused the current one. `refused` is
+    /// the key set with which the client made that request. While the secret is replaced, the file of a client may be a
+    /// step ahead of the nodes, or behind them. A node always keeps the order of its file.
     pub fn try_next_secret(&self, refused: &Arc<KeySet>) {
         self.keys.send_if_modified(|keys| {
             // Another request may have chosen the next secret already.
-            let is_due =
+            let should_rotate =
                 matches!(self.source, KeySource::Client(_)) && keys.all.len() > 1 && Arc::ptr_eq(keys, refused);
-            if is_due {
+            if should_rotate {
                 let mut all = keys.all.clone();
                 all.rotate_left(1);
                 *keys = Arc::new(KeySet { all, given: None });
             }
-            is_due
+            should_rotate
         });
     }
 
@@ -194,8 +200,8 @@ impl Keyring {
         }
     }
 
-    /// Returns a new join token that names these members. `None` if this process cannot issue certificates, because it
-    /// is a worker, or because the certificates come from another authority.
+    /// Returns a new join token that contains these addresses of members. `None` if this process cannot issue
+    /// certificates, because it is a worker, or because the certificates come from another authority.
     #[must_use]
     pub fn join_token(&self, addresses: Vec<String>) -> Option<JoinToken> {
         let authority = fingerprint(&self.keys().issuer()?.certificate())?;
@@ -295,7 +301,7 @@ impl KeySet {
         self.first().authority.as_ref().filter(|_| self.given.is_none())
     }
 
-    /// Returns true if certificates need not name a process.
+    /// Returns true if the certificates come from an organisation's authority, and so need not name a process.
     pub(crate) fn are_nameless(&self) -> bool {
         self.given.as_ref().is_some_and(|given| given.is_foreign)
     }

@@ -4,6 +4,8 @@
 //! the authority, from its join token or from its earlier credentials. The worker signs a certificate for itself, which
 //! proves that it has the private key.
 //!
+//! Such a worker is called a *newcomer*, and the credentials that it gets are called a *grant*.
+//!
 //! # Invariants
 //!
 //! * The worker sends nothing before it has recognised a member. A certificate of another worker is not enough.
@@ -94,7 +96,7 @@ impl Newcomer {
     ///
     /// If the stream ends, or if the other side is not a member of the cluster; see [`distrust`](crate::distrust).
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
-        // The name is not sent, and not checked here.
+        // rustls requires a server name, but it is neither sent nor checked.
         let unused = ServerName::from(std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED));
         let stream =
             self.connector.connect(unused, stream).await.inspect_err(|error| self.date_failures.note(error))?;
@@ -152,6 +154,7 @@ impl ClientCertVerifier for AnyKey {
         Ok(ClientCertVerified::assertion())
     }
 
+    // The argument names the field with the algorithms, here `self.0`.
     verify_signatures_with!(0);
 }
 

@@ -3,7 +3,8 @@
 //! # Invariants
 //!
 //! * A changed file counts from the next connection on. While it cannot be used, the last content stays in use.
-//! * A subject comes only from a certificate that the authority of the clients has issued.
+//! * A client's identity, the subject of its certificate, is returned only if an authority for clients has issued that
+//!   certificate.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -55,6 +56,7 @@ pub struct PortServer {
     content: Mutex<PortContent>,
 }
 
+/// The parsed content of the files: the port's own certificate, and the verifier for the clients' certificates.
 #[derive(Clone, Debug)]
 struct PortContent {
     own: Option<Arc<CertifiedKey>>,
@@ -77,7 +79,8 @@ impl PortServer {
         Ok(Self { content: Mutex::new(PortContent::read(&files)?), files, stamps })
     }
 
-    /// Does the handshake with a client. Returns the stream, and the subject of the client's certificate.
+    /// Does the handshake with a client. Returns the stream, and the subject of the client's certificate. If the port
+    /// has no certificate of its own, it shows the certificate of `node`, the node's HTTPS server.
     ///
     /// # Errors
     ///
@@ -124,14 +127,15 @@ impl PortContent {
             builder.build().map_err(|error| unusable(path, error))
         };
         let clients = files.clients.as_ref().map(verifier).transpose()?;
-        let own = files.own.as_ref().map(signing).transpose()?;
+        let own = files.own.as_ref().map(read_certified_key).transpose()?;
         Ok(Self { own, clients: clients.unwrap_or_else(WebPkiClientVerifier::no_client_auth) })
     }
 
     /// Refuses a certificate that has expired or is not valid yet, because it would lock all clients out.
     fn if_valid(self, files: &PortFiles) -> Result<Self, FileError> {
         let Some((own, files)) = self.own.as_ref().zip(files.own.as_ref()) else { return Ok(self) };
-        // The dates are checked before the issuer, which is not known here.
+        // The issuer is not known here, so the certificate stands in as its own authority. That check may fail for
+        // other reasons, but the dates are checked first, and only errors about them count.
         match tls::verify_server(&own.cert, &own.cert, tls::unix_time()) {
             Err(error) if crate::clock::is_about_dates(&error) => Err(unusable(&files.certificate, flaw(&error))),
             _ => Ok(self),
@@ -151,7 +155,7 @@ impl PortClient {
         let verifier = Arc::new(OrCommonName(usual.map_err(|error| unusable(authorities, error))?));
         let config = config.map_err(|error| unusable(authorities, error))?;
         let config = config.dangerous().with_custom_certificate_verifier(verifier);
-        Ok(Self(Arc::new(match own.map(signing).transpose()? {
+        Ok(Self(Arc::new(match own.map(read_certified_key).transpose()? {
             Some(own) => config.with_client_cert_resolver(Arc::new(SingleCertAndKey::from(own))),
             None => config.with_no_client_auth(),
         })))
@@ -197,7 +201,7 @@ fn roots(path: &Path) -> Result<Arc<RootCertStore>, FileError> {
     tls::roots(&chain(path)?).map(Into::into).map_err(|error| unusable(path, flaw(&error)))
 }
 
-fn signing(KeyFiles { certificate, key }: &KeyFiles) -> Result<Arc<CertifiedKey>, FileError> {
+fn read_certified_key(KeyFiles { certificate, key }: &KeyFiles) -> Result<Arc<CertifiedKey>, FileError> {
     CertifiedKey::from_der(chain(certificate)?, private_key(key)?, &provider()).map(Arc::new).map_err(|error| {
         match error {
             Error::InconsistentKeys(_) => {

@@ -4,7 +4,8 @@
 //!
 //! # Invariants
 //!
-//! * A proof is accepted for an hour, so a stolen one is soon worthless. Clocks may be wrong by as much.
+//! * A proof is accepted for an hour, so a stolen one is soon worthless. The clocks of the client and the node may also
+//!   differ by up to an hour.
 //! * A proof reveals nothing about the secret.
 
 use aws_lc_rs::hmac;
@@ -37,7 +38,7 @@ impl Keyring {
 
     fn objection_at(&self, proof: &str, now: u64) -> Option<String> {
         let time: u64 = proof.strip_prefix(PREFIX)?.split_once('-')?.0.parse().ok()?;
-        if time.abs_diff(now) > VALID {
+        if time.abs_diff(now) > VALID_SECONDS {
             let (client, node) = (utc(time), utc(now));
             return Some(format!(
                 "the clocks differ by more than an hour: the client's clock shows {client}, and the node's clock {node}"
@@ -54,10 +55,10 @@ impl Keyring {
     fn accepts_at(&self, proof: &str, now: u64) -> bool {
         let Some((time, code)) = proof.strip_prefix(PREFIX).and_then(|rest| rest.split_once('-')) else { return false };
         let Ok(code) = URL_SAFE_NO_PAD.decode(code) else { return false };
-        let is_recent = time.parse::<u64>().is_ok_and(|time| time.abs_diff(now) <= VALID);
+        let is_recent = time.parse::<u64>().is_ok_and(|time| time.abs_diff(now) <= VALID_SECONDS);
         let keys = self.keys();
-        let mut proofs = keys.all.iter().filter_map(|key| key.proof.as_ref());
-        is_recent && proofs.any(|proof| hmac::verify(proof, time.as_bytes(), &code).is_ok())
+        let mut proof_keys = keys.all.iter().filter_map(|key| key.proof.as_ref());
+        is_recent && proof_keys.any(|key| hmac::verify(key, time.as_bytes(), &code).is_ok())
     }
 }
 
@@ -65,7 +66,7 @@ impl Keyring {
 pub(crate) const PREFIX: &str = "tenure-proof-";
 
 /// Time for which a proof is accepted, in seconds.
-const VALID: u64 = 3600;
+const VALID_SECONDS: u64 = 3600;
 
 #[cfg(test)]
 mod tests {
@@ -79,8 +80,8 @@ mod tests {
         let path = file(directory.path(), "secret", &[FIXED]);
         let photos = keyring("photos", path.clone());
         let proof = photos.prove_at(10_000).unwrap();
-        assert!(photos.accepts_at(&proof, 10_000 + VALID) && photos.accepts_at(&proof, 10_000 - VALID));
-        assert!(!photos.accepts_at(&proof, 10_001 + VALID), "it is too old");
+        assert!(photos.accepts_at(&proof, 10_000 + VALID_SECONDS) && photos.accepts_at(&proof, 10_000 - VALID_SECONDS));
+        assert!(!photos.accepts_at(&proof, 10_001 + VALID_SECONDS), "it is too old");
         assert!(!photos.accepts_at(&proof.replace("10000", "13600"), 13_600), "the time is a part of it");
         assert!(!keyring("videos", path).accepts_at(&proof, 10_000));
         let other = Secret::generate().to_text();

@@ -89,6 +89,7 @@ impl ProvidedCertificates {
         // rustls ignores the dates of an authority, but other HTTPS clients do not.
         let mut valid = self.authorities.clone();
         valid.retain(|authority| {
+            // The authority is verified against itself, only to learn if its dates are valid.
             let alone = std::slice::from_ref(authority);
             !tls::verify_server(alone, alone, now).is_err_and(|error| is_about_dates(&error))
         });
@@ -106,18 +107,22 @@ impl ProvidedCertificates {
         let lost = if is_same { None } else { self.lost_name(old, names) };
         let fault = lost.or_else(|| self.fault(now)).or_else(|| self.unknown_to(old, now));
         let Some(fault) = fault else { return Ok(()) };
-        // A faulty certificate must not block a new secret. And a single node works with one that is only for servers.
+        // If the old certificate is faulty, too, two cases are allowed. The certificate is unchanged: its fault must
+        // not prevent the reload of a new secret. Or the new one lacks only clientAuth: a single node never connects to
+        // peers, so it works with such a certificate.
         let is_no_worse = (is_same || fault == CertificateDefect::NotForClients) && old.fault(now).is_some();
         if is_no_worse { Ok(()) } else { Err(fault) }
     }
 
-    /// Returns a fault if peers with the same authorities as `old` accept that one, and not this one.
+    /// Returns a fault if peers that still trust only the authorities of `old` would accept the old certificate, but
+    /// refuse the new one.
     fn unknown_to(&self, old: &Self, now: u64) -> Option<CertificateDefect> {
         let is_accepted = |given: &Self| tls::verify_server(&given.own.chain, &old.authorities, now).is_ok();
         (is_accepted(old) && !is_accepted(self)).then_some(CertificateDefect::NewAuthority)
     }
 
-    /// Returns a fault if the certificate was made for another process.
+    /// Returns a fault if the certificate names another process, or if it is valid for none of this node's hosts
+    /// although the old certificate was.
     fn lost_name(&self, old: &Self, names: &CertificateNames) -> Option<CertificateDefect> {
         if names.process.as_ref().is_some_and(|name| self.names_another(name)) {
             return Some(CertificateDefect::OtherNode);
@@ -142,7 +147,8 @@ impl ProvidedCertificates {
 }
 
 impl CertificateDefect {
-    /// Converts the error of a check. `usage` is the fault of a certificate that is not made for the checked side.
+    /// Converts the error of a check. `usage` is returned if the certificate lacks the extended key usage that was
+    /// checked, for servers or for clients.
     fn of(error: &Error, usage: Self) -> Self {
         let Error::InvalidCertificate(why) = error else { return Self::Other(flaw(error)) };
         match why {
@@ -221,8 +227,9 @@ pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
     all.map_err(|error| unreadable(path, error, "certificate"))
 }
 
-/// Returns a PEM file with each marker at the beginning of a line, because the PEM reader overlooks any other block.
-/// Files that were joined by `cat` may have a byte order mark in the middle, or no line end between them.
+/// Returns a PEM file with each `-----BEGIN` and `-----END` marker at the beginning of a line, because the PEM reader
+/// overlooks any other block. Files that were joined by `cat` may have a byte order mark in the middle, or no line end
+/// between them.
 fn normalize_pem(text: &[u8]) -> Zeroizing<Vec<u8>> {
     // The buffer never grows, because that would leave copies in memory.
     let mut tidy = Zeroizing::new(Vec::with_capacity(2 * text.len() + 2));

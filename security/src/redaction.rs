@@ -8,6 +8,7 @@ pub fn without_secrets(text: &str) -> String {
     [token::PREFIX, join_token::PREFIX, secret::PREFIX, proof::PREFIX].into_iter().fold(text.to_owned(), redacted)
 }
 
+/// Hides the word after each occurrence of `prefix`, if that word looks like the random part of a credential.
 fn redacted(text: String, prefix: &str) -> String {
     let Some((first, others)) = text.split_once(prefix) else { return text };
     others.split(prefix).fold(first.to_owned(), |shown, part| {
@@ -30,7 +31,7 @@ pub(crate) fn looks_random(word: &str) -> bool {
 /// Minimum length of the random part of a credential, in characters.
 const WHOLE_MIN: usize = 32;
 
-/// The same for a truncated credential.
+/// Minimum length at which a word with a capital letter is taken for a truncated credential, in characters.
 const DAMAGED_MIN: usize = 20;
 
 #[cfg(test)]

@@ -3,20 +3,20 @@
 //! | bytes | content |
 //! |---|---|
 //! | 3 | `Tn` and the version, 2 |
-//! | 4 | the public name of the secret |
-//! | 8 | the sender |
-//! | 8 | a random number of the sender's process |
+//! | 4 | the public name of the secret, a short id that tells the receiver which key to use |
+//! | 8 | the node id of the sender |
+//! | 8 | a random number that the sender's process chose when it started |
 //! | 8 | the number of the datagram, from 1 |
 //! | … | the encrypted datagram |
-//! | 16 | the tag |
+//! | 16 | the authentication tag |
 //!
 //! # Invariants
 //!
-//! * Each process of a node has its own key, and counts its datagrams. So no key is used twice with one nonce, also
-//!   after a restart and by a copy of the node.
+//! * Each process of a node has its own key, and counts its datagrams. So no key is used twice with one nonce, not even
+//!   after a restart, or by a copy of the node.
 //! * Nothing of a datagram is used before its tag was checked. Datagrams without a valid tag leave no trace in memory.
 //! * A datagram is accepted once, as long as this process remembers its sender. A restarted process accepts an old one
-//!   again. Gossip ignores outdated updates.
+//!   again. That is harmless, because gossip ignores outdated updates.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -32,8 +32,11 @@ pub struct Seal {
     keys: Arc<KeySet>,
     /// The beginning of the header: everything but the number of the datagram.
     head: [u8; HEAD - 8],
+    /// The key with which this process seals its datagrams.
     sending: LessSafeKey,
+    /// The number of datagrams that this process has sealed. The nonce is made from it.
     count: u64,
+    /// The processes from which valid datagrams have arrived.
     senders: BTreeMap<SenderId, KnownSender>,
     /// Counts the opened datagrams, to find the sender that was silent for the longest time.
     opened: u64,
@@ -63,7 +66,7 @@ type SenderId = [u8; 20];
 struct KnownSender {
     key: LessSafeKey,
     window: ReplayWindow,
-    /// The value of `opened` at its last datagram.
+    /// The value of `Seal::opened` when this sender's last datagram was opened.
     heard: u64,
 }
 
@@ -93,7 +96,7 @@ impl Seal {
         head[..3].copy_from_slice(&MAGIC);
         head[7..15].copy_from_slice(&sender.to_be_bytes());
         head[15..].copy_from_slice(&process.to_be_bytes());
-        let sending = choose(&mut head, keys.first());
+        let sending = switch_secret(&mut head, keys.first());
         Self { keyring, keys, head, sending, count: 0, senders: BTreeMap::new(), opened: 0 }
     }
 
@@ -161,7 +164,7 @@ impl Seal {
         if Arc::ptr_eq(&keys, &self.keys) {
             return;
         }
-        self.sending = choose(&mut self.head, keys.first());
+        self.sending = switch_secret(&mut self.head, keys.first());
         self.senders.retain(|process, _| keys.all.iter().any(|key| process.starts_with(&key.id)));
         self.keys = keys;
     }
@@ -176,7 +179,8 @@ impl ReplayWindow {
 
     /// Notes the number of a datagram that has arrived.
     fn note(&mut self, number: u64) {
-        // Each number above the highest takes the place of one that is too old.
+        // The window moves forward. Each number between the old highest and this one reuses the bit of a number that
+        // leaves the window, so that bit is cleared.
         for behind in 0..number.saturating_sub(self.highest).min(WINDOW) {
             let (place, bit) = Self::place(number - behind);
             self.arrived[place] &= !bit;
@@ -186,6 +190,7 @@ impl ReplayWindow {
         self.arrived[place] |= bit;
     }
 
+    /// Returns the index in `arrived` and the bit mask for a datagram's number.
     fn place(number: u64) -> (usize, u64) {
         let place = number % WINDOW;
         ((place / 64) as usize, 1 << (place % 64))
@@ -199,12 +204,12 @@ pub fn is_sealed(datagram: &[u8]) -> bool {
 }
 
 /// Writes the name of the secret into the header of a process, and returns its key for sending.
-fn choose(head: &mut [u8; HEAD - 8], key: &DerivedKeys) -> LessSafeKey {
+fn switch_secret(head: &mut [u8; HEAD - 8], key: &DerivedKeys) -> LessSafeKey {
     head[3..7].copy_from_slice(&key.id);
     derive(key, &head[7..])
 }
 
-/// Returns the key of a process.
+/// Returns the key of a process. `process` is its node id followed by its random number.
 fn derive(key: &DerivedKeys, process: &[u8]) -> LessSafeKey {
     let derived = key.gossip.expand(&[process], &AES_256_GCM).map(UnboundKey::from);
     LessSafeKey::new(derived.expect("a key is not too long"))

@@ -25,7 +25,7 @@ use zeroize::Zeroizing;
 /// assert!(text.parse::<Secret>().is_ok());
 /// assert!(text[..40].parse::<Secret>().is_err(), "the end is missing");
 /// ```
-pub struct Secret(Zeroizing<[u8; SECRET]>);
+pub struct Secret(Zeroizing<[u8; SECRET_LEN]>);
 
 /// The reason why a string is not a valid secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -34,7 +34,7 @@ pub enum BadSecret {
     #[error("a secret begins with `{}`", PREFIX)]
     Prefix,
     /// The text is too short or too long.
-    #[error("a secret has {} characters, not {found}", PREFIX.len() + TEXT)]
+    #[error("a secret has {} characters, not {found}", PREFIX.len() + ENCODED_LEN)]
     Length {
         /// The number of characters.
         found: usize,
@@ -52,7 +52,7 @@ impl Secret {
     /// Panics if the operating system has no random numbers.
     #[must_use]
     pub fn generate() -> Self {
-        let mut bytes = Zeroizing::new([0_u8; SECRET]);
+        let mut bytes = Zeroizing::new([0_u8; SECRET_LEN]);
         rand::fill(bytes.as_mut_slice()).expect("the operating system has random numbers");
         Self(bytes)
     }
@@ -60,10 +60,10 @@ impl Secret {
     /// Returns the text of the secret, without a line end.
     #[must_use]
     pub fn to_text(&self) -> Zeroizing<String> {
-        let mut bytes = Zeroizing::new([0_u8; SECRET + CHECKSUM]);
-        bytes[..SECRET].copy_from_slice(self.bytes());
-        bytes[SECRET..].copy_from_slice(&checksum(self.bytes()));
-        let mut text = Zeroizing::new(String::with_capacity(PREFIX.len() + TEXT));
+        let mut bytes = Zeroizing::new([0_u8; SECRET_LEN + CHECKSUM]);
+        bytes[..SECRET_LEN].copy_from_slice(self.bytes());
+        bytes[SECRET_LEN..].copy_from_slice(&checksum(self.bytes()));
+        let mut text = Zeroizing::new(String::with_capacity(PREFIX.len() + ENCODED_LEN));
         text.push_str(PREFIX);
         URL_SAFE_NO_PAD.encode_string(bytes.as_slice(), &mut text);
         text
@@ -80,16 +80,16 @@ impl FromStr for Secret {
 
     fn from_str(text: &str) -> Result<Self, BadSecret> {
         let encoded = text.strip_prefix(PREFIX).ok_or(BadSecret::Prefix)?;
-        if encoded.len() != TEXT {
+        if encoded.len() != ENCODED_LEN {
             return Err(BadSecret::Length { found: text.len() });
         }
-        let mut bytes = Zeroizing::new([0_u8; SECRET + CHECKSUM]);
+        let mut bytes = Zeroizing::new([0_u8; SECRET_LEN + CHECKSUM]);
         let length = URL_SAFE_NO_PAD.decode_slice(encoded, bytes.as_mut_slice()).map_err(|_| BadSecret::Checksum)?;
-        let (secret, sum) = bytes.split_at(SECRET);
+        let (secret, sum) = bytes.split_at(SECRET_LEN);
         if length != bytes.len() || *sum != checksum(secret) {
             return Err(BadSecret::Checksum);
         }
-        let mut copy = Zeroizing::new([0_u8; SECRET]);
+        let mut copy = Zeroizing::new([0_u8; SECRET_LEN]);
         copy.copy_from_slice(secret);
         Ok(Self(copy))
     }
@@ -111,13 +111,13 @@ pub(crate) fn checksum(secret: &[u8]) -> [u8; CHECKSUM] {
 pub(crate) const PREFIX: &str = "tenure-secret-";
 
 /// Length of a secret in bytes.
-const SECRET: usize = 32;
+const SECRET_LEN: usize = 32;
 
 /// Length of the checksum in bytes.
 pub(crate) const CHECKSUM: usize = 4;
 
 /// Number of characters after the prefix. Each one stands for six bits.
-const TEXT: usize = (SECRET + CHECKSUM) * 8 / 6;
+const ENCODED_LEN: usize = (SECRET_LEN + CHECKSUM) * 8 / 6;
 
 #[cfg(test)]
 mod tests {

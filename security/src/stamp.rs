@@ -24,8 +24,8 @@ impl FileStamp {
         Self { seen: Mutex::new(version(&path)), path }
     }
 
-    /// Calls `read` if the file has changed since the last call. Other callers wait until it returns. A missing file is
-    /// no change, and neither is a pipe, which can be read only once.
+    /// Calls `read` if the file has changed since the last call. Other callers wait until it returns. A file that is
+    /// missing does not count as changed. A pipe never does either, because it can be read only once.
     pub fn if_changed(&self, read: impl FnOnce(&Path)) {
         let mut seen = self.seen.lock();
         let now = version(&self.path);

@@ -13,6 +13,8 @@ pub(crate) fn distinguished_name(certificate: &CertificateDer<'_>) -> Option<Str
     format_name(EndEntityCert::try_from(certificate).ok()?.subject())
 }
 
+/// Formats the encoded content of a subject. webpki returns it without the enclosing ASN.1 sequence, so that is added
+/// again for the parser. RFC 2253 lists the parts in reverse order.
 fn format_name(content: &[u8]) -> Option<String> {
     let whole = TaggedDerValue::from_tag_pc_and_bytes(TAG_SEQUENCE, yasna::PCBit::Constructed, content.to_vec());
     let whole = yasna::construct_der(|writer| writer.write_tagged_der(&whole));
@@ -22,6 +24,8 @@ fn format_name(content: &[u8]) -> Option<String> {
     Some(parts.join(","))
 }
 
+/// Formats one attribute as `NAME=value`. If the attribute has no keyword, or its value is not a string, the encoded
+/// value is written in hexadecimal after a `#`.
 fn attribute(reader: BERReader<'_, '_>) -> ASN1Result<String> {
     let (kind, value): (ObjectIdentifier, _) =
         reader.read_sequence(|fields| Ok((fields.next().read_oid()?, fields.next().read_tagged_der()?)))?;
@@ -47,14 +51,14 @@ fn text(value: &TaggedDerValue) -> Option<String> {
     }
 }
 
-/// Escapes the characters with a meaning, and the blanks at both ends.
+/// Escapes the characters that are special in a distinguished name, and the spaces at both ends.
 fn escaped(text: &str) -> String {
     let inner = text.len() - text.trim_start_matches(' ').len()..text.trim_end_matches(' ').len();
     let is_escaped = |place: usize, c: char| ",=+<>#;\"\\".contains(c) || !inner.contains(&place);
     text.char_indices().flat_map(|(place, c)| is_escaped(place, c).then_some('\\').into_iter().chain([c])).collect()
 }
 
-/// The attributes that have a name. All others are written as numbers, also the address for mail.
+/// The attributes that have a name. All others, including the email address, are written as their object identifiers.
 const KEYWORDS: [(&str, &[u64]); 9] = [
     ("CN", &[2, 5, 4, 3]),
     ("C", &[2, 5, 4, 6]),

@@ -1,14 +1,15 @@
 //! TLS 1.3 for links. Both sides show a certificate.
 //!
-//! A certificate names its process in a URI, such as `tenure://photos/00000000000000a1?role=member`. The links compare
-//! it with the hello ([`Stream::contradicts`]).
+//! A certificate names its process in a URI, such as `tenure://photos/00000000000000a1?role=member`. After the
+//! handshake, a peer introduces itself in a hello message, and the link checks that claim against the URI
+//! ([`Stream::contradicts`]).
 //!
 //! # Invariants
 //!
-//! * A certificate is valid for a day, and a new one is issued after two thirds of it. It is valid from an hour before,
-//!   so clocks may be wrong by an hour.
+//! * A certificate is valid for a day, and a new one is issued after two thirds of that time. Its validity begins an
+//!   hour before it is issued, so clocks may be wrong by an hour.
 //! * Each handshake uses the current keys and certificate. Open streams are not affected when these change.
-//! * No session is resumed, because that would skip the check of the certificate.
+//! * No TLS session is resumed, because that would skip the check of the certificate.
 
 use std::fmt;
 use std::io;
@@ -55,7 +56,8 @@ pub struct Stream<S> {
     inner: TlsStream<S>,
     /// True if the certificates of an organisation are in use. They need not name a process.
     is_nameless: bool,
-    /// The keyring of a side that has dialled, with the keys that it has used. It learns of a refusal only by a read.
+    /// On the side that has opened the connection: its keyring, and the keys of the handshake. In TLS 1.3, this side
+    /// learns only from a later read that its certificate was refused, and then tells the keyring.
     dialled_with: Option<(Arc<Keyring>, Arc<KeySet>)>,
 }
 
@@ -82,7 +84,7 @@ struct Verifier {
 }
 
 impl CertificateName {
-    /// Returns the name of a process. `role` is a plain word.
+    /// Returns the name of a process. `role` is a word that needs no escaping in a URI, such as `member`.
     #[must_use]
     pub fn new(cluster: &str, node: impl fmt::Display, role: &str) -> Self {
         let mut uri = SCHEME.to_owned();
@@ -106,6 +108,7 @@ impl Tls {
     /// [`unix_time`].
     #[must_use]
     pub fn new(keyring: Arc<Keyring>, name: CertificateName, clock: fn() -> u64) -> Self {
+        // On a reload, the keyring checks a new certificate of an organisation against this name.
         keyring.names().process = Some(name.clone());
         Self { keyring, name, clock: UnixClock(clock), issued: Mutex::default() }
     }
@@ -140,7 +143,7 @@ impl Tls {
     /// See [`Tls::accept`]. If the other side does not accept this one, the next read reports it.
     pub async fn connect<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
         let issued = self.issued()?;
-        // The name is not sent, and not checked here.
+        // rustls requires a server name, but it is neither sent nor checked.
         let unused = ServerName::from(std::net::IpAddr::from(Ipv4Addr::UNSPECIFIED));
         let inner = issued.connector.connect(unused, stream).await;
         let inner = inner.inspect_err(|error| self.keyring.secret_failures.note(error));
@@ -173,6 +176,7 @@ impl fmt::Debug for Tls {
 }
 
 impl<S> Stream<S> {
+    /// Wraps either end of a stream between a member and a worker that asks for credentials.
     pub(crate) fn of_member(inner: TlsStream<S>) -> Self {
         Self { inner, is_nameless: false, dialled_with: None }
     }
@@ -188,7 +192,7 @@ impl<S> Stream<S> {
         }
     }
 
-    /// Returns the public key of the other side, if it has the form of a worker's key.
+    /// Returns the public key of the other side, if it is an Ed25519 key, as the keys of workers are.
     pub fn key(&self) -> Option<[u8; 32]> {
         let certificate = self.inner.get_ref().1.peer_certificates()?.first()?;
         let key = ParsedCertificate::try_from(certificate).ok()?.subject_public_key_info();
@@ -197,6 +201,7 @@ impl<S> Stream<S> {
 
     /// Returns true if the certificate of the other side has this role in this cluster.
     pub fn has_role(&self, cluster: &str, role: &str) -> bool {
+        // With an empty node id, the name splits into `tenure://CLUSTER/` and `role=ROLE`. Any id may be between them.
         let name = CertificateName::new(cluster, "", role);
         let Some((start, end)) = name.0.split_once('?') else { return false };
         let certificates = self.inner.get_ref().1.peer_certificates().unwrap_or_default();
@@ -205,8 +210,8 @@ impl<S> Stream<S> {
         certificate.is_some_and(|certificate| certificate.valid_uri_names().any(has_name))
     }
 
-    /// Returns the reason why the certificate of the other side does not belong to the process with this name, if there
-    /// is one.
+    /// Returns `None` if the certificate of the other side belongs to the process with this name, and otherwise the
+    /// reason why it does not.
     pub fn contradicts(&self, name: &CertificateName) -> Option<String> {
         let certificates = self.inner.get_ref().1.peer_certificates().unwrap_or_default();
         let certificate = certificates.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
@@ -242,7 +247,8 @@ pub(crate) fn check(given: &ProvidedCertificates) -> Result<(), Error> {
     configs(&given.own, given.authorities.clone(), UnixClock(unix_time)).map(drop)
 }
 
-/// Checks the certificates of a process as its clients do at this time, in seconds since 1970, except for its names.
+/// Checks a chain of certificates as a TLS client would check its server's chain, but ignores the names. `at` is the
+/// time in seconds since 1970.
 pub(crate) fn verify_server(
     chain: &[CertificateDer<'static>],
     authorities: &[CertificateDer<'static>],
@@ -254,7 +260,8 @@ pub(crate) fn verify_server(
     verify_server_cert_signed_by_trust_anchor(&own, &roots(authorities)?, others, now, algorithms)
 }
 
-/// Checks the certificates of a process as the nodes that it dials do at this time, in seconds since 1970.
+/// Checks a chain of certificates as a TLS server would check its client's chain. `at` is the time in seconds since
+/// 1970.
 pub(crate) fn verify_client(
     chain: &[CertificateDer<'static>],
     authorities: &[CertificateDer<'static>],
@@ -305,7 +312,7 @@ fn configs(
 
 /// Returns the algorithms of all handshakes.
 pub(crate) fn provider() -> Arc<CryptoProvider> {
-    // The first group protects recorded traffic also against later quantum computers.
+    // The first key exchange group protects recorded traffic also against later quantum computers.
     let groups = vec![kx_group::X25519MLKEM768, kx_group::X25519];
     Arc::new(CryptoProvider { kx_groups: groups, ..default_provider() })
 }

@@ -31,10 +31,10 @@ impl Token {
     /// Panics if the operating system has no random numbers.
     #[must_use]
     pub fn generate() -> Self {
-        let mut bytes = Zeroizing::new([0_u8; TOKEN]);
+        let mut bytes = Zeroizing::new([0_u8; TOKEN_LEN]);
         rand::fill(bytes.as_mut_slice()).expect("the operating system has random numbers");
         // The text never grows, because that would leave copies in memory.
-        let mut text = Zeroizing::new(String::with_capacity(PREFIX.len() + 2 * TOKEN));
+        let mut text = Zeroizing::new(String::with_capacity(PREFIX.len() + 2 * TOKEN_LEN));
         text.push_str(PREFIX);
         URL_SAFE_NO_PAD.encode_string(bytes.as_slice(), &mut text);
         Self(text)
@@ -60,8 +60,8 @@ impl FromStr for Token {
     /// Reads a token that a user has stored. The error does not contain the text.
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let is_token = text.strip_prefix(PREFIX).is_some_and(|code| {
-            let is_digit = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-            code.len() == (TOKEN * 8).div_ceil(6) && code.bytes().all(is_digit)
+            let is_base64 = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+            code.len() == (TOKEN_LEN * 8).div_ceil(6) && code.bytes().all(is_base64)
         });
         if !is_token {
             return Err("this is not a token; `tenure token new` prints one, which begins with `tenure-token-`");
@@ -80,7 +80,7 @@ impl fmt::Debug for Token {
 pub(crate) const PREFIX: &str = "tenure-token-";
 
 /// Length of a token in bytes.
-const TOKEN: usize = 32;
+const TOKEN_LEN: usize = 32;
 
 #[cfg(test)]
 mod tests {

@@ -8,13 +8,14 @@ use std::time::{Duration, Instant};
 #[derive(Debug, Default)]
 pub struct Warnings {
     logged: BTreeSet<(IpAddr, String)>,
-    /// The time of the first of them.
+    /// The time of the first warning in `logged`.
     since: Option<Instant>,
 }
 
 impl Warnings {
-    /// Returns true if this warning is new, and not one of too many. A full list begins again after ten minutes, so
-    /// forged senders cannot hide a real mistake for long.
+    /// Records a warning, and returns true if it should be logged: it is new, and the list is not full. A full list is
+    /// cleared ten minutes after its first warning, so a flood from forged addresses cannot hide a real mistake for
+    /// long.
     pub fn is_new(&mut self, now: Instant, from: IpAddr, why: &str) -> bool {
         if self.logged.len() >= WARNINGS_MAX {
             if self.since.is_some_and(|since| now < since + SILENCE) {
@@ -35,6 +36,7 @@ impl Warnings {
 /// Maximum number of warnings within [`SILENCE`].
 const WARNINGS_MAX: usize = 256;
 
+/// The time after its first warning at which a full list is cleared.
 const SILENCE: Duration = Duration::from_secs(600);
 
 #[cfg(test)]

@@ -3,7 +3,8 @@
 //! The worker makes its own key pair. A member gives it a certificate for this key, the certificates of the authority,
 //! and the keys for gossip. With these, the worker can read and send gossip, but cannot issue certificates.
 //!
-//! Credentials are stored as text with one entry per line. A reader ignores entries that it does not know.
+//! The code also calls these credentials a *grant*. They are stored as text with one entry per line. A reader ignores
+//! entries that it does not know.
 //!
 //! # Invariants
 //!
@@ -213,6 +214,7 @@ fn decoded(value: &str) -> Option<Zeroizing<Vec<u8>>> {
     URL_SAFE_NO_PAD.decode(value).ok().map(Zeroizing::new)
 }
 
+// The names of the entries in the text.
 const KEY: &str = "key";
 const SINCE: &str = "since";
 const CERTIFICATE: &str = "certificate";
