@@ -2,6 +2,10 @@
 //!
 //! [`State::apply`] passes each command to the part of the state that it changes, and then updates the other parts. For
 //! example, when a client's session ends, its keys are removed and its locks are granted to the next claims.
+//!
+//! A `Step` carries the time, the revision counter and the list of changes of the command that is being applied.
+//! `Step::grant` takes the next revision. A variable called `room` holds the bytes that may still be added under the
+//! quota, and `run` is one process (incarnation) of a node.
 
 use std::time::Duration;
 
@@ -39,7 +43,7 @@ impl State {
 
     /// Applies one command of an entry written at `time`. Adds the changes that the master must know to `changes`.
     pub fn apply(&mut self, time: ClusterTime, command: &Command, changes: &mut Vec<ClusterChange>) -> Answer {
-        let (previous, known) = (self.time, changes.len());
+        let (previous, first_change) = (self.time, changes.len());
         self.time = self.time.max(time);
         let before = (self.revision, self.content_without_roster());
         let answer = match command {
@@ -78,15 +82,20 @@ impl State {
                 Ok(Answer::Ok)
             }
         };
-        self.follow_runs(known, changes);
+        // Schedules and jobs react to the tasks that the command has ended.
+        self.follow_runs(first_change, changes);
         self.tasks.settle_jobs(&mut Step { time: self.time, revision: &mut self.revision, changes });
-        // The command may have ended a task that had permits, or submitted one that needs them. An entry has many
-        // commands, so each command admits only about as many tasks as it has affected, and `Expire` does the rest.
-        let rest = if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
-        let steps = rest + 2 * changes[known..].iter().filter(|change| change.earns_admissions()).count();
-        self.tasks.admit(steps, &mut Step { time: self.time, revision: &mut self.revision, changes });
-        self.answer_actors(known, changes);
-        self.charge_changes(&changes[known..]);
+        // The command may have ended a task that had permits, or submitted one that needs them. To *admit* a task is to
+        // give it the permits of its limits. An entry has many commands, so each command admits only about as many
+        // tasks as it has affected, and `Expire` does the rest.
+        let base_admissions =
+            if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
+        let admissions =
+            base_admissions + 2 * changes[first_change..].iter().filter(|change| change.earns_admissions()).count();
+        self.tasks.admit(admissions, &mut Step { time: self.time, revision: &mut self.revision, changes });
+        self.answer_actors(first_change, changes);
+        // Update the sizes that the changed tasks count for in the quotas of prefixes.
+        self.charge_changes(&changes[first_change..]);
         self.settle(before, changes);
         answer.unwrap_or_else(Answer::Refused)
     }
@@ -151,8 +160,8 @@ impl State {
     /// Ends the client sessions in a process that is probably dead, if they accept evidence instead of proof (F12).
     fn end_released(&mut self, host: Host, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         for (run, session) in self.clients.hosted(host.node) {
-            let is_content = self.clients.is_fast_released(session) || is_on(Bug::EndsOnSuspicion);
-            if is_content && run <= host.incarnation {
+            let accepts_evidence = self.clients.is_fast_released(session) || is_on(Bug::EndsOnSuspicion);
+            if accepts_evidence && run <= host.incarnation {
                 self.end_client(session, ClientEnd::Evidence, changes);
             }
         }
@@ -181,7 +190,9 @@ impl State {
         }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         self.keys.end_session(session, step);
-        // This comes first, so that the next holder of the shard knows that these batches have had a host before.
+        // The actors come before the primitives, which include the shards. The mailboxes of the session's holdovers
+        // thus get their new stamps before the shards are granted again, so the next host can tell that an earlier host
+        // may have run these messages.
         self.actors.end_session(session, step);
         self.rights.end_session(session, step);
     }
@@ -212,7 +223,8 @@ impl State {
                 self.tasks.check_ceilings(submission, ceilings)?;
                 self.tasks.submit(submission, room, share, step).map(Answer::Submitted)
             }
-            // The leader reports the date and lists the ticks itself. These requests were sent before the version rose.
+            // Since version 4, the leader reports the date and lists the ticks itself. These two requests can only be
+            // left over from before the upgrade.
             Operation::SetDate(_) if self.version >= Version::V4 => Ok(Answer::Ok),
             Operation::Schedule(ScheduleOperation::Tick { .. }) if self.version >= Version::V4 => {
                 Err(Refused::Conflict { current: Revision(0) })
@@ -323,7 +335,8 @@ impl State {
         }
     }
 
-    /// Tells the tasks which of them the worker on a node can run, after its session or its drain has changed.
+    /// Passes the current offer of a node's worker to `Tasks`, which tracks the tasks that some worker can run. A
+    /// worker without a session or slots, or a drained one, counts as having no offer.
     fn review_offer(&mut self, node: NodeId) {
         let session = self.nodes.of_node(node).and_then(|(session, _)| self.nodes.sessions().get(session));
         let run = session.map(|it| &it.holder).filter(|run| self.has_slots(&run.offer) && !self.is_drained(run));
@@ -427,11 +440,13 @@ impl State {
         ended
     }
 
+    /// Executes `Command::Expire`: does a limited amount of each kind of work that is due.
     fn expire(&mut self, before: ClusterTime, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         // A session never ends before its deadline in cluster time, even if the proposer names a later time.
         let time = if is_on(Bug::ExpiresEarly) { before + Duration::from_secs(2) } else { before.min(self.time) };
         let pressure = self.pressure();
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
+        // Start times, deadlines, the waits of workflows, jobs, and records that were kept for a dependent task.
         self.tasks.follow_plans(time, step);
         self.tasks.follow_waits(time, step);
         self.tasks.maintain_jobs(time, pressure, step);
@@ -439,9 +454,11 @@ impl State {
         // Old records are removed first. A task that ends with its session below is therefore visible after this step.
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
+        // Move finished tasks to the archive, first for one prefix with a quota and then for the whole cluster.
         self.sweep_team(pressure);
         self.tasks.sweep(pressure);
         self.tasks.maintain_archive(time, self.quota);
+        // Evict records if memory is short, and remove the remains of tasks that have no record.
         self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.expire_uploads(time, || self.schedules.uploads());
         self.tasks.discard_steps();
@@ -473,6 +490,8 @@ impl State {
         Ok(Answer::Ok)
     }
 
+    /// Applies a decision of the master. If a decision about an attempt or a session fails, the master learns of that
+    /// through a change.
     fn decide(&mut self, command: &MasterCommand, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let (task, result) = match command {
@@ -523,6 +542,8 @@ impl State {
     }
 
     fn finish(&mut self, task: TaskId, fence: Fence, outcome: &Outcome, changes: &mut Vec<ClusterChange>) -> Answer {
+        // A decline becomes a failure if no other worker is left to try. A task is overdrawn if its prefix has exceeded
+        // its quota so far that not even the result can be stored.
         let (outcome, is_overdrawn) = (self.outcome_in_force(task, outcome), self.is_overdrawn(task));
         let (tasks, metadata, mut step) = self.for_effects(changes);
         tasks.finish((task, fence), &outcome, &mut Metadata { is_overdrawn, ..metadata }, &mut step)
@@ -627,6 +648,7 @@ impl State {
         Answer::Registered(session)
     }
 
+    /// Ends the session of a node that has sent a leave message. `begun` lists the attempts that may have started.
     fn say_goodbye(
         &mut self,
         session: SessionId,
@@ -662,7 +684,8 @@ impl State {
     }
 
     /// Completes a step: takes a revision if the content changed without one, and reports a changed next expiry to the
-    /// master. A command that changes the roster also stores a reply, so the roster need not be compared.
+    /// master. The hash of the content leaves out the roster. That is enough, because a command that changes the roster
+    /// also stores a reply, which changes this hash.
     fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
         if self.revision == revision && self.content_without_roster() != content {
             self.revision = revision.next();
@@ -676,11 +699,13 @@ impl State {
         }
     }
 
+    /// Tells the master the time of the next expiry.
     fn announce(&mut self, changes: &mut Vec<ClusterChange>) {
         self.next_expiry = self.upcoming();
         changes.push(ClusterChange::NextExpiry(self.next_expiry()));
     }
 
+    /// Returns the time at which the next `Expire` is needed. Zero means immediately.
     pub(super) fn upcoming(&self) -> Option<ClusterTime> {
         let pressure = self.pressure();
         if self.tasks.next_to_give_way(self.quota, pressure.others).is_some() {
@@ -710,5 +735,6 @@ fn not_opened(node: NodeId, why: &Refused, changes: &mut Vec<ClusterChange>) {
 /// The number of tasks waiting for permits that any command may handle, in addition to the tasks that it has affected.
 const ADMITTED_BY_ANY: usize = 2;
 
-/// The same number for `Expire`, of which the master has one in flight. It takes a few milliseconds.
+/// The same number for `Expire`. It can be larger, because the master has only one `Expire` in flight. Handling this
+/// many tasks takes a few milliseconds.
 const ADMITTED_BY_EXPIRE: usize = 512;

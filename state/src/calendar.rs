@@ -57,6 +57,8 @@ impl Calendar {
             return Some(present.date_of(time));
         }
         let own = self.spans.partition_point(|span| span.since <= time).checked_sub(1)?;
+        // A span is wrong if its offset is far above the present one, or far below the greatest earlier offset. The
+        // result comes from the first span, from the time's own span on, that is neither.
         let is_possible = |span: &&Span| !present.is_behind(span);
         let furthest = self.spans[..own].iter().filter(is_possible).max_by_key(|span| span.ahead_ms);
         let mut later = self.spans[own..].iter().filter(is_possible);
@@ -79,7 +81,8 @@ impl Calendar {
         Now { time, date: self.date_of(time) }
     }
 
-    /// Returns true if this date passed before the end of the last outage.
+    /// Returns true if this date is before the end of the last outage. A schedule has then missed a tick with this
+    /// date.
     pub(super) fn is_missed(&self, date: UnixTime) -> bool {
         date < self.resumed
     }
@@ -88,18 +91,18 @@ impl Calendar {
     /// from the one that the calendar would have computed.
     pub(super) fn observe(&mut self, date: UnixTime, previous: ClusterTime, time: ClusterTime) -> bool {
         let span = Span { since: time, ahead_ms: date.0.saturating_sub(time.0) };
-        let known_ms = self.spans.last().map(|last| last.ahead_ms);
-        let has_moved = known_ms.is_none_or(|known_ms| known_ms.abs_diff(span.ahead_ms) > TOLERANCE_MS);
-        let has_jumped = known_ms.is_none_or(|known_ms| span.ahead_ms.saturating_sub(known_ms) > OUTAGE_MS);
-        let was_out = has_jumped || time.0.saturating_sub(previous.0) > STALL_MS;
-        if !has_moved && !was_out {
+        let last_offset_ms = self.spans.last().map(|last| last.ahead_ms);
+        let has_moved = last_offset_ms.is_none_or(|last_ms| last_ms.abs_diff(span.ahead_ms) > TOLERANCE_MS);
+        let has_jumped = last_offset_ms.is_none_or(|last_ms| span.ahead_ms.saturating_sub(last_ms) > OUTAGE_MS);
+        let had_outage = has_jumped || time.0.saturating_sub(previous.0) > STALL_MS;
+        if !has_moved && !had_outage {
             return false;
         }
-        self.resumed = if was_out { date } else { self.resumed.min(date) };
+        self.resumed = if had_outage { date } else { self.resumed.min(date) };
         if has_moved {
             self.push(span);
         }
-        self.seal();
+        self.update_digest();
         has_moved
     }
 
@@ -117,7 +120,7 @@ impl Calendar {
     pub(super) fn restore(&mut self, calendar: Self) -> bool {
         let is_sound = self.is_empty() && (1..=SPANS_MAX).contains(&calendar.spans.len());
         *self = calendar;
-        self.seal();
+        self.update_digest();
         is_sound
     }
 
@@ -131,7 +134,7 @@ impl Calendar {
         self.spans.push(span);
     }
 
-    fn seal(&mut self) {
+    fn update_digest(&mut self) {
         self.digest = fingerprint(Tag::Calendar, &*self);
     }
 }
@@ -141,6 +144,7 @@ impl Span {
         UnixTime(time.0.saturating_add(self.ahead_ms))
     }
 
+    /// Returns true if this span's offset is so much smaller than an earlier span's that one of their clocks was wrong.
     fn is_behind(&self, earlier: &Self) -> bool {
         self.ahead_ms.saturating_add(SKEW_MS) < earlier.ahead_ms
     }
@@ -161,7 +165,7 @@ const STALL_MS: u64 = 5_000;
 /// If the clocks of two leaders differ by at least this many milliseconds, one of them was wrong.
 const SKEW_MS: u64 = 60_000;
 
-/// The number of spans. Each change of the leader adds one.
+/// The maximum number of spans. Each change of the leader adds one.
 const SPANS_MAX: usize = 256;
 
 #[cfg(test)]

@@ -19,7 +19,7 @@ pub struct MasterView {
     pub time: ClusterTime,
     /// The assigned tasks.
     pub tasks: Vec<LiveTask>,
-    /// The pending tasks that have had an attempt.
+    /// The tasks that have returned to the state pending after an attempt.
     pub returned: ReturnedTasks,
     /// The tasks that wait for their first attempt.
     pub waiting: WaitingTasks,
@@ -82,7 +82,7 @@ pub struct NodeSession {
     pub ttl: Duration,
     /// The time at which the session expires unless it is renewed.
     pub deadline: ClusterTime,
-    /// `None` for a node.
+    /// The facts about an external worker, or `None` for a node.
     pub outside: Option<Outside>,
 }
 
@@ -172,7 +172,7 @@ pub enum ClusterChange {
     },
     /// A key changed. This is for watching clients, not for the master.
     Key(KeyChange),
-    /// The tree changed. This is for the process that follows it, not for the master.
+    /// The ZooKeeper-style tree changed. This is for the gateway, which keeps a copy of it, not for the master.
     Tree(TreeChange),
     /// A primitive changed. This is for clients that watch the primitive or wait for a claim, not for the master.
     Right(Box<RightChange>),
@@ -181,7 +181,8 @@ pub enum ClusterChange {
     NextExpiry(ClusterTime),
     /// A task that was held back by its plan or by a limit waits for a worker from now on.
     Due(TaskId),
-    /// An attempt has stopped, or its undo tasks or its pause have ended. The time of the next attempt has changed.
+    /// The earliest time of a task's next attempt has changed, because its previous attempt has stopped, or its undo
+    /// tasks or its pause have ended.
     Undone(Box<LiveTask>),
     /// A pending task sleeps, or a limit holds it back. It must not be placed until it is readmitted or due.
     HeldBack(TaskId),
@@ -220,7 +221,9 @@ pub enum ClusterChange {
 impl ClusterChange {
     /// Returns true if this change lets its command admit further tasks that wait for a limit.
     ///
-    /// All replicas must count the same. So a new change counts only if earlier releases cannot apply its command.
+    /// `State::apply` counts these changes to decide how many tasks get their permits, and replicas of all releases
+    /// must get the same number. So a new variant may return true only if it is emitted by a command that earlier
+    /// releases cannot apply.
     pub(super) fn earns_admissions(&self) -> bool {
         match self {
             Self::DeadLetter(_) | Self::Prioritized(_) | Self::Excused(_) => false,

@@ -1,5 +1,9 @@
 //! Commands of the replicated log.
 //!
+//! The types that the commands carry are here, too. The largest is `WorkerOffer`, in which a worker tells the master
+//! what it can run. Some of its fields concern *parents*: attempts that keep running while they wait for tasks that
+//! they have submitted.
+//!
 //! # Invariants
 //!
 //! * A command carries all preconditions of the decision behind it, and changes nothing if one of them fails. An old
@@ -85,8 +89,8 @@ pub enum Command {
     },
     /// The date by the leader's wall clock. It is the first command of each entry. Since [`Version::V4`].
     Date(UnixTime),
-    /// Decides about dates of schedules that are due. Answered with [`Answer::Count`]: the number of schedules that
-    /// could not continue. Since [`Version::V4`].
+    /// Handles the ticks of schedules that are due: each one submits its task, is skipped, or waits. Answered with
+    /// [`Answer::Count`]: the number of schedules that could not continue. Since [`Version::V4`].
     Ticks(Vec<DueDates>),
     /// A decision of the leader about the archive. Answered with [`Answer::Ok`]. Since [`Version::V10`].
     Archive(ArchiveCommand),
@@ -149,7 +153,7 @@ pub enum Operation {
     SubmitPlanned {
         /// The tasks.
         tasks: Vec<TaskSpec>,
-        /// The plans, by the places of their tasks, counted from zero.
+        /// The plans, by the positions of their tasks in `tasks`, counted from zero.
         plans: BTreeMap<u32, TaskPlan>,
     },
     /// Reports the wall-clock date. Answered with [`Answer::Ok`]. It has an effect only in [`Version::V3`].
@@ -167,9 +171,9 @@ pub enum Operation {
     },
     /// Sets or removes a limit by name. Answered with [`Answer::Ok`]. Since [`Version::V3`].
     Limit(LimitOperation),
-    /// Orders that no attempts start, for a kind of task or on a worker. Since [`Version::V3`].
+    /// Pauses or drains a kind of task, drains a worker, or takes that back. Since [`Version::V3`].
     Pause(PauseOperation),
-    /// Changes keys as a tree, or connects a session for that. Since [`Version::TREE`].
+    /// Changes keys as a ZooKeeper-style tree, or connects a session for that. Since [`Version::TREE`].
     Tree(TreeOperation),
     /// Stores the checkpoint or the progress of an attempt. Answered with [`Answer::Ok`], or with
     /// [`Refused::NotHeld`] if the attempt has ended and stopped. Since [`Version::V4`].
@@ -188,9 +192,9 @@ pub enum Operation {
     SubmitWith {
         /// The tasks.
         tasks: Vec<TaskSpec>,
-        /// The plans, by the places of their tasks, counted from zero.
+        /// The plans, by the positions of their tasks in `tasks`, counted from zero.
         plans: BTreeMap<u32, TaskPlan>,
-        /// The options, by the same places.
+        /// The options, by the same positions.
         options: BTreeMap<u32, PackedOptions>,
     },
     /// Joins or leaves a set of shards, or releases some. Since [`Version::V6`].
@@ -411,7 +415,7 @@ pub enum MasterCommand {
     OpenOutside {
         /// The worker.
         worker: NodeId,
-        /// The number of its moves to another node.
+        /// The number of times that the worker has switched to another node. It takes the place of an incarnation.
         moves: Incarnation,
         /// Its name, slots, task kinds and labels.
         offer: Box<WorkerOffer>,
@@ -464,8 +468,8 @@ numbered_in_old_form! {
         pub build: Option<Build>,
         /// A kind that fails here. The master records it, so that every node can show it.
         pub failing: Option<Box<Failing>>,
-        /// The kinds that belong to a [share](crate::compat::shares::Share), each with the number and the slots of that
-        /// share.
+        /// The kinds that have slots of their own (a [share](crate::compat::shares::Share)), each with the number of
+        /// its share and the share's number of slots.
         pub shares: BTreeMap<String, (u32, u32)>,
         /// The amounts that its attempts may take together.
         pub resources: Resources,
@@ -476,11 +480,13 @@ numbered_in_old_form! {
         1 => pub never_votes: bool,
         /// The name of the label that holds the node's zone, unless it is [`WorkerOffer::ZONE`].
         2 => pub zone_label: Option<Box<str>>,
-        /// The bounds on its tasks while parents wait there. They count from cluster version 8 on.
+        /// The limits on the tasks that the worker accepts while parents wait on it. They apply from cluster version 8
+        /// on.
         8 => pub nesting: Option<super::Nesting>,
         /// The number of attempts that may wait at its node for a slot (D43).
         9 => pub prefetch: u32,
-        /// The limits on further resource holders, while waiting parents keep resources there.
+        /// The limits on further tasks that would hold resources while they wait, while waiting parents keep resources
+        /// on this worker.
         14 => pub keeper_room: Option<super::KeeperRoom>,
         /// Its GPUs, if grants may name them.
         40 => pub gpus: Option<Box<super::GpuOffer>>,
@@ -492,7 +498,7 @@ numbered_in_old_form! {
 }
 
 impl WorkerOffer {
-    /// Returns the resources that are left while attempts hold these.
+    /// Returns the resources that are left while attempts hold `used`. The CPUs of waiting parents count as free.
     #[must_use]
     pub fn free_beside(&self, used: &Resources) -> Resources {
         let mut free = self.resources.clone();
@@ -507,7 +513,7 @@ impl WorkerOffer {
         self.free_beside(&self.held_by_parents)
     }
 
-    /// Returns a sentence that names the work and the place of [`Self::failing`].
+    /// Returns a sentence that says which tasks fail on which worker or GPUs, if [`Self::failing`] is set.
     #[must_use]
     pub fn failing_in_words(&self) -> Option<String> {
         let Failing { kind, why, .. } = self.failing.as_deref()?;
@@ -542,7 +548,7 @@ pub struct Failing {
     pub why: String,
 }
 
-/// The part of a kind and of a worker that a [`Failing`] concerns.
+/// Narrows a [`Failing`] to the tasks of one job or tenant, and to some GPUs of the worker.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct FailingScope {
     /// The job of the tasks.
@@ -569,8 +575,8 @@ impl Begun {
         self.fences.len() * 10
     }
 
-    /// Shortens a list of more than [`MAX_BEGUN`] fencing tokens to its greatest one, as a bound. The result contains
-    /// at least the same attempts.
+    /// If there are more than [`MAX_BEGUN`] fencing tokens, drops the list and raises `through` to the greatest of
+    /// them. The result contains at least the same attempts.
     #[must_use]
     pub fn bounded(self) -> Self {
         if self.fences.len() <= MAX_BEGUN {

@@ -298,7 +298,8 @@ impl Mark {
 }
 
 impl MarkName {
-    /// Joins two names that have passed [`check_key`], after the length of the first one.
+    /// Encodes two names that have passed [`check_key`]: the length of the counter's name in two bytes, that name, and
+    /// then the idempotency key.
     fn new(counter: &str, once: &str) -> Self {
         let len = u16::try_from(counter.len()).expect("names are bounded").to_le_bytes();
         Self([&len[..], counter.as_bytes(), once.as_bytes()].concat().into())

@@ -1,4 +1,6 @@
-//! The parts of the state that depend on the date: plans, tokens and schedules.
+//! Passes the wall-clock date, which the leader reports in each log entry, to the parts of the state that depend on it:
+//! the start dates and deadlines of tasks, the expiry of tokens, and schedules. The "dates" of a schedule are its
+//! ticks.
 
 use std::sync::Arc;
 
@@ -15,7 +17,8 @@ impl State {
         self.now().date
     }
 
-    /// Answers [`Query::Tokens`](super::Query::Tokens) as of `date`, which the reader knows to have passed.
+    /// Answers [`Query::Tokens`](super::Query::Tokens) as of `date`, if that is later than the state's own date. The
+    /// caller knows that `date` has passed.
     #[must_use]
     pub fn tokens_at(&self, with: Option<&TokenHash>, date: UnixTime) -> Answer {
         let now = self.now();
@@ -54,6 +57,7 @@ impl State {
         if self.calendar.observe(date, previous, self.time) {
             self.tasks.set_date(date, self.time);
         }
+        // Tokens that were created before any leader reported the date get their expiry dates here.
         if is_first {
             let now = self.now();
             self.tokens.set_dates(now);
@@ -61,7 +65,8 @@ impl State {
         }
     }
 
-    /// Decides about the due dates of schedules. Returns the number of schedules that could not continue.
+    /// Handles the due ticks of schedules: each one submits its task, is skipped, or waits. Returns the number of
+    /// schedules that could not continue.
     pub(super) fn tick(&mut self, due: &[DueDates], changes: &mut Vec<ClusterChange>) -> u64 {
         self.review_due_runs(due, changes);
         let room = self.quota.left(self.bytes());
@@ -71,7 +76,7 @@ impl State {
         let submitter =
             &mut TickSubmitter { tasks: &mut self.tasks, pauses: &self.pauses, room, share, ceilings, step };
         let stuck = self.schedules.decide(due, &self.calendar, submitter);
-        // A missed date may wait behind a new run.
+        // Check again, because a missed tick may have to wait for a run that was just submitted.
         self.review_due_runs(due, changes);
         stuck
     }

@@ -37,6 +37,10 @@ impl Sum {
 }
 
 /// The kind of content that a hash is computed from.
+///
+/// The position of a variant is the seed of its hashes, so new variants go at the end. A tag marked "not content" is
+/// not a part of the state's hash: the state uses it for a deterministic random number or a comparison. The module that
+/// uses a tag explains its record.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub enum Tag {
     /// Numbers that belong to the state as a whole.
@@ -73,7 +77,7 @@ pub enum Tag {
     Item,
     /// A counter.
     Counter,
-    /// The mark of an addition.
+    /// The stored idempotency key of an addition to a counter.
     Mark,
     /// The version of the cluster.
     Version,
@@ -125,7 +129,8 @@ pub enum Tag {
     Seat,
     /// The tasks that a dead task still waited for.
     Unmet,
-    /// The choice of the admissions that let an old task move up. This is not content.
+    /// The random choice of the admissions under a limit that favour the task that has waited longest. This is not
+    /// content.
     Aging,
     /// The node and the process of an external worker.
     Outside,
@@ -151,7 +156,7 @@ pub enum Tag {
     DeadLetter,
     /// The last skip of a schedule.
     LastSkip,
-    /// An in-doubt mark of a task of a lost cluster.
+    /// The mark, after a restore or a recovery, that the lost cluster may have run a task.
     Doubt,
     /// A schedule with numbered fields.
     ScheduleRecord,
@@ -171,7 +176,7 @@ pub enum Tag {
     JobMember,
     /// The defaults of a worker.
     Defaults,
-    /// A task whose record a follower keeps.
+    /// A finished task whose record is kept because another task depends on it.
     Pin,
     /// The origin and the place of a message.
     MessageNote,
@@ -189,7 +194,7 @@ pub enum Tag {
     WorkflowStanding,
     /// The number of suspended attempts.
     Suspensions,
-    /// The place of a child, and its round.
+    /// The parts of the idempotency key of a child task.
     ChildKey,
     /// The method that has given a reply.
     ActorMethod,

@@ -23,6 +23,9 @@
 //! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
 //! because they are computed from the records. The digest in the head shows whether the restored state is correct.
 //!
+//! The list only names the kinds of records. `Item` describes each of them, and the part of the state that owns a
+//! record explains it.
+//!
 //! # Invariants
 //!
 //! * Equal states have equal images, chunk by chunk. An image restores exactly the state that it was made from, or
@@ -195,11 +198,11 @@ pub enum Item {
     Right(RightId, RightHead),
     /// An item of the preceding queue.
     Queued(ItemKey, Bytes),
-    /// A claim to the preceding right.
+    /// A claim to the preceding primitive.
     Claim(ClaimId, Standing),
     /// A counter.
     Counter(Arc<str>, Counted),
-    /// The mark of an addition to a counter.
+    /// The name of a counter, the idempotency key of an addition to it, and the stored result of that addition.
     Mark(Arc<str>, Arc<str>, Mark),
     /// The version of the cluster. Absent in the first version.
     Version(Version),
@@ -222,7 +225,7 @@ pub enum Item {
     Owner(NodeId),
     /// The old form of [`Item::UndoRecord`].
     Undo(TaskId, u32, TaskSpec),
-    /// The undo task of a task. The tasks come before.
+    /// The undo task that is running for a task. The tasks come before.
     Undoing(TaskId, Undoing),
     /// A limit by name, with the starts that count for its rate.
     Limit(Arc<str>, Limit, Option<Window>),
@@ -248,9 +251,10 @@ pub enum Item {
     Tally(Arc<str>, Tally),
     /// An attempt that has lost its grant and may still run. The tasks come before, and their plans after.
     Stopping(StoppingAttempt),
-    /// Like [`Item::LimitedTask`], for a task that has a position in the lines of its limits.
+    /// Like [`Item::LimitedTask`], for a task that also has a position in the queues of the tasks that wait for
+    /// permits.
     SeatedTask(TaskId, LimitedTask, PermitSeat),
-    /// The tasks that a dead task still waited for. The tasks come before.
+    /// The unmet dependencies of a dead task: the tasks that it still waited for when it ended. The tasks come before.
     Unmet(TaskId, Unmet),
     /// The session of an external worker.
     Outside {
@@ -276,7 +280,8 @@ pub enum Item {
     Actor(ActorItem),
     /// The last skip of the preceding schedule.
     LastSkip(Arc<str>, LastSkip),
-    /// An in-doubt mark of a task of a lost cluster. Plans and undo records come before, and limits after.
+    /// The mark, after a restore or a recovery, that the lost cluster may have run a task. Plans and undo records come
+    /// before, and limits after.
     Doubt(TaskId, InDoubtMark),
     /// A schedule, by its name.
     ScheduleRecord(Arc<str>, Arc<ScheduleRecord>),
@@ -284,7 +289,8 @@ pub enum Item {
     Acknowledged(TaskId),
     /// The idempotency key of an evicted record, and the time at which it expires.
     SpentKey(TaskId, Arc<str>, ClusterTime),
-    /// The notes of a task. The tasks come before.
+    /// The reports of a task's attempts other than its checkpoint and its progress, such as warnings. The tasks come
+    /// before.
     Notes(TaskId, Notes),
     /// The times at which shards were revoked. Their set comes before.
     Revocations(SetId, Revocations),
@@ -298,11 +304,12 @@ pub enum Item {
     Job(JobItem),
     /// The defaults of a worker. Its session comes before.
     Defaults(SessionId, KindDefaults),
-    /// A follower, and a task whose record it keeps. The tasks and their stopping attempts come before.
+    /// A task, and one of its dependencies whose record must be kept for it. The tasks and their stopping attempts come
+    /// before.
     Pin(TaskId, TaskId),
     /// A step of a task, or another row of a workflow. The tasks and their stopping attempts come before.
     Workflow(WorkflowItem),
-    /// A finished task, and the one that has taken up its work. The tasks come before.
+    /// A finished task, and the task that has taken over its work, such as its replay. The tasks come before.
     Successor(TaskId, Successor),
     /// A task that keeps its next permits until it starts. Its limits come before.
     PermitClaim(TaskId),
@@ -312,7 +319,8 @@ pub enum Item {
     PrefixQuota(String, u64),
     /// A record of the archive. The tasks come before.
     Archive(ArchiveItem),
-    /// The size of the attachments of a task under the quota of a prefix, in bytes. The tasks come before.
+    /// The size of the steps, signals, checkpoints and undo records of a task under the quota of a prefix, in bytes.
+    /// The tasks come before.
     Attachments(TaskId, u64),
     /// An upload. The tasks come before.
     Upload(crate::Upload),
@@ -409,7 +417,7 @@ impl ImageRestorer {
             return Err(ImageError::Misplaced("an input without its task"));
         }
         let state = &mut self.state;
-        let is_placed = match item {
+        let is_accepted = match item {
             Item::Head(head) => {
                 (state.time, state.revision) = (head.time, head.revision);
                 state.tasks.restore_totals(head.totals);
@@ -542,7 +550,7 @@ impl ImageRestorer {
             Item::IdempotencyFloor(scope, floor) => state.idempotency_keys.raise_floor(scope.as_deref(), floor),
             Item::Actor(item) => state.actors.restore(item, state.revision),
         };
-        if !is_placed || state.bytes() > CONTENT_MAX {
+        if !is_accepted || state.bytes() > CONTENT_MAX {
             return Err(ImageError::Misplaced("an invalid or misplaced record"));
         }
         Ok(())
@@ -589,8 +597,9 @@ pub(crate) fn encode(entry: &ImageEntry) -> Vec<u8> {
 const TASK: u8 = 6;
 const TASK_WITH: u8 = 40;
 
-/// The greatest size of a restored state, in bytes. The quota of the state is no limit here: an operator may have set
-/// it below the present size. Results may exceed a quota, and a single one may exceed the limit for results.
+/// The greatest size of a restored state, in bytes. The state's own quota cannot serve as the limit, because an
+/// operator may have set it below the present size. Even the greatest quota is not enough: results may take twice the
+/// quota, and the last one may exceed that.
 const CONTENT_MAX: u64 = 4 * *QUOTAS.end();
 
 /// The greatest revision, task id or count that is accepted from an image. No cluster reaches it, and greater numbers
@@ -598,5 +607,6 @@ const CONTENT_MAX: u64 = 4 * *QUOTAS.end();
 const COUNTER_MAX: u64 = 1 << 62;
 
 /// The largest size of a chunk, in bytes. A single record that is larger gets its own chunk. With the headers that the
-/// store and the link add, a chunk fits into 256 KiB: one page of the store, and half a bulk window.
+/// store and the link add, a chunk fits into 256 KiB: that is one page of the store's database, and half of the bulk
+/// data that may be in flight on a link.
 pub const CHUNK_BYTES: usize = 252 * 1024;

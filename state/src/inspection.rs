@@ -24,6 +24,7 @@ use crate::{
     WorkerOffer,
 };
 
+/// The private parts of a state, for tests that read them.
 pub struct StateParts<'a> {
     pub clients: &'a Clients,
     pub tasks: &'a Tasks,
@@ -34,6 +35,7 @@ pub struct StateParts<'a> {
     pub actors: &'a Actors,
 }
 
+/// The private parts of a state that tests change directly.
 pub struct PartsMut<'a> {
     pub time: &'a mut ClusterTime,
     pub tasks: &'a mut Tasks,

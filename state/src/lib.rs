@@ -10,6 +10,7 @@
 //!
 //! * A *fence* is a fencing token, and a *kind* is a task type or an actor type.
 //! * A *step* of the state is the application of one command (`Step`). The steps of workflows are unrelated.
+//! * The name `right` means a coordination primitive, and the *tree* is the ZooKeeper-style view of the keys.
 //! * An *image* is the state as it is written to a snapshot.
 //! * The *weight* of a record is the size that it counts for in the quota, and `room` is the unused part of a quota.
 //! * [`Command::Expire`] is proposed whenever a timer is due. It also continues all work that is too large for one
@@ -459,6 +460,7 @@ impl State {
             || self.waits_for_team_sweep(submission, pressure)
     }
 
+    /// Returns the facts from which the tasks decide if they must evict or archive records.
     fn pressure(&self) -> Pressure {
         Pressure { quota: self.quota, others: self.bytes_beside_tasks(), now: self.time }
     }
@@ -482,7 +484,8 @@ impl State {
         self.clients.answer(session, seq).is_some()
     }
 
-    /// Returns true if a reply is stored that the client has already received.
+    /// Returns true if a reply is stored that the client has already received, because its request is before
+    /// `first_incomplete`.
     #[must_use]
     pub fn keeps_before(&self, session: SessionId, first_incomplete: Seq) -> bool {
         self.clients.keeps_before(session, first_incomplete)
@@ -556,14 +559,18 @@ impl State {
         self.quota.charge(self.version, self.tasks.bytes(), others) + others
     }
 
+    /// Returns the part of the quota that tasks may take, with its use.
     fn share_of_tasks(&self) -> bounds::QuotaShare {
         bounds::QuotaShares::of(self.quota, self.version, self.tasks.bytes(), self.counters.mark_bytes()).tasks
     }
 
+    /// Returns the part of the quota that the idempotency keys of counters (marks) may take, with its use.
     fn share_of_marks(&self) -> bounds::QuotaShare {
         bounds::QuotaShares::of(self.quota, self.version, self.charge_of_tasks(), self.counters.mark_bytes()).marks
     }
 
+    /// Returns the size that tasks count for against other data, in bytes. It may be below their real size; see
+    /// `Quota::charge`.
     fn charge_of_tasks(&self) -> u64 {
         self.quota.charge(self.version, self.tasks.bytes(), self.bytes_beside_tasks())
     }
@@ -644,8 +651,8 @@ impl State {
     }
 }
 
-/// The distance between the numbers of a lost cluster and the numbers of its successor, if the wall clock cannot give
-/// them.
+/// The amount by which a restored or recovered cluster skips ahead of the revisions and task ids of the lost cluster,
+/// if it cannot derive higher numbers from the wall clock.
 ///
 /// The lost cluster may have continued after the last known number. At 100,000 revisions per second without a pause,
 /// half a leap lasts for a year and a half. The value is a power of ten, so that people can read the numbers.
@@ -664,7 +671,7 @@ impl Step<'_> {
         self.revision.next()
     }
 
-    /// Takes the next revision.
+    /// Takes the next revision. Every change uses this, not only the grants of locks and attempts.
     fn grant(&mut self) -> Revision {
         *self.revision = self.revision.next();
         *self.revision

@@ -109,12 +109,14 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         self.nodes.check(&run, ttl, self.most_offered())?;
-        // Its offer names the build of its node, which must be able to decode its grants (V3).
+        // The worker's offer names the build of the node that it polls. That build must support the cluster version, or
+        // it could not decode the worker's grants (V3 in `docs/internals/rules.md`).
         if self.version >= Version::V8 {
             self.check_build(&run.offer)?;
         }
         let worker = run.node;
         let session = match self.nodes.of_node(worker) {
+            // `run.incarnation` is the number of moves. A lower one than the session's comes from an outdated request.
             Some((session, moves)) if moves <= run.incarnation && moves != LAST_MOVE => {
                 self.tasks.move_attempts(session, run.location());
                 self.nodes.update(session, self.time, run, ttl);

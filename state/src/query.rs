@@ -97,10 +97,10 @@ pub enum Query {
         /// The greatest number of primitives in the answer.
         limit: u32,
     },
-    /// The node sessions, as soon as their [sum](WorkerView::sum) differs from `known`. Intermediate states may be
+    /// The node sessions, as soon as their [hash](WorkerView::sum) differs from `known`. Intermediate states may be
     /// skipped. Answered with [`Answer::Nodes`]. The state answers immediately; the replica does the waiting.
     AwaitNodes {
-        /// The sum of the sessions that the client has seen.
+        /// The hash of the sessions that the client has seen.
         known: u64,
     },
     /// Tasks in the reverse order of their ids. Answered with [`Answer::Tasks`], like [`Query::Tasks`].
@@ -214,9 +214,10 @@ pub enum Query {
     /// The first claims that wait for a primitive, in their order. Answered with [`Answer::Waiters`]. Since
     /// [`Version::V3`].
     Waiters(RightId),
-    /// One path of the tree. Answered with [`Answer::Path`]. Since [`Version::TREE`].
+    /// One path of the tree, which is the ZooKeeper-style view of the keys. Answered with [`Answer::Path`]. Since
+    /// [`Version::TREE`].
     Path(ReadPath),
-    /// The dates of cluster times. Answered with [`Answer::Calendar`]. Since [`Version::V4`].
+    /// The mapping from cluster times to wall-clock dates. Answered with [`Answer::Calendar`]. Since [`Version::V4`].
     Calendar,
     /// The skipped dates of the schedules with these names. Answered with [`Answer::Skips`]. Since [`Version::V4`].
     ///
@@ -264,7 +265,8 @@ pub enum Query {
         /// The greatest number of counters in the answer.
         limit: u32,
     },
-    /// The work that may be stuck. Answered with [`Answer::Survey`]. Since [`Version::V7`].
+    /// The facts from which a client finds work that may be stuck, such as waiting tasks that no worker can run.
+    /// Answered with [`Answer::Survey`]. Since [`Version::V7`].
     Survey {
         /// Only kinds and schedules whose names begin with this.
         prefix: String,
@@ -316,14 +318,14 @@ pub enum Query {
     Steps(StepQuery),
     /// The [summary](Self::Summary) with further counts. Answered with [`Answer::Totals`]. Since [`Version::V8`].
     Totals,
-    /// The last task of the newest work that was submitted with this idempotency key, also after a replay. Answered
-    /// with [`Answer::Found`], which names a task without a record as `next`. Since [`Version::V9`].
+    /// The task that was last submitted with this idempotency key, or its latest replay if it has one. Answered with
+    /// [`Answer::Found`]. If that task has no record, the answer has only its id, as `next`. Since [`Version::V9`].
     NewestWithKey(String),
     /// The failed task that a hook reports. Answered with [`Answer::Details`]. Since [`Version::V9`].
     FailedTask {
         /// The task of the hook.
         hook: TaskId,
-        /// The large part that the answer has.
+        /// The large part of the task, such as its input, that the answer should contain.
         part: TaskPart,
     },
     /// The hooks of tasks that have failed themselves. Answered with [`Answer::FailedHooks`]. Since [`Version::V9`].
@@ -332,10 +334,11 @@ pub enum Query {
         prefix: String,
     },
     /// The reasons why these tasks wait, for at most [`MAX_TASKS`](crate::waits::TaskWait::MAX_TASKS) of them. The
-    /// master answers with [`Answer::Waits`]. A stale read at another node judges only the offers. Since
-    /// [`Version::V9`].
+    /// master answers with [`Answer::Waits`]. A stale read at another node knows less: it only compares the tasks with
+    /// the offers of the workers. Since [`Version::V9`].
     Waits(Vec<TaskId>),
-    /// The needs of the tasks that are not due. Answered with [`Answer::LaterDemands`]. Since [`Version::V9`].
+    /// The requirements that tasks which may not start yet will place on workers. Answered with
+    /// [`Answer::LaterDemands`]. Since [`Version::V9`].
     LaterDemands {
         /// Only kinds whose names begin with this.
         prefix: String,
@@ -346,7 +349,8 @@ pub enum Query {
         /// The number of ranges that the caller has read.
         after: u64,
     },
-    /// Tasks that meet conditions, also for their origins. Answered with [`Answer::Found`]. Since [`Version::V9`].
+    /// Like `FindTasks`, with further conditions, such as the job, schedule or parent of a task. Answered with
+    /// [`Answer::Found`]. Since [`Version::V9`].
     SearchTasks {
         /// The conditions.
         search: Box<TaskSearch>,
@@ -367,8 +371,8 @@ pub enum Query {
         /// The position in the file of that bundle, in bytes. A later file is read from its beginning.
         offset: u64,
     },
-    /// The steps of a task that a worker with this cursor lacks. Answered with [`Answer::NewSteps`]. Since
-    /// [`Version::V10`].
+    /// The steps of a task that a worker has not read yet. The cursor says how far it has read. Answered with
+    /// [`Answer::NewSteps`]. Since [`Version::V10`].
     NewSteps(StepQuery, StepCursor),
     /// The tasks that have finished without receiving their signals. Answered with [`Answer::UndeliveredSignals`].
     /// Since [`Version::V10`].

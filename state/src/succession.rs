@@ -83,16 +83,19 @@ impl State {
     /// Turns the state of a lost cluster into the first state of its successor.
     ///
     /// The successor has one voter and wants as many as the lost cluster did. The lost cluster may have used more
-    /// revisions and task ids than the known ones, so `above` chooses the number that follows the last known one.
+    /// revisions and task ids than the known ones, so the successor skips ahead: `above` maps the last known number to
+    /// one that the lost cluster has not reached.
     #[doc(hidden)]
     pub fn succeed(&mut self, voter: NodeId, above: impl Fn(u64) -> u64) {
         let newest_session = SessionId::from(self.revision);
         self.revision = Revision(above(self.revision.0));
         if self.version >= Version::V11 {
-            // The idempotency keys of the last writes are lost with them.
+            // The idempotency keys of the last writes are lost with them, so a repetition of an older write with an
+            // unknown key must be refused.
             self.idempotency_keys.raise_floor(None, self.revision);
         }
         self.tasks.pass_over(|last| TaskId(above(last.0)));
+        // `abandon` opens a new session for each old one. The new ones have greater ids, which ends the loop.
         while let Some(session) = self.oldest_session().filter(|session| session.id <= newest_session) {
             self.abandon(session);
         }

@@ -21,6 +21,7 @@ pub(super) struct Table<R: Row> {
 pub(super) trait Row: Clone + Serialize {
     type Key: Clone + Ord + Serialize + std::fmt::Debug;
 
+    /// The tag that distinguishes the hashes of these records from all others.
     const TAG: Tag;
 
     /// Returns the size that the record and its key count for, in bytes.

@@ -22,7 +22,7 @@ numbered! {
     /// A task in the history. Its dates are missing if the cluster did not know them.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     pub struct PastTask {
-        /// The position of its end among the ends of all tasks.
+        /// Its serial number: its position in the order in which all tasks finished.
         pub serial: u64,
         /// The task's id.
         pub id: TaskId,
@@ -65,7 +65,7 @@ numbered! {
         10, V10 => pub cause: Option<TaskId>,
         /// The task that it replays.
         11, V10 => pub replay_of: Option<TaskId>,
-        /// The number of the line from which it was made, if its job has lines.
+        /// The number of the input line from which it was made, if its job was created from lines of input.
         15, V10 => pub line: Option<u64>,
     }
 }
@@ -114,7 +114,7 @@ numbered! {
     /// A part of the task history of one node.
     #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
     pub struct HistoryPage {
-        /// The tasks, the last end first.
+        /// The tasks, the most recently finished one first.
         pub tasks: Vec<PastTask>,
         /// The periods of this page in which tasks may be missing, the last first.
         pub gaps: Vec<HistoryGap>,
@@ -162,12 +162,12 @@ pub enum GapCause {
     Damage,
 }
 
-/// A position in the order of all ends.
+/// A position in the history, which lists tasks in the order in which they finished.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Mark {
-    /// The serial number of the last end, or zero.
+    /// The serial number of the last task that had finished at this position, or zero if none had.
     pub serial: u64,
-    /// A date at which that was the last end.
+    /// A date at which that task was the last one that had finished.
     pub date: Option<UnixTime>,
 }
 

@@ -1,4 +1,5 @@
-//! The permissions of a client, which the state stores with its token, and the part of an answer that they let it see.
+//! The permissions of a client, which the state stores with its token, and the filter that removes from an answer
+//! everything that the client may not see.
 
 mod reserved;
 mod role;

@@ -6,8 +6,10 @@
 //!
 //! * The match that filters names has no wildcard arm. So a new variant of an answer does not compile until its names
 //!   are considered.
-//! * An object with another name is left out. If an object of the client refers to one, that name is [`HIDDEN`].
-//! * An observer sees no inputs in tasks, schedules, jobs and the task history, with or without a prefix.
+//! * An object whose name is outside the client's prefix is left out. If one of the client's own objects refers to such
+//!   a name, the name is replaced with [`HIDDEN`].
+//! * A client with the role `observer` sees no inputs in tasks, schedules, jobs and the task history, with or without a
+//!   prefix.
 
 use std::collections::BTreeSet;
 
@@ -42,6 +44,7 @@ impl Access {
                     let whole = details.schedule.clone();
 self.hide_in_task(&mut details.schedule.task);
                     details.schedule.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
+// The edition is a fingerprint of the whole schedule, so it could confirm a guess of a hidden part.
 details.edition = details.edition.filter(|_| details.schedule == whole);
                 }
             }
@@ -79,7 +82,8 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
             }
             Answer::Keys(page) => page.entries.retain(|(key, _)| self.covers_key(key)),
             Answer::Changes(found) => found.changes.retain(|change| self.covers_key(&change.key)),
-            // These are about the objects that the request has named, and `judge` has decided about those names.
+            // These are about the objects that the request has named, and the check of the request (`judge`) has
+            // allowed those names.
             Answer::Sequenced { .. }
             | Answer::Created(_)
             | Answer::Transacted(_)
@@ -249,6 +253,7 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
         one_per.iter_mut().for_each(|name| self.hide(name));
     }
 
+    /// Replaces all names outside the client's prefix with a single `HIDDEN`.
     fn hide_among(&self, names: &mut BTreeSet<String>) {
         if !names.iter().all(|name| self.covers(name)) {
             names.retain(|name| self.covers(name));
@@ -256,7 +261,7 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
         }
     }
 
-    /// Removes the other kinds of task from the offer of a worker.
+    /// Removes the task types outside the client's prefix from a worker's offer, in which it declares what it runs.
     fn hide_in_offer(&self, offer: &mut WorkerOffer) {
         offer.kinds.retain(|kind| self.covers(kind));
         offer.shares.retain(|kind, _| self.covers(kind));
@@ -273,7 +278,7 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
     }
 }
 
-/// Removes the inputs of tasks, which are for clients that may submit such tasks again.
+/// Removes the inputs of tasks, because only clients that may submit tasks may read them.
 fn clear_inputs(answer: &mut Answer) {
     match answer {
         Answer::TaskHistory(page) => page.tasks.iter_mut().for_each(|task| task.input.clear()),
@@ -281,7 +286,7 @@ fn clear_inputs(answer: &mut Answer) {
         Answer::Schedules(views) => views.iter_mut().for_each(|view| view.schedule.task.payload.clear()),
         Answer::ScheduleDetails(found) => {
             for details in found {
-                // The fingerprint would confirm a guess of the input.
+                // The edition is a fingerprint of the schedule, and would confirm a guess of the input.
                 details.edition = None;
                 details.schedule.task.clear_input();
                 details.schedule.on_failure.iter_mut().for_each(|hook| hook.task.clear_input());

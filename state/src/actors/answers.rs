@@ -53,10 +53,11 @@ pub(crate) enum Awaited {
     Task(TaskId),
 }
 
-/// The source of an answer, or the answer itself if there is nothing to wait for.
+/// `Ok` with the source to wait for, or `Err` with the answer itself if it is known already.
 pub(super) type AnswerSource = Result<Awaited, AwaitedOutcome>;
 
-/// The source, and the revision at which a wait began. Several actors may await a task with an idempotency key.
+/// The id of a wait: its source, and the revision at which it began. The source alone is not unique, because several
+/// actors may await the same task by submitting it with the same idempotency key.
 pub(super) type WaitId = (Awaited, Revision);
 
 /// An actor that waits for an answer, and the message with which the answer is delivered.
@@ -85,7 +86,7 @@ impl State {
     }
 
     /// Returns the source of the answer to a submitted task, or a failure if its idempotency key belongs to another
-    /// kind. The failure does not name that kind, which the token of the host may not see.
+    /// kind. The failure does not name that kind, because the token of the actor's host may not be allowed to see it.
     pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> AnswerSource {
         let is_other = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
         match &spec.once_key {
@@ -108,6 +109,8 @@ impl State {
             Some(TaskState::Pending { .. } | TaskState::Assigned { .. }) => return,
             Some(TaskState::Done { output, .. }) => match output.len() {
                 len if len > MAX_ACTOR_VALUE => AwaitedOutcome::TooLarge(len as u64),
+                // Each waiting actor gets a copy. A result that is no larger than an error message is always delivered,
+                // because the error in its place could be as large.
                 len if len > MAX_FAILURE && (len * copies) as u64 > room() => AwaitedOutcome::NoRoom,
                 _ => AwaitedOutcome::Value(output),
             },
@@ -125,6 +128,7 @@ impl Actors {
     /// Lets an actor wait for an answer, or delivers one that is known already.
     pub(super) fn begin_wait(&mut self, source: AnswerSource, wait: Wait, step: &mut Step<'_>) {
         match source {
+            // `grant` takes the next revision.
             Ok(awaited) => self.waits.add((awaited, step.grant()), wait),
             Err(answered) => self.append_answer(wait, answered, step),
         }

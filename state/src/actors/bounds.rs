@@ -6,9 +6,10 @@ use crate::Refused;
 
 /// The greatest size of a state, a message or a reply, in bytes.
 pub const MAX_ACTOR_VALUE: usize = 128 * 1024;
-/// The number of messages in a mailbox at which clients are refused.
+/// The number of messages in a mailbox at which further messages from clients are refused.
 pub const MAX_MAILBOX: u32 = 16_384;
-/// The number at which other actors are refused. It is higher, so that clients cannot crowd out accepted work.
+/// The number of messages in a mailbox at which further messages from actors are refused. It is higher, so that clients
+/// cannot crowd out accepted work.
 pub const MAX_MAILBOX_FOR_ACTORS: u32 = 4 * MAX_MAILBOX;
 /// The greatest number of messages in a batch for a host, and in one request of a client.
 pub const MAX_BATCH_MESSAGES: usize = 256;
@@ -26,10 +27,11 @@ pub const MAX_TIMER_DELAY: Duration = Duration::from_secs(100 * 366 * 24 * 3600)
 /// The number of failures after which a message without a caller becomes a dead letter, by default.
 pub const MAX_TRIES: u32 = 5;
 /// The number of hosts that may take over the first message of a mailbox from an earlier host. If all of them die, the
-/// message fails.
+/// message is assumed to crash its hosts, and fails.
 pub const MAX_TAKEOVERS: u32 = 3;
 
-/// The number of waits for one task at which further ones are refused. All get their answers in one step.
+/// The greatest number of waits of actors for the result of one task. It is bounded because all of them get their
+/// answers in one step.
 pub(super) const MAX_TASK_WAITS: usize = 1_024;
 /// The greatest length of the text of a failure, in bytes. Longer messages are truncated.
 pub(super) const MAX_FAILURE: usize = 4_096;
@@ -38,10 +40,10 @@ pub(super) const MAX_FAILURE: usize = 4_096;
 pub(super) fn shortened(text: &str) -> String {
     crate::bounds::cut(text, MAX_FAILURE).to_owned()
 }
-/// Memory of a record in addition to its content, in bytes. It includes its places in the indexes.
+/// Memory of a record in addition to its content, in bytes. It includes the record's entries in the indexes.
 pub(super) const RECORD_BYTES: u64 = 320;
 
-/// Refuses a number that exceeds its limit. [`Refused::TooLarge`] cannot name the unit.
+/// Refuses a number that exceeds its limit. The error is `Invalid`, because [`Refused::TooLarge`] cannot name the unit.
 pub(super) fn check_count(count: usize, limit: usize, unit: &str) -> Result<(), Refused> {
     if count > limit {
         return Err(Refused::Invalid(format!("{count} {unit} exceed the limit of {limit}")));

@@ -1,6 +1,9 @@
 //! Dead letters: messages to actors that have failed permanently, and whose sender does not wait for a reply. They are
 //! kept for an operator, who can replay or remove them.
 //!
+//! A message in a mailbox is called a *letter*, and its *place* is its sort key there. Its *note* holds further facts,
+//! such as its origin. Notes exist since cluster version 8 (`has_notes`).
+//!
 //! # Invariants
 //!
 //! * A dead letter keeps its id, its origin and its idempotency key until an operator removes it, even through a
@@ -22,12 +25,14 @@ impl Actors {
         let Some((place, letter)) = self.letters_of(actor).next() else { return };
         let NewMessage { body, is_call, once, keep } = letter.message.clone();
         let (id, failure) = (self.notes.id_at(place), failure.shortened());
-        let (origin, is_told) = (self.notes.origin_of(id), is_call || self.waits.awaits_reply(id));
+        let (origin, is_awaited) = (self.notes.origin_of(id), is_call || self.waits.awaits_reply(id));
         self.complete(actor, std::iter::once(LetterContent::Done(Err(failure.clone()))), step);
-        if is_told || is_on(Bug::DropsDeadLetters) {
+        if is_awaited || is_on(Bug::DropsDeadLetters) {
             return;
         }
         if self.has_notes {
+            // The stored reply holds the idempotency key, so it must not expire while the dead letter exists. The note
+            // remembers for how long to keep the key afterwards.
             self.notes.add(id, Note { origin, keep: once.map(|_| keep), ..Note::default() });
             self.keep_reply(id, ClusterTime::NEVER);
         }
@@ -46,6 +51,8 @@ impl Actors {
         self.take_dead(kind, id);
         let place = MessageId(step.grant().0);
         if self.has_notes && !is_on(Bug::ReplaysAsNew) {
+            // The letter keeps its id, and takes its idempotency key back from the stored reply. Its note records its
+            // new place at the end of the mailbox.
             let Note { origin, keep, .. } = self.notes.take(id);
             if let Some(Reply { once, until, .. }) = self.take_reply(id) {
                 (letter.message.once, letter.message.keep) = (once, keep.unwrap_or_else(|| until.since(step.time)));

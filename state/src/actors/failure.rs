@@ -44,7 +44,7 @@ pub enum ActorFailure {
 }
 
 impl ActorFailure {
-    /// Returns true if a repetition of the message may succeed, and harms no host.
+    /// Returns true if the message may succeed when it is sent again, and is not suspected of crashing its host.
     #[doc(hidden)]
     #[must_use]
     pub fn is_transient(&self) -> bool {
@@ -68,6 +68,7 @@ impl ActorFailure {
         self
     }
 
+    /// Returns the size of the stored content, in bytes.
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Failed(text) | Self::UnreadableMessage(text) | Self::UnreadableState(text) | Self::Refused(text) => {

@@ -34,6 +34,8 @@ use crate::{ClusterChange, ShardAction, ShardOperation, State, Step};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holdovers {
     pub(super) turns: Table<Holdover>,
+    /// An index of `turns` by the session of the former host. The actor is always `Some`; `None` only serves as the
+    /// lower bound of a search.
     by_session: OrdSet<(SessionId, Option<ActorId>)>,
 }
 
@@ -51,7 +53,8 @@ pub(crate) struct Holdover {
 
 impl State {
     /// Releases the shard of `actor`, and records a holdover for each `running` batch, given by its actor's key and its
-    /// stamp. `host` describes the releasing host and its grant. Returns false if the release is refused.
+    /// stamp. `host` is the template for these holdovers: it describes the releasing host and its grant, and only its
+    /// stamp is replaced. Returns false if the release is refused.
     pub(super) fn release_shard(
         &mut self,
         actor: &ActorId,
@@ -87,7 +90,8 @@ impl Actors {
         }
     }
 
-    /// Stops counting the takeover of an actor's first message by the host with this fencing token.
+    /// Takes back the last counted takeover of an actor's first message, if the host with this fencing token made it.
+    /// That host has released the shard, so the message did not crash it.
     fn forget_takeover(&mut self, actor: &ActorId, fence: Fence) {
         if let Some(&mailbox @ Mailbox { takeovers: (count @ 1.., last), .. }) = self.mailboxes.get(actor)
             && last == fence

@@ -37,9 +37,9 @@ pub enum HostWork {
     /// The host of a singleton removes the messages up to this one from the mailbox, before it passes them to the
     /// singleton.
     Take(MessageId),
-    /// A singleton has answered a call that its host has taken. The stamp is not used.
+    /// A singleton has answered a call that its host has taken. The report's stamp is not used.
     Reply(MessageId, TurnResult),
-    /// The same as [`Self::Turns`], for a kind with its own policy.
+    /// The same as [`Self::Turns`], for a kind of actor with its own retry policy.
     TurnsUnder(ActorRetry, Turns),
     /// The host releases the shard, but still finishes the running batches with these keys and stamps. The report's own
     /// stamp is not used.
@@ -49,8 +49,8 @@ pub enum HostWork {
 /// Consecutive turns of one durable actor. They are recorded together or not at all.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Turns {
-    /// The results of the first messages of the batch, at least one. Only the last result may be a failure that is not
-    /// a reply to a caller.
+    /// The results of the first messages of the batch, at least one. A failure that is returned to a caller as its
+    /// reply may be at any position. Any other failure must be the last result.
     pub results: Vec<TurnResult>,
     /// The state after the last successful turn.
     pub state: StateChange,
@@ -67,7 +67,8 @@ pub enum StateChange {
     /// The state stays as it is.
     #[default]
     Keep,
-    /// The state is replaced. It gets the version with which the host has joined.
+    /// The state is replaced. It is marked with the version of the host's code, which the host declared when it joined
+    /// the set of hosts.
     Set(Bytes),
     /// The state is deleted.
     Delete,
@@ -126,7 +127,7 @@ impl HostReport {
 }
 
 impl HostWork {
-    /// Returns the turns of a durable actor, with the policy of its kind.
+    /// Returns the turns of a durable actor, with the retry policy of its kind.
     #[must_use]
     pub fn turns(&self) -> Option<(&Turns, ActorRetry)> {
         match self {

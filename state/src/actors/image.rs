@@ -1,4 +1,6 @@
 //! The records of actors in a snapshot image.
+//!
+//! An image is the replicated state as a sequence of records. A *letter* is a message in a mailbox.
 
 use std::sync::Arc;
 
@@ -52,9 +54,12 @@ impl Actors {
             .map(Item::Actor)
     }
 
-    /// Adds a record of a state with this revision. Returns false if it is misplaced, a duplicate, or contradicts another.
+    /// Adds a record from an image, where `revision` is the revision of the image's state. Returns false if the record
+    /// is out of order, is a duplicate, or contradicts another record.
     pub(crate) fn restore(&mut self, item: ActorItem, revision: Revision) -> bool {
         let before = self.len();
+        // The guards check the order: notes come before letters, letters before mailboxes, and a reply before its
+        // method. A message's id is a revision, so it cannot be newer than the state.
         match item {
             ActorItem::State(actor, state) => self.set_state(&actor, state),
             ActorItem::Letter(actor, id, letter) if self.mailboxes.is_empty() && id.0 <= revision.0 => {
@@ -79,6 +84,7 @@ impl Actors {
         self.mailboxes.values().map(|mailbox| mailbox.len as usize).sum::<usize>() == self.letters.len()
     }
 
+    /// Returns true if a mailbox agrees with the letters that were restored for it, and is within its bounds.
     fn fits(&self, actor: &ActorId, Mailbox { len, takeovers: (takeovers, _), .. }: Mailbox) -> bool {
         self.letters_of(actor).count() == len as usize && takeovers <= MAX_TAKEOVERS
     }

@@ -20,14 +20,14 @@ use crate::types::{ClusterTime, MessageId};
 use crate::{ClusterChange, Step};
 
 impl Actors {
-    /// Appends a letter to a mailbox.
+    /// Appends a letter to a mailbox. Its id is the next revision, which `Step::grant` takes.
     pub(super) fn append(&mut self, actor: &ActorId, letter: Letter, step: &mut Step<'_>) -> MessageId {
         let id = MessageId(step.grant().0);
         self.append_at(actor, id, letter, step);
         id
     }
 
-    /// Appends a letter that no client has sent.
+    /// Appends a letter from an actor, a timer or an awaited outcome, and notes this origin.
     pub(super) fn append_from(
         &mut self,
         origin: MessageOrigin,

@@ -39,7 +39,8 @@ impl Actors {
         }
     }
 
-    /// Stores the method of a message whose idempotency key passes to its reply.
+    /// Stores the method of a message that leaves its mailbox. Its idempotency key lives on in the stored reply, which
+    /// does not contain the body.
     pub(super) fn keep_method(&mut self, id: MessageId, body: &[u8]) {
         if self.has_methods
             && let Some(name) = method_in(body)
@@ -75,7 +76,8 @@ fn method_in(body: &[u8]) -> Option<&str> {
     .map(|(name, _)| name)
 }
 
-/// Splits off a name in quotes. Other strings, such as sentences and dates, are data.
+/// Splits a quoted name from the front of `json`, and returns it with the rest. Returns `None` for other strings, such
+/// as sentences and dates, because they are data and name no method.
 fn split_name(json: &[u8]) -> Option<(&str, &[u8])> {
     let text = json.trim_ascii_start().strip_prefix(b"\"")?;
     let is_in_name = |byte: &&u8| byte.is_ascii_alphanumeric() || b"_-".contains(byte) || !byte.is_ascii();

@@ -111,7 +111,8 @@ impl State {
         messages.iter().try_for_each(|message| self.actors.check_method(actor, message))?;
         let fresh: Vec<_> = messages.iter().filter(|message| self.actors.earlier(actor, message).is_none()).collect();
         if !fresh.is_empty() {
-            // If a singleton fails to start, its node leaves the set of hosts between its tries.
+            // A singleton that fails to start still accepts messages, although its node leaves the set of hosts between
+            // its tries.
             if !self.rights.shards.sets().contains_key(&actor.kind)
                 && !self.actors.failed_starts.contains_key(&actor.kind)
             {
@@ -133,10 +134,12 @@ impl State {
         Ok(Sent::Accepted(ids.collect()))
     }
 
-    /// Refuses messages if they and the replies would take more than half of what all other data leaves free. So
-    /// callers alone cannot fill the cluster.
+    /// Refuses new messages of this size if messages and replies would then take more than half of the space that all
+    /// other data leaves free. So callers alone cannot fill the cluster.
     fn check_room_for_messages(&self, bytes: u64) -> Result<(), Refused> {
         let (taken, room) = (self.actors.transient_bytes(), self.room_beside_tasks());
+        // `room` is the space that is still free, so messages share `taken + room`. The condition is a rearrangement of
+        // `taken + bytes <= (taken + room) / 2`.
         if taken + 2 * bytes <= room {
             return Ok(());
         }
@@ -155,7 +158,7 @@ impl State {
         self.actors.states.len() as u64
     }
 
-    /// Returns the bound of [`Self::check_room_for_messages`].
+    /// Returns the space that messages and replies use, and the limit that [`Self::check_room_for_messages`] enforces.
     pub(super) fn capacity_for_messages(&self) -> Capacity {
         let taken = self.actors.transient_bytes();
         Resource::Messages.at(taken, taken.midpoint(self.room_beside_tasks()))
@@ -186,14 +189,16 @@ impl Actors {
         self.once.get(&(actor.clone(), message.once.clone()?)).copied().filter(|_| !is_on(Bug::IgnoresOnceOfCalls))
     }
 
+    /// Deletes a reply that its caller has received, unless it must keep its idempotency key.
     fn forget_reply(&mut self, kind: &SetId, id: MessageId) {
         if self.replies.get(&id).is_some_and(|reply| reply.actor.kind == *kind && !self.keeps_key(id, reply)) {
             self.take_reply(id);
         }
     }
 
-    /// Returns true if a reply has an idempotency key that stays when the caller confirms it (H9). A failed singleton
-    /// may have had effects, and a dead letter may be replayed.
+    /// Returns true if a reply must stay after its caller has received it, because it holds an idempotency key (H9).
+    /// The key of a transient failure is freed instead, so that the caller can try again. There are two exceptions: a
+    /// failed singleton may have had effects, and a dead letter may be replayed.
     fn keeps_key(&self, id: MessageId, Reply { actor, once, content, .. }: &Reply) -> bool {
         let may_repeat = self.frees_keys
             && matches!(content, LetterContent::Done(Err(failure)) if failure.is_transient())

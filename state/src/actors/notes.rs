@@ -21,7 +21,7 @@ use crate::types::MessageId;
 /// The source of a message.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MessageOrigin {
-    /// A client has sent it, or the cluster was too old to know.
+    /// A client has sent it, or it was sent before cluster version 8, when origins were not recorded.
     #[default]
     Client,
     /// An actor or a timer has sent it.
@@ -46,7 +46,8 @@ pub(crate) struct Note {
     pub(super) place: Option<MessageId>,
     /// The time for which the idempotency key of a dead letter stays after its replay or removal.
     pub(super) keep: Option<Duration>,
-    /// The limit that its last try has exceeded. The host is not told the reason, so it is stored here.
+    /// The reason why the cluster refused to record the letter's last turn, which exceeded a limit. The host is not
+    /// told the reason, so it is stored here for operators.
     pub(super) refusal: Option<String>,
 }
 
@@ -78,7 +79,7 @@ impl Notes {
         self.replayed.get(&place).copied().unwrap_or(place)
     }
 
-    /// Returns the place that a message has if it waits.
+    /// Returns the place of a message in its mailbox, assuming that it is still there.
     pub(super) fn place_of(&self, id: MessageId) -> MessageId {
         self.rows.get(&id).and_then(|note| note.place).unwrap_or(id)
     }

@@ -17,7 +17,7 @@ use crate::{Refused, SetId, SetPurpose, shard_of};
 /// The address of a durable actor or a singleton.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ActorId {
-    /// The kind of the actor, which is also the set of its hosts.
+    /// The kind of the actor. It is the id of the set of shards whose holders host the actors of this kind.
     pub kind: SetId,
     /// The key. It is empty for a singleton.
     pub key: Arc<str>,
@@ -68,8 +68,8 @@ pub enum ActorAction {
         /// The same as in [`Self::Send`].
         received: Vec<MessageId>,
     },
-    /// Tells operators about the start of a singleton, or since [`Version::V11`] about a sharded actor that makes no
-    /// progress. Answered with [`Answer::Ok`].
+    /// Records for operators that a singleton has failed to start, or since [`Version::V11`] that a sharded actor makes
+    /// no progress, or that this problem has ended. Answered with [`Answer::Ok`].
     NoteStart {
         /// A description of the problem, or `None` if it has ended.
         failure: Option<String>,
@@ -81,7 +81,7 @@ pub enum ActorAction {
 pub struct NewMessage {
     /// The content.
     pub body: Bytes,
-    /// True if the sender waits for a reply. The last failure is then its reply.
+    /// True if the sender waits for a reply. If the message fails on its last try, that failure is then its reply.
     pub is_call: bool,
     /// The idempotency key. A message with the key of an earlier message to the same actor is not appended, and gets
     /// the id of that message. It is refused if the two name different methods.
@@ -137,6 +137,7 @@ impl ActorOperation {
     pub fn since(&self) -> Version {
         match &self.action {
             ActorAction::SendEach { .. } => ActorAction::SEND_EACH_SINCE,
+            // Sharded actors use a set of shards with the purpose `Application`.
             ActorAction::NoteStart { .. } if self.kind.purpose == SetPurpose::Application => Version::V11,
             ActorAction::NoteStart { .. } => Version::V8,
             ActorAction::Report { reports, .. } if reports.iter().any(|it| it.work.needs_version_8()) => Version::V8,

@@ -1,4 +1,8 @@
 //! Queries about actors, and all answers. They need [`Version::V6`](crate::version::Version::V6).
+//!
+//! A host of actors asks for work with a `Fetch`, and gets `Mail`: its *grants*, which are the shards that it holds,
+//! each with a fencing token, and *batches* of messages to run. Each batch has a *stamp*, the revision at which its
+//! mailbox became ready, so a host can ask for only the batches that it has not seen.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,9 +19,9 @@ use crate::{Holding, Refused, SetId, SetRange};
 /// A query about actors.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum ActorQuery {
-    /// The reply to a call. The replica waits while it is pending. Answered with [`ActorAnswer::Reply`].
+    /// The reply to a call. The query blocks while the reply is pending. Answered with [`ActorAnswer::Reply`].
     Reply(ActorId, MessageId),
-    /// The work of a host. The replica waits until there is some. Answered with [`ActorAnswer::Mail`].
+    /// The work of a host. The query blocks until there is work. Answered with [`ActorAnswer::Mail`].
     Mail(Fetch),
     /// One actor. Answered with [`ActorAnswer::Actor`], even if nothing is stored for it.
     Actor(ActorId),
@@ -31,8 +35,8 @@ pub enum ActorQuery {
     },
     /// The kinds or singletons that have hosts or stored data. Answered with [`ActorAnswer::Kinds`].
     Kinds(SetRange),
-    /// The dead letters of a kind, oldest first. Answered with [`ActorAnswer::DeadLetters`], which is empty only at the
-    /// end.
+    /// The dead letters of a kind, oldest first. Answered with [`ActorAnswer::DeadLetters`], which is empty only if
+    /// there are no further dead letters.
     DeadLetters {
         /// The kind.
         kind: SetId,
@@ -121,9 +125,11 @@ pub struct MessageBatch {
     pub key: Arc<str>,
     /// The fencing token of the grant under which the host runs the batch.
     pub fence: Fence,
-    /// The revision at which the mailbox became ready. The state and the first messages stay while it has this stamp.
+    /// The revision at which the mailbox became ready. The actor's state and first messages do not change while the
+    /// mailbox has this stamp.
     pub stamp: Revision,
-    /// True if two hosts have died while the first message waited. A host runs one such batch at a time.
+    /// True if two hosts have died while the first message waited, so the message may be what crashes them. A host runs
+    /// one such batch at a time.
     pub is_suspect: bool,
     /// The stored state.
     pub state: Option<ActorState>,
@@ -228,7 +234,8 @@ pub struct DeadLetter {
 }
 
 impl ActorAnswer {
-    /// Returns the oldest form that can carry this mail.
+    /// Wraps mail in `Mail`, which older releases can decode, or in `MailWithOrigins` if a message does not come from a
+    /// client.
     pub(super) fn of_mail(mut mail: Mail) -> Self {
         let messages = mail.batches.iter_mut().flat_map(|batch| &mut batch.messages);
         let origins: Vec<_> = messages.map(|message| std::mem::take(&mut message.origin)).collect();
@@ -238,7 +245,7 @@ impl ActorAnswer {
         Self::MailWithOrigins(mail, origins)
     }
 
-    /// Returns the mail in either form.
+    /// Returns the mail of a `Mail` or `MailWithOrigins` answer, with the origin in each message.
     pub(crate) fn into_mail(self) -> Option<Mail> {
         match self {
             Self::Mail(mail) => mail,

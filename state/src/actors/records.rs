@@ -3,6 +3,9 @@
 //!
 //! An actor has a state, a [`Mailbox`] with its waiting messages ([`Letter`]), timers, and the stored [`Reply`] to each
 //! message that a caller may still ask for.
+//!
+//! A letter is stored under its *place*, its sort key in the mailbox. The place equals the message's id, except for a
+//! replayed dead letter. The modules `notes`, `answers`, `holdovers`, `methods` and `stuck` explain the other records.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -50,6 +53,7 @@ pub struct Actors {
     pub(super) ready: OrdMap<(SetId, u32, Revision), Arc<str>>,
     /// The letters and replies that have an idempotency key.
     pub(super) once: OrdMap<(ActorId, Arc<str>), MessageId>,
+    /// The records that expire or become due, by time.
     pub(super) deadlines: OrdSet<(ClusterTime, DueRecord)>,
     pub(super) counts: OrdMap<SetId, ActorCounts>,
 }
@@ -69,7 +73,8 @@ pub(crate) struct Mailbox {
     pub(super) phase: MailboxPhase,
     /// The number of failed turns of the first letter.
     pub(super) failures: u32,
-    /// The number of hosts that have taken over the first letter, and the fencing token of the last one.
+    /// The number of hosts that have taken over the first letter from an earlier host that may have run it, and the
+    /// fencing token of the last one.
     pub(super) takeovers: (u32, Fence),
     /// The letters up to this one are delivered one by one, because one of them has made a whole batch fail.
     pub(super) singly_through: MessageId,
@@ -92,10 +97,12 @@ pub(crate) struct Reply {
     pub(super) until: ClusterTime,
 }
 
+/// The content of a `Reply`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum LetterContent {
     /// The singleton with this fencing token has taken the call, and has not answered yet.
     Owed(Fence),
+    /// The actor has replied, or the message has failed.
     Done(TurnResult),
 }
 
@@ -252,6 +259,7 @@ impl Actors {
 
     /// Returns the size of all records, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
+        // Three groups: the records about hosts, the data that stays until it is deleted, and the messages in transit.
         let of_hosts = self.holdovers.turns.bytes() + self.failed_starts.bytes();
         let lasting = self.states.bytes() + self.timers.bytes() + self.dead.bytes() + self.waits.rows.bytes();
         of_hosts + lasting + self.transient_bytes()
@@ -268,7 +276,7 @@ impl Actors {
         self.lasting_digest().wrapping_add(self.holdovers.turns.digest())
     }
 
-    /// Returns the hash of the records that a restore leaves as they are.
+    /// Returns the hash of all records except the holdovers, which a restore from a backup gives to new sessions.
     pub(crate) fn lasting_digest(&self) -> u64 {
         let Self { states, letters, mailboxes, replies, timers, dead, .. } = self;
         [states.digest(), letters.digest(), mailboxes.digest(), replies.digest(), timers.digest(), dead.digest()]

@@ -4,6 +4,9 @@
 //! message. That report must change nothing. So each report names the fencing token of the host's grant, and the
 //! *stamp* of the mailbox, which changes whenever its first message or the actor's state may have changed.
 //!
+//! A *grant* is a host's hold on a shard. A *holdover* lets a host finish a running turn after it has released the
+//! shard; see the module `holdovers`.
+//!
 //! # Invariants
 //!
 //! * A report counts only under a live grant or holdover of its session (H3 in `docs/internals/rules.md`), and only for
@@ -93,6 +96,7 @@ impl Actors {
     /// the message and returns false (H7).
     fn count_takeover(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
         match mailbox.takeovers {
+            // This host has been counted already.
             (_, last) if last == fence => {}
             (MAX_TAKEOVERS.., _) => {
                 self.give_up_first(actor, ActorFailure::KillsHosts, step);
@@ -100,6 +104,8 @@ impl Actors {
             }
             (0, _) => self.set_mailbox(actor, Mailbox { takeovers: (1, fence), ..mailbox }),
             (count, _) => {
+                // This is at least the second takeover. Any message of the batch may be the one that crashes its hosts,
+                // so these messages are delivered one by one.
                 let singly_through = self.last_of_first(actor, MAX_BATCH_MESSAGES);
                 self.set_mailbox(actor, Mailbox { takeovers: (count + 1, fence), singly_through, ..mailbox });
             }
@@ -107,8 +113,8 @@ impl Actors {
         true
     }
 
-    /// Stores the reply of a singleton. Returns false unless the instance with this fencing token has taken the call
-    /// and has not replied yet.
+    /// Stores the reply of a singleton, or a failure if the reply is too large or exceeds the `room` free bytes.
+    /// Returns false unless the instance with this fencing token has taken the call and has not replied yet.
     fn store_singleton_reply(
         &mut self,
         id: MessageId,

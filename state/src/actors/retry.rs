@@ -57,7 +57,8 @@ impl ActorRetry {
 
     /// Returns the pause after a failure that follows this many earlier failures, or `None` if it is final.
     pub(super) fn pause(self, is_call: bool, failure: &ActorFailure, earlier: u32) -> Option<Duration> {
-        // A client's malformed message must not block a mailbox for as long as an outage may.
+        // A custom policy may retry for long enough to outlast an outage. A client's malformed message must not block
+        // the mailbox for that long, so it gets the default policy.
         if matches!(failure, ActorFailure::UnreadableMessage(_)) && self != Self::DEFAULT {
             return Self::DEFAULT.pause(is_call, failure, earlier);
         }

@@ -65,8 +65,9 @@ impl State {
         Ok(())
     }
 
-    /// Returns one item for each singleton and kind with this prefix that is checked: a stuck actor, or `None` if it
-    /// has none.
+    /// Returns the stuck actors of the singletons and kinds with this prefix, at most one for each. A kind that has
+    /// waiting messages but no stuck actor yields `None`, so that the caller can limit the number of kinds that it
+    /// visits.
     pub(crate) fn stuck_actors(&self, prefix: &str) -> impl Iterator<Item = Option<StuckActor>> {
         let reports = move |purpose, cause: fn(String) -> StuckCause| {
             let later = self.actors.failed_starts.range(SetId::new(purpose, prefix)..);
@@ -88,6 +89,7 @@ impl State {
         }))
     }
 
+    /// Returns an actor of this kind whose turn still runs on a former host, long after that host released the shard.
     fn long_holdover(&self, kind: &SetId) -> Option<StuckActor> {
         let later = self.actors.holdovers.turns.range(ActorId::durable(kind.name.clone(), "")..);
         let mut own = later.take_while(|(actor, _)| actor.kind == *kind).take(MAX_PAGE);
@@ -107,8 +109,9 @@ impl State {
         (0..set.count).flat_map(oldest).find_map(|(_, key)| {
             let actor = ActorId { kind: kind.clone(), key: key.clone() };
             let stored = self.actors.states.get(&actor)?.version;
-            let is_left = stored > hosted && !self.actors.letters_of(&actor).next()?.1.message.is_call;
-            (is_left && !self.actors.holdovers.turns.contains_key(&actor))
+            // A call does not wait for newer code: it fails, and its caller gets the failure.
+            let needs_newer_host = stored > hosted && !self.actors.letters_of(&actor).next()?.1.message.is_call;
+            (needs_newer_host && !self.actors.holdovers.turns.contains_key(&actor))
                 .then_some(StuckActor { actor, cause: StuckCause::NewerState { stored, hosted } })
         })
     }
@@ -150,8 +153,10 @@ impl Row for FailedStart {
 /// The time for which a failed start is shown. Hosts report it again at least twice as often.
 pub const FAILED_START_KEEP: Duration = Duration::from_secs(60);
 
-/// The time after which a holdover is shown. The time limit of a turn cannot end one that blocks its thread.
+/// The time after which a holdover, a turn that continues on its former host, is shown as stuck. This can happen
+/// although turns have a time limit, because that limit cannot end a turn that blocks its thread.
 const HOLDOVER_MAX: Duration = Duration::from_secs(60);
 
-/// The number of mailboxes of a shard that are checked. A few of them may be in long turns.
+/// The number of the oldest ready mailboxes that are checked in each shard. One would not be enough, because a few of
+/// them may be old only because their turns are long.
 const OLDEST_VISITED: usize = 4;

@@ -1,6 +1,9 @@
 //! Checks the turns that the host of a durable actor reports, and applies them: the new state, the replies, and effects
 //! such as messages, tasks and timers.
 //!
+//! A message in a mailbox is called a *letter*. The *stamp* of a mailbox identifies its current batch of letters, and a
+//! host fetches a mailbox again only when it has a new stamp.
+//!
 //! # Invariants
 //!
 //! * Turns are checked as a whole before anything changes (H6 in `docs/internals/rules.md`).
@@ -22,7 +25,7 @@ use crate::sorting::CollectTree as _;
 use crate::types::MessageId;
 use crate::{ClusterChange, Refused, SetPurpose, State, Step, Submission, Submitted, TaskSpec};
 
-/// The version and the policy of a host's code.
+/// The version and the retry policy of a host's code.
 #[derive(Clone, Copy)]
 pub(super) struct HostCode {
     pub(super) version: u32,
@@ -64,7 +67,8 @@ impl State {
         }
     }
 
-    /// Refuses a wait that could get no answer, or for a task that has too many.
+    /// Checks each `Await` against the effect before it, which is the task or message that it waits for. Refuses a wait
+    /// that could get no answer, and a wait for a task that too many actors await already.
     fn check_waits(&self, effects: &[TurnEffect]) -> Result<(), Refused> {
         let mut waits = (0..effects.len()).filter(|index| effects[*index].is_wait());
         waits.try_for_each(|index| match effects[..index].last() {
@@ -100,6 +104,7 @@ impl State {
 }
 
 impl Actors {
+    /// Refuses turns that do not fit the mailbox, exceed a limit, or add more than `room` bytes.
     fn check_turns(
         &self,
         actor: &ActorId,
@@ -109,6 +114,8 @@ impl Actors {
     ) -> Result<(), Refused> {
         let Turns { results, state, effects } = turns;
         let stored = self.states.get(actor);
+        // There must be at least one result, and at most one for each letter. A failure that is not a caller's reply
+        // ends the run of turns, so no result may follow it.
         let ends_run = |(result, (_, letter)): (&TurnResult, (_, &Letter))| {
             result.as_ref().is_err_and(|failure| !retry.is_reply(letter.message.is_call, failure))
         };
@@ -152,6 +159,7 @@ impl Actors {
         if !effects.iter().any(|effect| matches!(effect, TurnEffect::SetTimer { .. })) {
             return Ok(());
         }
+        // If a timer has sent the first letter, this turn uses that timer up, so it does not count.
         let firing = self.letters_of(actor).next().and_then(|(_, letter)| letter.timer.as_ref());
         let mut names: BTreeSet<_> = self.timers_of(actor).map(|(name, _)| name).collect_tree();
         names.retain(|name| Some(*name) != firing);
@@ -220,7 +228,8 @@ impl Actors {
         }
     }
 
-    /// Fails a single turn. Several turns run again one by one, so that only the one at fault fails.
+    /// Handles `count` turns that were refused. A single turn fails. If there are several, it is unknown which one is
+    /// at fault, so their letters are delivered again one by one.
     fn refuse_turns(&mut self, actor: &ActorId, count: usize, why: &Refused, retry: ActorRetry, step: &mut Step<'_>) {
         if count <= 1 {
             return self.fail_first(actor, ActorFailure::Refused(why.to_string()), retry, step);

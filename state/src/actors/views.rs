@@ -1,4 +1,7 @@
 //! The answers to queries about actors: batches for hosts, replies for callers, and lists for people.
+//!
+//! A *batch* consists of the first messages (*letters*) of one mailbox. Its *stamp* is the revision at which that
+//! mailbox became ready, and a host asks for the batches whose stamps are newer than the last one that it has seen.
 
 use std::collections::BTreeSet;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -64,7 +67,8 @@ impl State {
         }
     }
 
-    /// Returns the oldest batches that a host has not seen, in the shards that it keeps.
+    /// Returns the oldest batches that a host has not seen, in those of its shards that are not revoked. It skips
+    /// actors whose turn still runs on a former host (holdovers).
     fn mail(&self, Fetch { kind, session, after, limit, .. }: &Fetch) -> Option<Mail> {
         let holding = self.rights.shards.member(kind, *session)?.holding.clone();
         let actor = |key: &Arc<str>| ActorId { kind: kind.clone(), key: key.clone() };
@@ -99,12 +103,14 @@ impl State {
 }
 
 impl Actors {
-    /// Returns the first letters of a mailbox. The letter of a timer begins a batch, because an earlier turn may cancel it.
+    /// Returns the first letters of a mailbox. The letter of a timer can only be the first one of a batch, because the
+    /// turn of an earlier letter may cancel it.
     fn batch(&self, actor: &ActorId, fence: Fence, stamp: Revision) -> MessageBatch {
         let mailbox = self.mailboxes[actor];
         let is_suspect = mailbox.takeovers.0 > 0;
         let mut letters = self.letters_of(actor).take(MAX_BATCH_MESSAGES);
         let first = letters.next();
+        // A letter that may have crashed a host, or made a whole batch fail, gets a batch of its own.
         let is_alone = is_suspect || first.is_some_and(|(id, _)| id <= mailbox.singly_through);
         let letters = first.into_iter().chain(letters.take_while(|(_, letter)| !is_alone && letter.timer.is_none()));
         let messages = letters.map(|(place, Letter { message: NewMessage { body, is_call, .. }, .. })| {
@@ -134,6 +140,7 @@ impl Actors {
 
     /// Returns the next actor of the same kind that has a state, letters or timers.
     fn next_after(&self, actor: &ActorId) -> Option<&ActorId> {
+        // Appending a zero byte gives the smallest key that sorts after this one.
         let least = ActorId { kind: actor.kind.clone(), key: format!("{}\0", actor.key).into() };
         let with_state = self.states.get_next(&least).map(|(next, _)| next);
         let with_letters = self.mailboxes.get_next(&least).map(|(next, _)| next);
@@ -173,5 +180,6 @@ fn within<T>(bytes: usize, items: impl Iterator<Item = T>, size: impl Fn(&T) -> 
     items.take_while(fits).collect()
 }
 
-/// The size of the batches in one answer, in bytes. It leaves space for entries of the log in the window of a link.
+/// The size of the batches in one answer, in bytes. A link has a limit on the bytes in flight, and this size leaves
+/// space in it for entries of the log.
 const MAIL_BYTES: usize = 192 * 1024;

@@ -106,14 +106,14 @@ pub enum Answer {
     Found {
         /// The tasks, in the requested order.
         tasks: Vec<TaskView>,
-        /// The tenants of those that have one. Only earlier releases read them here.
+        /// The tenants of the tasks that have one. Only earlier releases read them here.
         tenants: BTreeMap<TaskId, String>,
         /// The last task that was visited, if there may be more.
         next: Option<TaskId>,
     },
     /// The quota, and how much of it is taken.
     Room(Room),
-    /// A state was frozen.
+    /// A consistent copy of the state was made (frozen), which the client can read in chunks.
     Frozen(Box<FrozenState>),
     /// A chunk of a frozen state, or `None` after the last one.
     FrozenChunk(Option<Bytes>),
@@ -133,7 +133,7 @@ pub enum Answer {
     Plan(Option<PlanView>),
     /// Some schedules.
     Schedules(Vec<ScheduleView>),
-    /// The work for the node that reports the date and proposes ticks.
+    /// The next ticks of schedules, for the node that proposes them in cluster version 3.
     Agenda(Agenda),
     /// Some limits.
     Limits(Vec<LimitView>),
@@ -147,13 +147,13 @@ pub enum Answer {
     Events(Box<EventPage>),
     /// Some claims that wait, each with its session.
     Waiters(Vec<(ClaimId, SessionId)>),
-    /// A session was opened or resumed with a password.
+    /// The session of a ZooKeeper client was opened, or was resumed with its password.
     Connected(Connection),
-    /// The results of transactions of the tree.
+    /// The results of transactions of the tree, which is the ZooKeeper-style view of the keys.
     TreeChanged(TreeResults),
     /// One path of the tree.
     Path(Box<PathView>),
-    /// The dates of cluster times.
+    /// The mapping from cluster times to wall-clock dates.
     Calendar(Box<Calendar>),
     /// The skipped dates of schedules, in the order of the query.
     Skips(Vec<Skips>),
@@ -175,11 +175,11 @@ pub enum Answer {
     Version(Version),
     /// Counters with their names.
     Counters(Vec<(String, Counted)>),
-    /// The work that may be stuck.
+    /// The facts from which a client finds work that may be stuck, such as waiting tasks that no worker can run.
     Survey(Survey),
     /// The bounds at which work is refused.
     Capacities(Vec<Capacity>),
-    /// The work that has stopped although its processes live.
+    /// The work that makes no progress although its processes are alive, such as deadlocks.
     Stalls(Box<Stalls>),
     /// The first tasks of the query, in its order: fewer than all if they are large, but at least one. `None` means
     /// that the task has no record.
@@ -208,13 +208,13 @@ pub enum Answer {
         /// Attempts that were suspended. [`Summary::attempts`] includes them.
         suspensions: u64,
     },
-    /// The results for the next tasks of a [`Replay`](super::Replay).
+    /// The results for the tasks that this request has handled of a [`Replay`](super::Replay).
     Replayed(Vec<super::Replayed>),
     /// The failed hooks of tasks, in the order of their kinds.
     FailedHooks(Vec<super::FailedHooks>),
-    /// Those tasks of the query that are pending, in its order.
+    /// The reasons why the pending tasks of the query wait, in the order of the query.
     Waits(Vec<TaskWait>),
-    /// The needs of the tasks that are not due.
+    /// The requirements that tasks which may not start yet will place on workers.
     LaterDemands(super::LaterDemands),
     /// The result of an erasure.
     Erased(Box<Erased>),
@@ -226,7 +226,7 @@ pub enum Answer {
     Archive(Box<ArchiveStats>),
     /// A part of a file of the archive, or `None` after the last file.
     ArchiveFile(Option<Box<FilePart>>),
-    /// The steps that a worker lacks.
+    /// The steps of a task that a worker has not read yet.
     NewSteps(Box<NewSteps>),
     /// The tasks that have finished without receiving their signals, by their kinds.
     UndeliveredSignals(Vec<UndeliveredSignals>),

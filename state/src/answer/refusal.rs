@@ -12,7 +12,7 @@ numbered! {
         /// The reason.
         pub code: RefusalCode,
     } and {
-        /// The number of a field.
+        /// The number of a numbered field that the cluster does not know.
         1, V8 => pub field: u16,
         /// The number of a member of a job, or a count that the code describes.
         4, V8 => pub number: u64,
@@ -52,7 +52,8 @@ impl RefusalCode {
     pub const PLANNED_HOOK: Self = Self(8);
     /// The job was removed, and another one has its name.
     pub const JOB_REPLACED: Self = Self(20);
-    /// The job exists with another signature.
+    /// A job with this name exists, but with another signature, which is the client's hash of everything that must not
+    /// change when it resumes the job.
     pub const JOB_SIGNATURE: Self = Self(21);
     /// The member with this [`Refusal::number`] exists with another kind or input.
     pub const JOB_MEMBER_DIFFERS: Self = Self(22);
@@ -71,7 +72,8 @@ impl RefusalCode {
     /// The name of a job is empty, or has a control character.
     pub const JOB_NAME: Self = Self(29);
     /// The member with this [`Refusal::number`] has an idempotency key, dependencies, a session or a schedule, or is a
-    /// replay. With the number zero, the options of a task name a job.
+    /// replay. The code is also used, with the number zero, if a client's task names a job in its options, which only
+    /// the state may do.
     pub const JOB_TASK: Self = Self(30);
     /// A job would have more than 16 task kinds, or a retry does not name all of them.
     pub const JOB_KINDS: Self = Self(31);
@@ -108,13 +110,13 @@ impl RefusalCode {
     pub const STEP_NAME: Self = Self(170);
     /// The task has a step of another kind with this name.
     pub const STEP_KIND: Self = Self(171);
-    /// The task has all the steps that it may have.
+    /// The task has reached the maximum number of steps.
     pub const MANY_STEPS: Self = Self(172);
     /// The value of a step has this [`Refusal::number`] of bytes, which is too high.
     pub const LARGE_STEP: Self = Self(173);
     /// The values of all steps of the task would have this [`Refusal::number`] of bytes, which is too high.
     pub const LARGE_STEPS: Self = Self(174);
-    /// The steps of the task have all the undo tasks that they may have.
+    /// The steps of the task have reached the maximum number of undo tasks.
     pub const MANY_STEP_UNDOS: Self = Self(175);
     /// The attempt has an undo record that belongs to no step, so it can have no further steps.
     pub const STEP_AFTER_UNDO: Self = Self(176);
@@ -136,7 +138,7 @@ impl RefusalCode {
     pub const REPLAYED_EARLY: Self = Self(184);
     /// The options of a task have a fact about steps that only the state sets.
     pub const CLAIMED_STEPS: Self = Self(185);
-    /// A replay begins at a step to which the task with this [`Refusal::number`] has not come.
+    /// A replay begins at a step that the task with this [`Refusal::number`] has not reached.
     pub const REPLAYED_STEP: Self = Self(186);
     /// A replay begins at a step, but the steps of the task with this [`Refusal::number`] are undone.
     pub const REPLAYED_UNDONE: Self = Self(187);
@@ -150,11 +152,12 @@ impl RefusalCode {
     pub const NESTED_HOOK: Self = Self(230);
     /// The hook of a task cannot be decoded.
     pub const UNREADABLE_HOOK: Self = Self(231);
-    /// A wait has no sources or too many, or one of them is invalid, repeated or the wait itself.
+    /// A step that waits for one of several sources has no sources or too many, or one of them is invalid, is repeated,
+    /// or is the waiting step itself.
     pub const STEP_SOURCES: Self = Self(240);
-    /// The queue of the task has all the signals or bytes that it may have.
+    /// The task's queue of signals has reached its maximum number of signals or bytes.
     pub const MANY_SIGNALS: Self = Self(241);
-    /// The task for which a remedy was sent is not paused.
+    /// A remedy, which is a request that ends the pause of a task, was sent to a task that is not paused.
     pub const NOT_PAUSED: Self = Self(242);
     /// The remedy does not fit its step, or would give a command another input.
     pub const UNFIT_REMEDY: Self = Self(243);

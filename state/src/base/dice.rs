@@ -1,4 +1,4 @@
-//! Random numbers for tests, which a seed repeats.
+//! Random numbers for tests. The same seed gives the same sequence.
 
 /// A small random number generator (SplitMix64).
 #[derive(Clone, Debug)]

@@ -63,7 +63,8 @@ impl Forms {
             let bytes = wire::encode(&value, wire::MAX_MESSAGE).expect("a sample is short");
             let again = wire::decode::<T>(&bytes, wire::MAX_MESSAGE).expect("a sample can be decoded");
             assert_eq!(wire::encode(&again, wire::MAX_MESSAGE).as_ref(), Ok(&bytes), "{name} is decoded as it was");
-            // If the variant does not exist any more, the sample is of another one.
+            // If the file names a variant that was removed, the sampler has chosen none, and has made a value of
+            // another variant. That value is not added, so `finish` reports the line as lost.
             if name == root || !chosen.is_empty() {
                 self.add(&name, &bytes);
             }
@@ -104,7 +105,7 @@ impl Forms {
 ///
 /// # Panics
 ///
-/// Panics if the type has a field that no message has.
+/// Panics if a field has a type that the sampler does not support, such as a float. No message has such a field.
 #[must_use]
 pub fn samples<T: DeserializeOwned>(root: &str) -> Vec<(String, T)> {
     let (mut samples, mut covered) = (Vec::new(), BTreeSet::new());
@@ -157,11 +158,11 @@ again with TENURE_BLESS=1.";
 struct Sample {
     /// The name, which lists the variants to choose.
     name: String,
-    /// The name up to the variant that contains the next field.
+    /// The path of the variants that enclose the field that is being made, for example `Body::Consensus`.
     inside: String,
     /// The last number that a field got.
     number: u8,
-    /// The variant at the end of the name.
+    /// The variant at the end of the name, once the sampler has reached it. Empty if there is no such variant.
     chosen: Vec<Variant>,
     /// All variants of all enums in the sample, each with the name of its own sample.
     enums: Vec<(String, Variant)>,

@@ -3,6 +3,9 @@
 //! A bug is switched on for a thread and not for one state. Checkers keep a replicated state of their own, and it must
 //! have the same bug as the replicas. A bug that all replicas share is then found by its consequences.
 //!
+//! Each bug is described in the terms of the module that it breaks. To find that module, search for `Bug::` and the
+//! bug's name. Codes such as F8 name the violated rule in `docs/internals/rules.md`.
+//!
 //! # Invariants
 //!
 //! * The bugs can be switched on only with the cargo feature `mutants`. In other builds, `is_on` always returns
@@ -98,14 +101,14 @@ deliberate_bugs! {
     HeldByAnybody,
     /// Treats all attempts of a leaving worker as started, also those that never began (F8).
     GoodbyeLosesAll,
-    /// Gives a session and a place in the log to nodes that speak less than the cluster's version.
+    /// Gives a session and a copy of the log to nodes whose build does not support the cluster's version.
     AdmitsOldBuilds,
     /// Leaves the cluster version out of a snapshot image.
     ForgetsVersion,
     /// Leaves the quota out of a snapshot image.
     ForgetsQuota,
-    /// Weighs the tasks of a snapshot image by the rules of the newest version, and not by the rules of the cluster's
-    /// version.
+    /// Computes the sizes of the tasks of a snapshot image by the rules of the newest version, and not by the rules of
+    /// the cluster's version.
     WeighsByBuild,
     /// Leaves the waiting tasks that have had an attempt out of the view of a new master.
     ForgetsReturned,
@@ -135,7 +138,7 @@ deliberate_bugs! {
     PinsNothing,
     /// Takes no permit back when an attempt or a task ends (D13).
     KeepsPermits,
-    /// Grants a task that was passed over although its permits are in use (M15).
+    /// Grants a task that has left its permits to other tasks, although these permits are in use (M15).
     StandbyNeedsNoPermit,
     /// Counts for a limit only the tasks that run, and not those that have a permit and wait for a worker (D13).
     CountsRunningOnly,
@@ -209,7 +212,7 @@ deliberate_bugs! {
     ForgetsActorReplies,
     /// Appends a message although an earlier one has its idempotency key (H9).
     IgnoresOnceOfCalls,
-    /// Counts a host that has released its shard in order against the message that it ran (H7).
+    /// Counts a host that has released its shard gracefully as if the message that it ran had crashed it (H7).
     BlamesOrderlyHosts,
     /// Gives the next holder of a shard the batch of an actor whose turn still runs at the former one (H11).
     IgnoresHoldovers,
@@ -223,7 +226,7 @@ deliberate_bugs! {
     JobOverlooksStops,
     /// Submits the hook of a job that a client has cancelled (J9).
     CancelFiresJobHook,
-    /// Lets a job reserve all that it announces (J10).
+    /// Lets a job reserve space for all the members that it announces (J10).
     ReservesAllRoom,
     /// Accepts requests beyond the quota of their prefix (D52).
     IgnoresPrefixQuota,
@@ -275,11 +278,11 @@ deliberate_bugs! {
     ReplaysDecisions,
     /// Gives a new task the step keys of an undone one with the same idempotency key (W14).
     ForgetsUndoneKeys,
-    /// Takes a replayed task for dead again when the record of its replay goes (D45).
+    /// Treats a replayed task as dead again when the record of its replay is removed (D45).
     ForgetsSuccessors,
     /// Wakes a task only for the first step that its suspension names (W16).
     WakesOnlyForFirst,
-    /// Lets a wait also use up the signals that have lost (W17).
+    /// Lets a wait for one of several signals also use up the signals that did not end it (W17).
     LoserTakesSignal,
     /// Leaves a signal that a wait has taken to the next wait (W17).
     TakesSignalTwice,

@@ -1,5 +1,8 @@
 //! The timers of a node, with three ready-made profiles.
 //!
+//! The formulas use the letters of the fields of `Profile`: H is the heartbeat interval, P the follower's promise, and
+//! E the election timeout. `4E + 2H` is the duration of a slow failover.
+//!
 //! # Invariants
 //!
 //! * `2H <= P <= E`: the promise lasts for at least two heartbeats and at most one election timeout.
@@ -61,7 +64,8 @@ impl Profile {
         (self.session * 2).max(Duration::from_secs(6))
     }
 
-    /// Returns the [`stretch`] of a node's session with this time to live.
+    /// Returns the factor by which a node's session with this time to live was lengthened for a large cluster; see
+    /// [`stretch`].
     #[doc(hidden)]
     pub fn stretch_of(&self, ttl: Duration) -> u32 {
         (2..=STRETCH_MAX).rfind(|&factor| self.session.saturating_mul(factor) <= ttl).unwrap_or(1)
@@ -114,7 +118,8 @@ pub fn shortened(span: Duration) -> Duration {
 /// Returns the factor for the sessions of nodes and for their renewals, in a cluster of this many nodes.
 ///
 /// It grows with the square root of the number of nodes, so that the master's load and the time to detect a dead node
-/// grow equally. It has few steps, because each step records all sessions again.
+/// grow equally. It has only a few possible values, because each change of the factor writes all node sessions to the
+/// log again.
 pub fn stretch(nodes: usize) -> u32 {
     match nodes {
         0..=64 => 1,

@@ -1,4 +1,4 @@
-//! Sorting that adds little to a build.
+//! Sorting that adds little to the compile time and to the size of the binary.
 //!
 //! The standard library compiles its whole sort again for each type and closure, also behind each `collect()` into a
 //! `BTreeMap` or a `BTreeSet`. These methods share one copy, or need none. Hot paths keep the faster standard ones.
@@ -41,6 +41,8 @@ impl<I: Iterator> CollectTree for I {}
 
 /// Returns for each index, from the first one on, the index with which to swap it so that the items end up in order.
 fn swaps(len: usize, compare: &dyn Fn(usize, usize) -> Ordering) -> Vec<usize> {
+    // `sources[i]` is first the original index of the item that belongs at `i`. The loop replaces it with the index at
+    // which that item is after the earlier swaps.
     let mut sources: Vec<usize> = (0..len).collect();
     sources.sort_by(|&left, &right| compare(left, right));
     // The item at each index, and the index of each item, after the swaps so far.

@@ -9,7 +9,8 @@ pub const MAX_REFUSAL: usize = 2 * 1024;
 /// The greatest length of an input that a message quotes, in bytes before it is escaped.
 pub const MAX_QUOTE: usize = 200;
 
-/// Returns the text with at most `limit` bytes, but at least the three of the mark `…`.
+/// Shortens a string to at most `limit` bytes. A shortened string always contains the mark `…`, which has three bytes,
+/// even if `limit` is smaller.
 ///
 /// The mark replaces the middle of a longer text. A message that quotes an input thus keeps the words on both sides.
 #[must_use]
@@ -46,6 +47,7 @@ fn after_sequence(text: &str) -> &str {
     if text.starts_with([']', 'P', 'X', '^', '_']) {
         return text.split_once('\x07').map_or("", |(_, rest)| rest);
     }
+    // Other sequences have parameter and intermediate bytes from these ASCII ranges, and then one final byte (ECMA-48).
     let rest = match text.strip_prefix('[') {
         Some(parameters) => parameters.trim_start_matches(|sign: char| matches!(sign, ' '..='?')),
         None => text.trim_start_matches(|sign: char| matches!(sign, ' '..='/')),

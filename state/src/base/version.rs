@@ -4,11 +4,14 @@
 //! version of the cluster. It rises by one when every node *speaks* the next version, which means that its build
 //! supports it. Until then, each node writes and sends only encodings that the oldest build understands.
 //!
+//! The comments on the versions below only list the features that each one has introduced. The modules of these
+//! features explain them.
+//!
 //! # Invariants
 //!
 //! * No form is used before the cluster has reached its version ([`Command::since`], V2 in `docs/internals/rules.md`).
 //! * A version never falls (V1). A build whose newest version is lower refuses the log, and names both versions (V4).
-//! * A node that speaks less than the cluster's version gets no session and no place in the log (V3).
+//! * A node whose build does not support the cluster's version gets no session, and no copy of the log (V3).
 
 use serde::{Deserialize, Serialize};
 
@@ -31,7 +34,7 @@ impl Version {
     /// turns. Ended tasks and the idempotency keys of counters leave space for other data.
     pub const V3: Self = Self(3);
 
-    /// The first version in which keys form a tree.
+    /// The first version in which keys can be used as a ZooKeeper-style tree.
     pub const TREE: Self = Self(3);
 
     /// The first version in which each entry has the date, and the state decides about the dates of schedules. Permits
@@ -46,17 +49,19 @@ impl Version {
     /// The first version with shards, singletons and durable actors.
     pub const V6: Self = Self(6);
 
-    /// The first version in which schedules remember their last skip, and clients can list counters and read a survey.
+    /// The first version in which schedules remember their last skip, and clients can list counters and ask for work
+    /// that may be stuck (`Query::Survey`).
     pub const V7: Self = Self(7);
 
     /// The first version in which a restore or a recovery holds back the tasks that run at most once. Attempts report
-    /// their waits and warnings, and revoked shards have a time. Records that grow have numbered fields. Actors have
-    /// holdovers, answers, rejections and policies for retries, and a replayed message keeps its id.
+    /// their waits and warnings, and revoked shards have a time. Records that later releases may extend have numbered
+    /// fields. Actors have holdovers, answers, rejections and policies for retries, and a replayed message keeps its
+    /// id.
     pub const V8: Self = Self(8);
 
-    /// The first version in which a replay keeps the decisions of its original, undone work retires its keys, and a
-    /// restore holds back the irreversible parts of workflows. Workflows have several concurrent waits, queued signals,
-    /// restarts and remedies.
+    /// The first version in which a replay keeps the decisions of its original, a task whose steps were undone does not
+    /// pass their idempotency keys on to a later task, and a restore holds back the irreversible parts of workflows.
+    /// Workflows have several concurrent waits, queued signals, restarts and remedies.
     pub const V9: Self = Self(9);
 
     /// The first version in which finished tasks move to the archive. Steps end in a stored order, signals start

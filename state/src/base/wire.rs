@@ -88,6 +88,7 @@ pub fn encoded_len<T: Serialize>(value: &T) -> usize {
 /// Returns the encoding of an enum's variant that contains one value, from the encoding of this value. `place` is the
 /// number of the variant, from 0.
 pub(crate) fn encode_variant(place: u8, value: &[u8]) -> Vec<u8> {
+    // bincode writes numbers up to 250 as a single byte.
     assert!(place < 251, "greater numbers have more bytes");
     [&[FORMAT, place], &value[1..]].concat()
 }
@@ -122,7 +123,8 @@ const FORMAT: u8 = 1;
 /// fields.
 pub const MAX_MESSAGE: usize = 2 * 1024 * 1024;
 
-/// The largest message or record of all, in bytes. Only large commands and values of the tree exceed [`MAX_MESSAGE`].
+/// The largest message or record of all, in bytes. Only large commands and values of the ZooKeeper-style tree exceed
+/// [`MAX_MESSAGE`].
 pub const MAX_ENCODED: usize = MAX_TREE_COMMAND + 512 * 1024;
 
 /// The largest memory claim of the decoder, in bytes. A 64-bit integer counts as eight bytes, but may take only one
@@ -139,8 +141,8 @@ pub const MAX_COMMAND: usize = MAX_VALUE + 512 * 1024;
 /// The largest value that can be stored through the tree since cluster version 5, in bytes.
 pub const MAX_TREE_VALUE: usize = 8 * 1024 * 1024;
 
-/// The largest command of the tree since cluster version 5, in bytes. A step counts with its result, so a `multi` of
-/// ZooKeeper takes up to seven times the size of its packet.
+/// The largest command of the tree since cluster version 5, in bytes. The size of a command includes the results of its
+/// steps, so a `multi` request of ZooKeeper counts for up to seven times the size of its packet.
 pub const MAX_TREE_COMMAND: usize = 12 * 1024 * 1024;
 
 #[cfg(test)]

@@ -100,7 +100,8 @@ pub fn max_command(operation: &Operation, version: Version) -> usize {
     if matches!(operation, Operation::Tree(_)) { TreeLimits::of(version).command } else { version.max_command() }
 }
 
-/// Refuses an operation with a part that the state would quote in full, or that [`Operation::size`] does not count.
+/// Refuses an operation with a list that is too long. These lists need their own check, because the state would quote
+/// them in full in a refusal, or because [`Operation::size`] does not count them.
 pub fn check_parts(operation: &Operation) -> Result<(), Refused> {
     match operation {
         Operation::Tree(TreeOperation::Import(import)) => check_steps(import.keys.len()).and(import.check()),
@@ -113,8 +114,10 @@ pub fn check_parts(operation: &Operation) -> Result<(), Refused> {
 
 /// Returns a refusal in a size that a snapshot can hold.
 ///
-/// Only a leader of release 0.3.0 lets an operation with so long a refusal into the log. Its replicas store the whole
-/// text, and the digest includes it. So the text is cut only if these replicas cannot write a snapshot with it.
+/// A refusal can quote its operation, and is stored as the reply. Only a leader of release 0.3.0 lets an operation into
+/// the log whose refusal is very long. The replicas of that release store the whole message, and the digest includes
+/// it, so newer replicas must store the same. Therefore the message is cut only if it is so long that the old replicas
+/// could not write a snapshot with it either.
 pub fn storable(refused: Refused) -> Refused {
     let cut = |text: String| if text.len() > MAX_ANSWER { abridged(&text, MAX_REFUSAL).into_owned() } else { text };
     match refused {
@@ -126,8 +129,9 @@ pub fn storable(refused: Refused) -> Refused {
 
 /// Returns the unit of the numbers in a [`Refused::TooLarge`] with this limit, for example `labels`.
 ///
-/// The refusal has only numbers. So a new limit needs its own value, or a code. Released limits that share a value are
-/// named together.
+/// The refusal carries only two numbers, so the unit is inferred from the value of the limit. A new limit must
+/// therefore have a value that no other limit has, or be refused with a `RefusalCode` instead. Where released limits
+/// already share a value, the result names all their units.
 #[must_use]
 pub fn unit_of(limit: u64) -> &'static str {
     const _: () = assert!(MAX_FORGOTTEN == MAX_KINDS && MAX_RENEWED == MAX_KINDS && crate::Hook::MAX_SIZE == MAX_BATCH);
@@ -150,7 +154,8 @@ pub fn unit_of(limit: u64) -> &'static str {
     }
 }
 
-/// Refuses too many steps of the tree. [`MAX_TREE_STEPS`] has the same value as a limit on bytes.
+/// Refuses too many steps of the tree. The refusal is not `TooLarge`, because [`MAX_TREE_STEPS`] has the same value as
+/// a limit on bytes, so `unit_of` would name the wrong unit.
 fn check_steps(count: usize) -> Result<(), Refused> {
     if count > MAX_TREE_STEPS {
         return invalid(&format!("a change of the tree has {count} steps, and may have {MAX_TREE_STEPS}"));
@@ -158,7 +163,8 @@ fn check_steps(count: usize) -> Result<(), Refused> {
     Ok(())
 }
 
-/// Refuses a query about more claims than a session can have. [`MAX_OWNED`] has the same value as a limit on bytes.
+/// Refuses a query about more claims than a session can have. The refusal is not `TooLarge`, because [`MAX_OWNED`] has
+/// the same value as a limit on bytes, too.
 fn check_claims(count: usize) -> Result<(), Refused> {
     if count > MAX_OWNED {
         return invalid(&format!("a query names {count} claims, and a session has {MAX_OWNED} at most"));

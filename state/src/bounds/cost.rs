@@ -64,7 +64,9 @@ impl State {
                 self.rights.cost(&crate::RightOperation::Release { right: right.clone(), session, claim })
             }
             Operation::Shards(operation) => {
-                SEVERAL + self.rights.shards.sets().get(&operation.set).map_or(0, |set| set.members.len()) / MEMBERS
+                SEVERAL
+                    + self.rights.shards.sets().get(&operation.set).map_or(0, |set| set.members.len())
+                        / MEMBERS_PER_RECORD
             }
             Operation::Actors(operation) => match &operation.action {
                 ActorAction::Send { messages, .. } => messages.len(),
@@ -79,7 +81,7 @@ impl State {
             },
             _ => operation.submission().map_or(0, |submission| {
                 let needs = submission.plans.values().map(|plan| plan.after.len()).sum::<usize>();
-                submission.tasks.len() + needs + self.tasks.bytes_to_inherit(submission.tasks) / RECORD_BYTES
+                submission.tasks.len() + needs + self.tasks.bytes_to_inherit(submission.tasks) / BYTES_PER_RECORD
             }),
         }
     }
@@ -104,7 +106,8 @@ impl State {
         SEVERAL + total(due.take(MAX_EXPIRED_AT_ONCE).map(|session| self.cost_of_end(session)))
     }
 
-    /// Returns the cost of the end of all sessions in some processes of a node.
+    /// Returns the cost of the end of all sessions in those processes of a node for whose incarnation `ends` returns
+    /// true.
     fn cost_of_processes(&self, node: NodeId, ends: impl Fn(Incarnation) -> bool) -> usize {
         let own = self.nodes.of_node(node).map(|(session, run)| (run, session));
         let sessions = self.clients.hosted(node).into_iter().chain(own);
@@ -115,7 +118,7 @@ impl State {
     fn cost_of_end(&self, session: SessionId) -> usize {
         let owned = self.keys.owned_by(session) + self.rights.owned_by(session) + self.tasks.held_by(session);
         1 + owned as usize
-            + self.rights.shards.members_beside(session) / MEMBERS
+            + self.rights.shards.members_beside(session) / MEMBERS_PER_RECORD
             + total(self.rights.granted_after_end(session))
     }
 }
@@ -132,14 +135,15 @@ fn total(costs: impl Iterator<Item = usize>) -> usize {
     sum
 }
 
-/// The cost at which counting ends. It must not be below the replica's `HEAVY_COST`.
+/// The cost at which counting ends. It must not be below `HEAVY_COST` in the crate `protocol`, the cost from which an
+/// entry is applied on a separate thread.
 const COUNTED_MAX: usize = 16_384;
 
 /// Visiting this many members of a set of shards costs as much as changing one record.
-const MEMBERS: usize = 16;
+const MEMBERS_PER_RECORD: usize = 16;
 
 /// Copying this many bytes of steps costs as much as changing one record.
-const RECORD_BYTES: usize = 512;
+const BYTES_PER_RECORD: usize = 512;
 
 /// The cost of a command that works through one page of records, such as a purge.
 const PAGE: usize = 1_024;

@@ -1,5 +1,10 @@
 //! Bounds on everything that clients and nodes can put into the state, and the checks of these bounds.
 //!
+//! In the comments, a *step* of the state is the application of one command, and the *tree* is the ZooKeeper-style view
+//! of the keys. The constants that begin with "Memory of" are estimates of overhead, which are added to a record's
+//! content when it is counted against the quota. A *packed* task record is kept in its encoded form, which takes less
+//! memory.
+//!
 //! # Invariants
 //!
 //! * Everything that passes these checks can be stored. Nothing else bounds the memory of a replica.
@@ -102,7 +107,8 @@ pub const MAX_TRACE_STATE: usize = 512;
 pub const MAX_HEADERS: usize = 32;
 /// The greatest length of the name of a header, in bytes.
 pub const MAX_HEADER_NAME: usize = 128;
-/// The greatest size of the names and values of a task's headers, in bytes. It leaves space beside 8 KiB of `baggage`.
+/// The greatest size of the names and values of a task's headers, in bytes. It leaves space for other headers beside a
+/// W3C `baggage` header of 8 KiB.
 pub const MAX_HEADER_BYTES: usize = 16 * 1024;
 /// The greatest number of tasks in one submission, and of tasks that they wait for.
 pub const MAX_BATCH: usize = 8_192;
@@ -134,7 +140,8 @@ pub const MAX_PATH: usize = 4_096;
 pub const MAX_ACCESS_BYTES: usize = 64 * 1024;
 /// The longest time for which a key of the tree can be idle. ZooKeeper has the same limit, about 35 years.
 pub const MAX_IDLE: Duration = Duration::from_millis((1 << 40) - 1);
-/// The greatest revision above which an import can continue. JSON numbers are exact up to twice this.
+/// The greatest revision that an import of a tree can ask the cluster to continue above. JSON numbers are exact up to
+/// twice this.
 pub const MAX_IMPORTED_REVISION: Revision = Revision(1 << 52);
 /// The greatest number of steps in a transaction of the tree, and of keys in an import. More never fit into ZooKeeper's
 /// usual packet. A transaction is applied in one step, which delays heartbeats (F28).
@@ -169,7 +176,8 @@ pub const MAX_ANSWER: usize = MAX_MESSAGE - 256;
 /// longer step would delay heartbeats (F28).
 pub const MAX_EXPIRED_AT_ONCE: usize = 2_048;
 /// The number of changes (keys, claims and attempts of the ended sessions) after which an `Expire` ends no further
-/// sessions. Also the number of tasks that ended ones have waited for, after which a step ends no further tasks.
+/// sessions. It also limits the ending of tasks: a step ends no further tasks once the ended ones have had this many
+/// dependencies in total.
 pub(super) const MAX_ENDED_AT_ONCE: usize = 4 * MAX_EXPIRED_AT_ONCE;
 /// The number of attempts of a task whose fencing tokens are stored. Older ones are removed.
 pub(super) const MAX_PAST: usize = 16;
@@ -223,7 +231,7 @@ pub(super) const SHARD_BYTES: u64 = 32;
 pub(super) const ITEM_BYTES: u64 = 160;
 /// Memory of a counter in addition to its name, in bytes.
 pub(super) const COUNTER_BYTES: u64 = 96;
-/// Memory of the mark of an addition in addition to its names, in bytes.
+/// Memory of a counter's stored idempotency key (a mark), without the names of the counter and the key, in bytes.
 pub(super) const MARK_BYTES: u64 = 192;
 /// Memory of a stored reply in addition to its content, in bytes.
 pub(super) const REPLY_BYTES: u64 = 160;
@@ -247,8 +255,8 @@ pub const MAX_PAGE_BYTES: usize = MAX_VALUE;
 /// One in this many placements by the master, or admissions by a limit, favours the task that has waited longest.
 /// Admissions are replicated, so another value needs a new cluster version. The same holds for [`PRIORITIES_MAX`].
 pub const AGED_EVERY: u8 = 8;
-/// The number of priorities among which the oldest task is looked for, from the lowest one up. The tasks above them go
-/// first anyway.
+/// The number of priorities that are searched for the task that has waited longest, from the lowest priority up. Tasks
+/// with higher priorities go first anyway.
 pub const PRIORITIES_MAX: usize = 16;
 /// The message of a task whose result found no space. It is a part of the replicated state, so it never changes.
 pub const NO_ROOM_FOR_RESULT: &str = "the cluster is full: there is no room for the result";

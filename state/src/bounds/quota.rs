@@ -28,9 +28,10 @@ impl Quota {
         self.0.saturating_mul(2)
     }
 
-    /// Returns the size that tasks count for when other data is checked against the quota, in bytes. It is at most
-    /// seven eighths of what the other data leaves free. So tasks never take the last free space, although the size of
-    /// a result is unknown when its task is accepted (D22 in `docs/internals/rules.md`).
+    /// Returns the size that tasks count for when other data is checked against the quota, in bytes. `tasks` and
+    /// `others` are the real sizes. The result is at most seven eighths of what the other data leaves free. So tasks
+    /// never take the last free space, although the size of a result is unknown when its task is accepted (D22 in
+    /// `docs/internals/rules.md`).
     pub(crate) fn charge(self, version: Version, tasks: u64, others: u64) -> u64 {
         if version < Version::V8 { tasks } else { tasks.min(Self(self.left(others)).for_backlog()) }
     }
@@ -49,7 +50,8 @@ impl Quota {
         self.0.saturating_sub(taken)
     }
 
-    /// Puts the size of this quota into a refusal by [`full`].
+    /// If `refused` is the refusal that [`full`] returns, which names the default quota, replaces it with one that
+    /// names this quota.
     pub(crate) fn named_in(self, refused: Refused) -> Refused {
         if self != Self::default() && refused == full() { self.full() } else { refused }
     }

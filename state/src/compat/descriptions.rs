@@ -32,7 +32,8 @@ impl State {
     pub(crate) fn describe(&self, tasks: &[TaskId], with_input: bool) -> Vec<Option<Description>> {
         let describe = |TaskDetails { task, stage, definition, failures, deaths, replay, .. }| {
             let TaskDefinition { mut spec, plan, mut options } = definition;
-            // Released workers look here for the trace of an old record. A replay must not inherit it.
+            // Workers of earlier releases read the trace from the labels in this answer. But a client that asks for the
+            // input may submit the task again as a replay, which must not inherit the trace.
             options.trace.take_if(|_| with_input && self.version >= Version::V4);
             write_labels(&mut spec, options);
             Description { task, stage, spec, failures, deaths, replay, limits: plan.limits }

@@ -35,7 +35,8 @@ impl TaskSpec {
     /// The name of the label that stores the trace of the submission, as the header `traceparent` has it.
     pub const TRACE: &str = "tenure.trace";
 
-    /// Returns the tenant of the task, if it has one. At equal priority, the tenant that holds least goes first.
+    /// Returns the tenant of the task, if it has one. At equal priority, the tenant with the smallest share of the
+    /// cluster goes first.
     #[must_use]
     pub fn tenant(&self) -> Option<&str> {
         self.needs.get(Self::TENANT).map(String::as_str).filter(|tenant| !tenant.is_empty())
@@ -63,8 +64,8 @@ impl TaskDefinition {
         Self { spec, plan: TaskPlan::default(), options: Options::new() }
     }
 
-    /// Returns the definition of a recorded task. An old, manually started run of a schedule names the schedule only in
-    /// `one_per`.
+    /// Returns the definition of a recorded task. If an old release has started a run of a schedule manually, the
+    /// schedule's name is only in the task's `one_per` limit, as `NAME/schedule`.
     pub(crate) fn of_record(spec: TaskSpec, limits: TaskLimits, options: &PackedOptions) -> Self {
         let mut options = options.unpack_for(&spec.kind, spec.once_key.as_deref());
         let by_hand = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
@@ -102,8 +103,9 @@ fn options_in(task: &TaskSpec) -> Options {
     }
 }
 
-/// Returns a task as this version records it. The idempotency key stays, because it also keeps the task from being
-/// repeated.
+/// Returns the spec and the options that this cluster version records for a submitted task. From version 4 on, the
+/// facts in the old forms are added to the options `given`, and their labels are removed. The idempotency key stays
+/// even if it encodes a fact, because it also detects duplicates.
 pub(crate) fn recorded<'a>(
     task: &'a TaskSpec,
     given: Option<&PackedOptions>,

@@ -1,4 +1,7 @@
-//! The encoding of offers, and the public [`Offer`] and [`NodeView`], which show these facts as labels.
+//! The encoding of offers, in which workers tell the master what they can run.
+//!
+//! The released types [`Offer`] and [`NodeView`] have only a name, slots, kinds and labels, and cannot change. So all
+//! further facts of a `WorkerOffer` are written as labels:
 //!
 //! | fact | label | value |
 //! |---|---|---|
@@ -119,22 +122,27 @@ impl WorkerOffer {
     /// Returns the number of labels for which the encoding has space in addition to its other facts.
     #[must_use]
     pub fn max_labels(&self) -> usize {
+        // One label is for the build, and one for each numbered field. Each resource may need two: the amount that is
+        // offered, and the amount that waiting parents hold.
         (MAX_LABELS - 1 - self.fields().iter().count()).saturating_sub(2 * self.resources.iter().count())
     }
 
-    /// Returns the offer as the log holds it, with a long failure cut.
+    /// Returns the offer as it is after a round trip through the log's encoding, which truncates a long failure
+    /// message.
     pub fn as_stored(&self) -> Self {
         Offer::from(self.clone()).into()
     }
 
-    /// Returns the offer without a failing kind, and without a malformed label that one would replace.
+    /// Returns the offer without a failing kind, and without a malformed label `tenure.failing`, which a failing kind
+    /// would overwrite.
     pub fn without_failing(&self) -> Self {
         let mut offer = Self { failing: None, failing_scope: None, failing_submitter: None, ..self.clone() };
         offer.labels.remove(Failing::LABEL);
         offer
     }
 
-    /// Returns true if the worker has a label that a task requires. Its name and all labels of its [`Offer`] count.
+    /// Returns true if the worker has a label that a task requires. All labels of its [`Offer`] count, and the worker's
+    /// own name counts as the label `name`.
     pub fn has_label(&self, name: &str, value: &String) -> bool {
         if name.starts_with(OWN_LABELS.0) {
             return self.old_labels().get(name) == Some(value);
@@ -178,7 +186,8 @@ impl From<WorkerOffer> for Offer {
 
 impl From<Offer> for WorkerOffer {
     fn from(Offer { label, slots, kinds, labels }: Offer) -> Self {
-        // The state decides by the build, so every spelling of it counts.
+        // Decisions of the state depend on the build, so it is parsed even if `to_label` would spell it differently.
+        // Such a label is also kept as it is, below.
         let mut offer = Self { label, slots, kinds, build: Build::from_labels(&labels), ..Self::default() };
         for (name, value) in labels {
             if parse_field(&name, &value).is_some_and(|(number, bytes)| offer.set_field(number, &bytes)) {
@@ -215,7 +224,8 @@ impl Query {
     /// build.
     ///
     /// A client asks this before it knows the cluster version, and a node drops a query that it does not know. So this
-    /// is a query of the first version. An earlier release finds that the sum differs, and answers with all nodes.
+    /// is a query of the first version. The value `u64::MAX` marks it. An earlier release takes that for an outdated
+    /// `NodeView::sum`, and answers immediately with all nodes.
     pub const OLDEST_NODE: Self = Self::AwaitNodes { known: u64::MAX };
 }
 
@@ -223,7 +233,7 @@ impl State {
     /// Answers [`Query::OLDEST_NODE`].
     pub(crate) fn oldest_node(&self) -> Vec<WorkerView> {
         let nodes = || self.nodes.sessions().iter().filter(|(_, it)| it.holder.outside.is_none());
-        // No node speaks less than the cluster, so the search usually ends with the first one.
+        // No node's build is older than the cluster version, so the search usually ends with the first one.
         let oldest = nodes().find(|(_, it)| it.holder.offer.speaks() <= self.version);
         let oldest = oldest.or_else(|| nodes().min_by_key(|(_, it)| it.holder.offer.speaks()));
         oldest.map(|(id, session)| session.view(id, self.tasks.held_by(id))).into_iter().collect()
@@ -301,13 +311,14 @@ fn parse_field(name: &str, value: &str) -> Option<(u16, Vec<u8>)> {
     (same_name == name && same_value == value).then_some((number, bytes))
 }
 
-/// Returns the label under which the master searches for tasks that require this one.
+/// Returns the key under which the master's index lists the tasks that require this label. That is the label itself,
+/// except that all labels that begin with `tenure.` share the key `OWN_LABELS`.
 pub(crate) fn label_group<'a>((name, value): (&'a String, &'a String)) -> (&'a str, &'a str) {
     if name.starts_with(OWN_LABELS.0) { OWN_LABELS } else { (name.as_str(), value.as_str()) }
 }
 
-/// The lowest of Tenure's own labels. It stands for all of them in a search, because an offer holds them as fields and
-/// not as strings.
+/// The prefix of Tenure's own labels, with an empty value. It stands for all of them in a search, because an offer
+/// holds them as fields and not as strings.
 pub(crate) const OWN_LABELS: (&str, &str) = ("tenure.", "");
 
 /// The value of [`MAX_OFFERED`] in earlier cluster versions.

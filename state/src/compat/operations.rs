@@ -46,7 +46,8 @@ impl Operation {
     /// Returns the same request in a form that a cluster of this older version accepts, if there is one.
     #[must_use]
     pub fn downgraded(mut self, version: Version) -> Option<Self> {
-        // An old cluster retains no record for replay, so the retention period in the spec is all that it needs.
+        // `has_chosen_keep` keeps a record from being retained beyond its retention period, for example for a replay.
+        // An old cluster never does that, so the period in the spec is all that it needs.
         self.edit_options(|options| options.has_chosen_keep = false);
         let old = match self {
             _ if self.since() <= version => self,
@@ -115,7 +116,7 @@ impl Operation {
 impl Options {
     /// Returns the options without those that change nothing about the task in an old cluster.
     pub(super) fn essential(self) -> Self {
-        // The spec has these three values.
+        // The task's spec has the retries, the timeout and the backoff, too, so an old cluster gets them from there.
         let chosen = self.chosen.map(|it| PolicyChoices { retries: None, timeout: None, backoff: None, ..*it });
         Self { trace_state: None, chosen: chosen.and_then(PolicyChoices::into_option), ..self }
     }

@@ -10,7 +10,8 @@
 //! | new | old | `into_public` drops what the old type cannot hold | answers to old queries |
 //! | new | old | `old_form` returns `None` if anything would be lost | hashes and snapshots |
 //!
-//! In a snapshot, a schedule in the old form has up to three records: the schedule, its tally and its last skip.
+//! In a snapshot, a schedule in the old form has up to three records: the schedule, its *tally* (the counts of its
+//! skipped ticks, and what it waits for), and its *last skip* (the latest tick that submitted no task).
 
 use std::sync::Arc;
 

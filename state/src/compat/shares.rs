@@ -44,8 +44,8 @@ impl Share {
 /// The free slots of a worker, by kind of task.
 #[derive(Clone, Debug, Default)]
 pub struct FreeSlots<'a> {
-    /// The place in `shares` for each kind that has one.
-    places: BTreeMap<&'a str, usize>,
+    /// The index in `shares` for each kind that belongs to a share.
+    share_index_by_kind: BTreeMap<&'a str, usize>,
     /// The number of each share, and its free slots.
     shares: Vec<(u32, usize)>,
     /// The free slots for all other kinds.
@@ -61,7 +61,7 @@ impl<'a> FreeSlots<'a> {
             if known.is_none() {
                 room.shares.push((number, slots as usize));
             }
-            room.places.insert(kind, known.unwrap_or(room.shares.len() - 1));
+            room.share_index_by_kind.insert(kind, known.unwrap_or(room.shares.len() - 1));
         }
         let shared: usize = room.shares.iter().map(|(_, slots)| slots).sum();
         room.rest = offer.max_load().saturating_sub(shared);
@@ -77,13 +77,13 @@ impl<'a> FreeSlots<'a> {
     /// Returns true if a slot for this kind is free.
     #[doc(hidden)]
     pub fn has(&self, kind: &str) -> bool {
-        self.places.get(kind).map_or(self.rest, |&place| self.shares[place].1) > 0
+        self.share_index_by_kind.get(kind).map_or(self.rest, |&place| self.shares[place].1) > 0
     }
 
     /// Takes a slot for an attempt of this kind.
     #[doc(hidden)]
     pub fn take(&mut self, kind: &str) {
-        let free = match self.places.get(kind) {
+        let free = match self.share_index_by_kind.get(kind) {
             Some(&place) => &mut self.shares[place].1,
             None => &mut self.rest,
         };

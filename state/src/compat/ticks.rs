@@ -49,6 +49,7 @@ impl NextTick {
         let after = |date| self.timing.after(date, &cron);
         if expected > now {
             let latest = UnixTime(now.0.saturating_add(AHEAD_MS));
+            // The stored tick is too far ahead if another tick lies between three hours from the present and it.
             let is_ahead = expected > latest && after(latest)? < expected;
             return if is_ahead { Some(tick(Vec::new(), after(now)?)) } else { None };
         }
@@ -62,6 +63,7 @@ impl NextTick {
             ticks.push_back(next);
             next = after(next)?;
         }
+        // With `Missed::Skip`, even the newest due tick is dropped if it is too late.
         let last = ticks.back().copied().filter(|last| self.missed != Missed::Skip || now.0 - last.0 <= LATE_MS);
         let ticks = match self.missed {
             Missed::All => ticks.into_iter().filter(|tick| *tick >= week_ago).collect(),
@@ -72,6 +74,8 @@ impl NextTick {
 }
 
 impl Schedules {
+    /// Submits the tasks of `ticks`, and moves the schedule's next tick from `expected` to `next`. Refuses a proposal
+    /// whose `expected` is outdated, so that no tick runs twice.
     pub(crate) fn tick(
         &mut self,
         name: &str,
@@ -121,5 +125,5 @@ impl Schedules {
     }
 }
 
-/// Ticks that are later than this are not made up for in version 3, in milliseconds.
+/// The age from which a missed tick is not made up for in version 3, in milliseconds.
 const WEEK_MS: u64 = 7 * 24 * 3_600_000;

@@ -68,6 +68,8 @@ impl TaskSet {
         self.0.is_empty()
     }
 
+    /// Returns the last stored range that overlaps `first..=last`. The map leads from the first id of a range to its
+    /// last id.
     fn last_range_in(&self, first: TaskId, last: TaskId) -> Option<(TaskId, TaskId)> {
         self.0.get_prev(&last).map(|(begin, end)| (*begin, *end)).filter(|(_, end)| *end >= first)
     }

@@ -132,7 +132,8 @@ impl From<IdempotentWrite> for Operation {
 }
 
 impl State {
-    /// Executes a write, or returns the stored answer if its key is known.
+    /// Executes a write, or returns the stored answer if its key is known. A transaction that only reads is always
+    /// executed, and its answer is not stored.
     pub(super) fn execute_once(
         &mut self,
         request: &Idempotent,
@@ -152,7 +153,8 @@ impl State {
             }
             return self.repeated(write, &stored.answer);
         }
-        // A revision from the future would later raise the floor for all other clients.
+        // Below the floor, the write may be a duplicate whose key was forgotten. A `since` from the future is refused,
+        // too, because forgetting its key would raise the floor for all other clients.
         let oldest = self.idempotency_keys.floor_of(scope);
         if since.is_some_and(|since| since < oldest || since > self.revision) {
             return Err(Refused::Compacted { oldest });

@@ -8,7 +8,8 @@
 //!
 //! * A token admits the first key that uses it, and no other one. The same key gets the same answer again, because the
 //!   first answer may have been lost.
-//! * A worker never gets a vote or the log (`State::execute`, `KnownNodes::picture`).
+//! * A worker never gets a vote or the log. `State::change_roster` refuses to promote it, and the leader leaves it out
+//!   when it chooses voters (`KnownNodes::picture` in the crate `protocol`).
 //! * The token itself is not stored, only its hash.
 //! * If the list is full, an absent worker is evicted for a new one. A worker with a session is never evicted. An
 //!   evicted worker is not in the list, so it needs a new token, as a removed one does.
@@ -154,7 +155,8 @@ impl Joins {
         Ok(())
     }
 
-    /// Gives a date to the tokens that were created before the cluster knew the date.
+    /// Records wall-clock expiry dates for the existing tokens. It is called when a leader first reports the date.
+    /// Until then, tokens expire only by cluster time.
     pub(super) fn set_dates(&mut self, now: Now) {
         self.tokens.iter().for_each(|(hash, token)| self.dates.set(*hash, token.until, now));
     }
@@ -181,7 +183,7 @@ impl Joins {
             // The worker did not get the answer to its first request.
             Some(user) if user == join.node => self.joined(join),
             Some(_) => Err(Refused::Invalid("another worker has used the join token".into())),
-            // The id is a short hash, so another key with the same id can be searched for.
+            // The id is a short hash of the key, so an attacker could find another key with the same id.
             None if self.workers.get(&join.node).is_some_and(|worker| worker.key != join.key) => {
                 Err(Refused::Invalid("another worker has the same id: try again with an empty data folder".into()))
             }
@@ -204,11 +206,15 @@ impl Joins {
 
     /// Returns the time at which a worker will be forgotten, if it renews its certificate or ends its session at `now`.
     fn next_deadline(&self, node: NodeId, now: ClusterTime, version: Version) -> ClusterTime {
-        let plain = now + WORKER_KEEP;
-        // The record has the extension already, or it was written long enough ago.
-        let has_served = |worker: &WorkerRecord| worker.until > plain || worker.until + LONG_SERVICE <= plain;
+        let usual_deadline = now + WORKER_KEEP;
+        // A worker that has served for `LONG_SERVICE` is kept for `EXTENSION` longer. The record has no field for that,
+        // so it is inferred from the stored deadline. A deadline above the usual one has the extension already.
+        // Otherwise the deadline is the time of the last write plus `WORKER_KEEP`, and the second test checks that this
+        // write was at least `LONG_SERVICE` ago.
+        let has_served =
+            |worker: &WorkerRecord| worker.until > usual_deadline || worker.until + LONG_SERVICE <= usual_deadline;
         let is_extended = forgets_absent_workers(version) && self.workers.get(&node).is_some_and(has_served);
-        if is_extended { plain + EXTENSION } else { plain }
+        if is_extended { usual_deadline + EXTENSION } else { usual_deadline }
     }
 
     fn set_joined(&mut self, join: &Join, until: ClusterTime) -> u64 {
@@ -247,14 +253,17 @@ impl Joins {
             .iter()
             .filter_map(|&(until, id)| {
                 let RecordId::Worker(node) = id else { return None };
+                // The removal was at `until - REMOVED_KEEP`. This tests if that is less than `REMOVED_KEEP_MIN` ago.
                 let is_just_removed = self.is_removed(node) && until + REMOVED_KEEP_MIN > now + REMOVED_KEEP;
                 (!is_just_removed && !has_session(node)).then_some((until, node))
             })
             .peekable();
         let first = absent.peek().copied();
+        // True if the deadline was set to `kept` from then, less than `START_TIME` ago.
         let is_recent = |until: ClusterTime, kept: Duration| until <= now + kept && until + START_TIME > now + kept;
-        let settled = absent.find(|&(until, _)| !is_recent(until, WORKER_KEEP) && !is_recent(until, TRANSIENT_KEEP));
-        settled.or(first).map(|(_, node)| node)
+        let long_absent =
+            absent.find(|&(until, _)| !is_recent(until, WORKER_KEEP) && !is_recent(until, TRANSIENT_KEEP));
+        long_absent.or(first).map(|(_, node)| node)
     }
 
     /// Notes that the session of a node has ended. The absence of a worker counts from this time, so a worker that only

@@ -46,6 +46,7 @@ impl Keys {
         successors.remove(key);
         let previous = self.values.range(..key.clone()).next_back();
         let mut follows_hidden = previous.is_some_and(|(_, stored)| !stored.is_open());
+        // The change can affect only this key and the one after it.
         for (key, stored) in self.values.range(key.clone()..).take(2) {
             let is_open = stored.is_open();
             if follows_hidden && is_open {

@@ -53,7 +53,8 @@ pub struct Keys {
     owned: OrdMap<SessionId, Owned>,
     expiries: OrdSet<(ClusterTime, Arc<str>)>,
     hidden: Hidden,
-    /// The time in milliseconds by which the date is ahead of the cluster's clock. `None` until the tree has a root.
+    /// The offset in milliseconds from cluster time to the wall-clock date, for the dates in the attributes of keys.
+    /// `None` until the tree has a root.
     date_ahead_ms: Option<u64>,
     bytes: u64,
     /// The sizes of the keys under the prefixes that have a quota.
@@ -67,6 +68,7 @@ pub(super) struct WriteContext<'a> {
     pub(super) time: ClusterTime,
     /// The greatest total size of all keys, in bytes.
     pub(super) limit: u64,
+    /// The quotas of prefixes, with their use by all data other than keys.
     pub(super) ceilings: Ceilings<'a>,
     /// The client sessions, which can own keys.
     pub(super) clients: &'a Clients,
@@ -80,6 +82,7 @@ pub(super) struct WriteContext<'a> {
 struct StoredValue {
     value: Value,
     digest: u64,
+    /// The facts that the tree needs, such as the access list. `None` for a key from before the tree had a root.
     attributes: Option<Arc<Attributes>>,
 }
 
@@ -106,7 +109,7 @@ impl Keys {
         put.ttl.map_or(Ok(()), check_life)?;
         self.require_open(&key, Permissions::WRITE)?;
         let old = self.get(&key);
-        // An owner or an expiry would remove the key.
+        // Giving an existing key an owner or an expiry leads to its removal, so it needs the permission to delete.
         if old.is_some() && (put.owner.is_some() || put.ttl.is_some()) {
             self.require_open(&key, Permissions::DELETE)?;
         }
@@ -274,7 +277,7 @@ impl Keys {
         self.owned.values().map(|owned| owned.keys.len()).sum()
     }
 
-    /// Returns the number of keys, without the root of the tree.
+    /// Returns the number of keys, without the root of the tree, which is stored under the empty key.
     pub(super) fn len(&self) -> usize {
         self.values.len().saturating_sub(self.has_tree().into())
     }

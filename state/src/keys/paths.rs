@@ -9,7 +9,8 @@
 //! * A key that was written after the root was created has attributes.
 //! * [`Attributes::children`] is the number of names that [`Keys::children`] returns. The state counts them with each
 //!   write, so the clients that create children of one parent do not conflict (K1 in `docs/internals/rules.md`).
-//! * A container or an idle key has an expiry only while it has no children (K3).
+//! * A container, which is removed after its last child, and an idle key, which is removed if it is not written for
+//!   some time, have an expiry only while they have no children (K3).
 
 use std::ops::Bound;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ pub(crate) struct Attributes {
     pub(super) written: ClusterTime,
     /// True if the value is absent rather than empty.
     pub(super) is_null: bool,
-    /// Never [`Life::Session`], because the value has the owner.
+    /// The condition for the key's automatic removal. It is never [`Life::Session`], because the owning session is
+    /// stored in the `Value`.
     pub(super) life: Life,
     pub(super) access: AccessList,
     pub(super) access_version: u32,
@@ -76,7 +78,7 @@ impl Keys {
         self.date_ahead_ms.is_some()
     }
 
-    /// Returns the history and the size of a path, if it exists.
+    /// Returns the revisions, versions and sizes of a path, as in ZooKeeper's `Stat`, if the path exists.
     pub(crate) fn stat(&self, key: &str) -> Option<Stat> {
         match self.values.get(key) {
             Some(StoredValue { value, attributes: Some(attributes), .. }) => Some(attributes.stat(value)),
@@ -117,7 +119,7 @@ impl Keys {
                 if is_folder {
                     rest = self.keys_from(Bound::Included(&after_folder(&prefix, name)));
                 }
-                // A key with children was returned before them.
+                // A child that is a key itself was already returned for that key, which sorts before the keys below it.
                 if is_name(name) && !(is_folder && self.values.contains_key(&key[..prefix.len() + name.len()])) {
                     return Some(PathChild { name, is_folder, created: stored.value.created });
                 }
@@ -148,7 +150,8 @@ impl Keys {
             attributes.count_child(PathEvent::Created, child.created.max(attributes.children_modified));
             next_number = number_of(child.name).map_or(0, |number| number + 1).max(next_number);
         }
-        // The key may have had attributes before it became a directory. New children must sort after the present ones.
+        // `children_created` numbers the next sequential child. The path may have lost that count, when its key was
+        // removed and it became a directory. New children must still sort after the present ones.
         attributes.children_created = attributes.children_created.max(next_number);
         attributes
     }
@@ -180,6 +183,7 @@ impl Keys {
         };
         // A key with children would stay as a directory, which is open to anyone.
         let would_open = permission == Permissions::DELETE && *self.access(key) != OPEN && self.has_keys_below(key);
+        // The root's access list does not apply to the keys in which Tenure itself stores data of tasks.
         let is_allowed = self.access(holder).allows(&Caller::ANYONE, permission) || (holder.is_empty() && is_own(key));
         if is_allowed && !would_open {
             return Ok(());
@@ -189,7 +193,8 @@ impl Keys {
         Err(Refused::Invalid(format!("the access list of {holder} does not allow everyone to {verb} {key:?}")))
     }
 
-    /// Reports a key that is about to be stored, with the directories that begin with it, and counts it in its parent.
+    /// Reports a key that is about to be stored, with the directories that its creation brings into existence, and
+    /// counts it in its parent.
     pub(super) fn before_store(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut PathWrite<'_>) {
         if self.exists(key) {
             return writing.report(key.clone(), PathEvent::Changed, access);
@@ -202,7 +207,7 @@ impl Keys {
         self.count_in_parent(top, PathEvent::Created, writing);
     }
 
-    /// Reports a key that was removed, with the directories that end with it, and counts it in its parent.
+    /// Reports a key that was removed, with the directories that disappear with it, and counts it in its parent.
     pub(super) fn after_removal(&mut self, key: &Arc<str>, access: &AccessList, writing: &mut PathWrite<'_>) {
         if self.has_keys_below(key) {
             return writing.report(key.clone(), PathEvent::Changed, access);
@@ -323,13 +328,15 @@ impl PathWrite<'_> {
 }
 
 impl PathChild<'_> {
-    /// Returns the text after which a listing continues. A directory is listed where its keys are.
+    /// Returns the cursor after which a listing continues. For a directory it ends with a slash, because a directory is
+    /// listed at the position of the keys below it.
     pub(crate) fn position(self) -> String {
         format!("{}{}", self.name, if self.is_folder { "/" } else { "" })
     }
 }
 
-/// Returns the number at the end of a name, if it has ten digits. A large one is rather a date.
+/// Returns the sequence number at the end of a name: ten digits, of which the first is zero. A larger number is more
+/// likely to be a timestamp.
 fn number_of(name: &str) -> Option<u64> {
     name.get(name.len().checked_sub(10)?..).filter(|digits| digits.starts_with('0'))?.parse().ok()
 }

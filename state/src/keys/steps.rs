@@ -4,11 +4,14 @@
 //! A step makes all its checks before it changes anything, in the order in which ZooKeeper makes them. So only a
 //! transaction with several steps needs a copy of the keys.
 //!
+//! A *plain* watch belongs to the ordinary key-value API, which works on the same keys.
+//!
 //! # Invariants
 //!
 //! * A transaction is executed completely under one revision, or changes nothing (K2 in `docs/internals/rules.md`).
 //! * A plain watch sees one change of a key per revision, even if a transaction writes the key several times.
-//! * A step never makes a directory disappear: it turns the parent into a key first.
+//! * A *directory* is a path that has keys below it, but is not a key itself. It would disappear with its last key,
+//!   which ZooKeeper clients do not expect. So a step turns the parent into a key first.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -135,8 +138,8 @@ impl TransactionDraft<'_, '_> {
         Ok(stat)
     }
 
-    /// Returns the versions and the life of a path. The children of a directory are not counted, because that visits
-    /// all.
+    /// Returns the versions and the life of a path. Unlike `Keys::stat`, it does not count the children of a directory,
+    /// because that would visit all of them.
     fn shallow_stat(&self, key: &str) -> Result<Stat, TreeFault> {
         let Some(stored) = self.keys.values.get(key) else {
             return require(self.keys.exists(key), TreeFault::Missing).map(|()| Stat::default());
@@ -225,6 +228,8 @@ impl TransactionDraft<'_, '_> {
         self.keys.values.get(key).map_or_else(|| Value::empty(self.writing.revision), |stored| stored.value.clone())
     }
 
+    /// Checks the condition for a key's automatic removal, and stores it: an owning session in the value, and any other
+    /// condition in the attributes.
     fn with_life(
         &self,
         key: &str,
@@ -241,6 +246,7 @@ impl TransactionDraft<'_, '_> {
         Ok((Value { owner: Some(owner), ..value }, Attributes { life: Life::Lasting, ..attributes }))
     }
 
+    /// Sets the content of a key and updates its expiry, if the result is within the limits and the quota.
     fn with_bytes(
         &self,
         key: &str,

@@ -1,6 +1,7 @@
 //! Transactions: reads and writes of several keys in one step.
 //!
-//! A transaction changes the keys in place. If an operation is refused, it returns to its savepoint.
+//! A transaction changes the keys in place. It saves each key before it writes it (the *savepoint*), and restores these
+//! keys if a later operation is refused.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -80,6 +81,8 @@ impl Keys {
             Condition::Value { key, value } => self.readable(key).is_some_and(|found| found.value == *value),
             Condition::Lives(session) => context.clients.require(*session).is_ok(),
             Condition::Held { right, fence } => {
+                // A grant from before a restore or a recovery does not count, because the lost cluster may have
+                // replaced its holder.
                 let is_inherited = || context.version >= Version::V11 && context.rights.is_inherited(right, *fence);
                 context.rights.is_held(right, *fence) && !is_inherited()
             }

@@ -30,7 +30,9 @@ pub(super) struct Nodes {
     sessions: Sessions<NodeRun>,
     by_node: OrdMap<NodeId, SessionId>,
     defaults: Table<KindDefaults>,
+    /// The totals for the sessions of nodes.
     of_nodes: SessionTotals,
+    /// The totals for the sessions of external workers.
     of_outside: SessionTotals,
     digest: Sum,
 }
@@ -47,11 +49,11 @@ struct SessionTotals {
 pub(super) struct NodeRun {
     /// The node.
     pub(super) node: NodeId,
-    /// The node's incarnation.
+    /// The node's incarnation. For an external worker, the number of times that it has moved to another node.
     pub(super) incarnation: Incarnation,
     /// The slots, task kinds and labels that the node offers.
     pub(super) offer: WorkerOffer,
-    /// `None` for a node.
+    /// The facts about an external worker, or `None` for a node.
     pub(super) outside: Option<Outside>,
 }
 
@@ -148,7 +150,7 @@ impl Nodes {
         self.sessions.get(id).map(|session| (id, session.holder.incarnation))
     }
 
-    /// Returns the sessions of the processes with greater ids than this, in the order of these ids.
+    /// Returns the sessions of the nodes and external workers with greater ids than this, in the order of these ids.
     pub(super) fn after(&self, node: NodeId) -> impl Iterator<Item = (SessionId, &Session<NodeRun>)> {
         let ids = self.by_node.range((Bound::Excluded(node), Bound::Unbounded));
         ids.filter_map(|(_, &id)| Some((id, self.sessions.get(id)?)))

@@ -10,7 +10,7 @@
 //! |---|---|
 //! | half of the spare room | no workflow begins a new tree of children |
 //! | the spare room | no attempt starts, and steps, signals, checkpoints and turns of actors are refused |
-//! | four times the spare room, and the quota | the results of the attempts that still run are not stored |
+//! | both four times the spare room and the quota | the results of the attempts that still run are not stored |
 
 use std::sync::Arc;
 
@@ -59,14 +59,15 @@ impl State {
     /// prefix has less.
     pub(crate) fn room_for_name(&self, name: &str, growth: Growth, bytes: u64) -> NameRoom {
         let narrowed = self.with_prefix(name, |ceiling, spare| {
-            // Each byte adds to the excess, and also takes from the spare room.
+            // Each added byte increases the excess, and also reduces the spare room. So `n` more bytes are allowed
+            // while `excess + n <= spare - n`, or, for a new tree, while `2 * (excess + n) <= spare - n`.
             let beyond = match growth {
                 Growth::Request => 0,
                 Growth::NewTree => spare.saturating_sub(2 * ceiling.excess()) / 3,
                 Growth::Accepted => spare.saturating_sub(ceiling.excess()) / 2,
             };
-            let advice = ceiling.taken.max(ceiling.quota) + MAX_VALUE as u64;
-            NameRoom { bytes: ceiling.unused() + beyond, of_prefix: Some(ceiling.refusal(advice)) }
+            let recommended_quota = ceiling.taken.max(ceiling.quota) + MAX_VALUE as u64;
+            NameRoom { bytes: ceiling.unused() + beyond, of_prefix: Some(ceiling.refusal(recommended_quota)) }
         });
         narrowed.filter(|room| room.bytes < bytes).unwrap_or(NameRoom { bytes, of_prefix: None })
     }
@@ -97,7 +98,8 @@ impl State {
         }
     }
 
-    /// Names the prefix in the refusal of such an operation or of a signal, if the prefix is the cause.
+    /// Names the prefix in the refusal of an operation that `room_for_operation` covers, or of a signal-with-start, if
+    /// the prefix is the cause.
     pub(crate) fn blame_prefix(&self, operation: &Operation, why: Refused) -> Refused {
         let free = self.quota.left(self.bytes());
         let room = match operation {
@@ -109,7 +111,7 @@ impl State {
 
     /// Returns the prefixes whose tasks get no attempts.
     pub(crate) fn halted_prefixes(&self) -> Vec<Arc<str>> {
-        if !self.bounds_excess() {
+        if !self.limits_excess() {
             return Vec::new();
         }
         let usage = self.usage();
@@ -117,7 +119,8 @@ impl State {
         usage.iter().filter(|ceiling| ceiling.excess() > spare).map(|ceiling| ceiling.prefix.into()).collect()
     }
 
-    /// Truncates the reason for a purge to one line if any prefix is halted, because each purged task stores a copy.
+    /// Truncates the reason for a purge to one line if any prefix is halted, which means that its tasks get no
+    /// attempts. That saves space, because each purged task stores a copy.
     pub(crate) fn fit_common_reason<'a>(&self, reason: &'a str) -> &'a str {
         if self.halted_prefixes().is_empty() { reason } else { cut(reason, MAX_LINE) }
     }
@@ -138,7 +141,7 @@ impl State {
 
     /// Calls `judge` with the ceiling of a name and the spare room, if the name has a quota.
     fn with_prefix<T>(&self, name: &str, judge: impl FnOnce(Ceiling<'_>, u64) -> T) -> Option<T> {
-        let index = self.prefix_quotas.quotas.index_of(name).filter(|_| self.bounds_excess())?;
+        let index = self.prefix_quotas.quotas.index_of(name).filter(|_| self.limits_excess())?;
         let usage = self.usage();
         Some(judge(usage.at(index), self.spare_room(&usage)))
     }
@@ -152,10 +155,10 @@ impl State {
 
     /// Returns the kind of a task, unless no prefix has a quota. So most clusters do not have to read the record.
     fn kind_under_quotas(&self, task: TaskId) -> Option<String> {
-        if self.bounds_excess() { self.tasks.kind_of(task) } else { None }
+        if self.limits_excess() { self.tasks.kind_of(task) } else { None }
     }
 
-    fn bounds_excess(&self) -> bool {
+    fn limits_excess(&self) -> bool {
         !self.prefix_quotas.quotas.is_empty() && self.version >= Version::V10 && !is_on(Bug::IgnoresPrefixExcess)
     }
 }

@@ -122,6 +122,7 @@ impl State {
     pub(crate) fn usage(&self) -> PrefixUsage {
         let parts: [&dyn Charged; 6] =
             [&self.tasks, &self.keys, &self.rights, &self.counters, &self.actors, &self.schedules];
+        // Before version 10, only tasks and keys count.
         let parts = if self.version >= Version::V10 { &parts[..] } else { &parts[..2] };
         let quotas = self.prefix_quotas.quotas.clone();
         let taken = (0..quotas.iter().count()).map(|index| parts.iter().map(|part| part.taken_by(index)).sum());
@@ -145,7 +146,8 @@ impl PrefixQuotas {
         self.digest.value()
     }
 
-    /// Returns the records of a snapshot image. They come before all data, which then needs no second visit.
+    /// Returns the records of a snapshot image. They come before all data in the image, so that a restore can count
+    /// each record for its prefix as it adds it.
     pub(super) fn items(&self) -> Vec<Item> {
         self.quotas.iter().map(|(prefix, bytes)| Item::PrefixQuota(prefix.to_owned(), bytes)).collect()
     }

@@ -67,7 +67,8 @@ impl PrefixBytes {
 
     /// Returns the index of the prefix of this name.
     pub(crate) fn index_of(&self, name: &str) -> Option<usize> {
-        // A prefix between the wanted one and the name would begin with the wanted one.
+        // Only the last prefix that sorts at or before the name can match. Any prefix that sorted between the matching
+        // one and the name would begin with the matching one, and no prefix begins with another.
         let index = self.0.partition_point(|(prefix, _)| **prefix <= *name).checked_sub(1)?;
         name.starts_with(&*self.0[index].0).then_some(index)
     }

@@ -6,6 +6,10 @@
 //! hold the primitive together (`record`), and in the further operations of a holder. Shards are not claimed one by
 //! one, but granted to the members of their set (`shards`).
 //!
+//! A record has a `Head` with the data of the primitive itself, and a `Standing` for each claim. Each change takes the
+//! record out of the map (`take_record`), changes it, and stores it again (`put_back`), which keeps the hash and the
+//! size up to date.
+//!
 //! # Invariants
 //!
 //! * Every claim belongs to a live session. When a session ends, all of its claims end under the revision of that end.
@@ -133,7 +137,7 @@ impl Rights {
             ended.entry(right).or_default().push((claim, session));
         }
         for (right, claims) in &ended {
-            let mut record = self.open(right);
+            let mut record = self.take_record(right);
             for &(claim, _) in claims {
                 self.end_claim(right, &mut record, claim);
             }
@@ -151,7 +155,7 @@ impl Rights {
         self.shards.transfer(from, to, *revision);
         for (old, right) in self.owned.remove(&from).unwrap_or_default() {
             *revision = revision.next();
-            let mut record = self.open(&right);
+            let mut record = self.take_record(&right);
             let claim = record.remove(old).expect("an owned claim is in its record");
             self.totals.remove_claim(&right, old, &claim);
             if claim.held.is_some() {
@@ -186,6 +190,7 @@ impl Rights {
         }
         let id = ClaimId(step.revision.next().0);
         if !wait {
+            // A claim that must not wait is tried on a copy, and refused unless it would be granted immediately.
             let mut trial = PrimitiveRecord::clone(&record);
             trial.insert(id, standing.clone());
             if !trial.next(right.kind).contains(&id) {
@@ -194,7 +199,7 @@ impl Rights {
         }
         step.grant();
         self.owned.entry(session).or_default().insert(id, right.clone());
-        let mut record = self.open(right);
+        let mut record = self.take_record(right);
         self.totals.add_claim(right, id, &standing);
         record.insert(id, standing);
         self.put_back(right, record, *step.revision);
@@ -215,7 +220,7 @@ impl Rights {
             return Err(Refused::NotHeld { current: record.newest() });
         }
         let revision = step.grant();
-        let mut record = self.open(right);
+        let mut record = self.take_record(right);
         self.end_claim(right, &mut record, id);
         self.put_back(right, record, revision);
         self.advance(right.clone(), vec![(id, owner)], step);
@@ -236,7 +241,7 @@ impl Rights {
             return Err(full());
         }
         let revision = step.grant();
-        let mut record = self.open(right);
+        let mut record = self.take_record(right);
         self.totals.remove_claim(right, id, record.claim(id).expect("found above"));
         record.set_value(id, value.clone());
         self.totals.add_claim(right, id, record.claim(id).expect("found above"));
@@ -267,7 +272,7 @@ impl Rights {
             return Err(full());
         }
         let revision = step.grant();
-        let mut record = self.open(right);
+        let mut record = self.take_record(right);
         let mut ended = Vec::from_iter(self.end_claim(right, &mut record, id));
         if let Some(key) = item {
             let value = record.drop_item(key).expect("a live grant holds its item");
@@ -298,7 +303,7 @@ impl Rights {
         }
         let revision = step.grant();
         let key = (std::cmp::Reverse(priority), revision);
-        let mut record = self.open(queue);
+        let mut record = self.take_record(queue);
         self.totals.add_item(queue, key, value);
         record.push(key, value.clone());
         self.put_back(queue, record, revision);
@@ -312,7 +317,7 @@ impl Rights {
             return Err(Refused::NotFound);
         }
         let revision = step.grant();
-        let mut record = self.open(right);
+        let mut record = self.take_record(right);
         record.head.settled = None;
         for key in record.free().take(MAX_FORGOTTEN) {
             let value = record.drop_item(key).expect("it is in the index of items");
@@ -333,9 +338,10 @@ impl Rights {
         let next = self.records.get(&right).map_or(Vec::new(), |record| record.next(right.kind));
         let mut granted: Vec<(ClaimId, Fence)> = Vec::new();
         if !next.is_empty() {
-            let mut record = self.open(&right);
+            let mut record = self.take_record(&right);
             for id in next {
                 let fence = if is_on(Bug::FencesRepeat) { Fence(step.revision.0) } else { step.grant().into() };
+                // Claims that are granted together share a round, which is named by the first fencing token.
                 let round = granted.first().map_or(fence, |(_, first)| *first);
                 let item = record.first_item().filter(|_| right.kind == RightKind::Queue);
                 self.totals.remove_claim(&right, id, record.claim(id).expect("it is in line"));
@@ -351,7 +357,7 @@ impl Rights {
     }
 
     /// Takes a record out of the map for a change. Returns an empty record if there is none.
-    fn open(&mut self, right: &RightId) -> PrimitiveRecord {
+    fn take_record(&mut self, right: &RightId) -> PrimitiveRecord {
         let Some(record) = self.records.remove(right) else { return PrimitiveRecord::default() };
         self.totals.remove_head(right, &record.head);
         Arc::unwrap_or_clone(record)

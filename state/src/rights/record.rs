@@ -42,7 +42,7 @@ pub(crate) struct Head {
     pub(super) settled: Option<Bytes>,
 }
 
-/// A claim and its grant, if it has one.
+/// The state of one claim: its request, and its grant if it has one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Standing {
     pub(crate) session: SessionId,
@@ -55,7 +55,9 @@ pub(crate) struct Standing {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) struct Held {
     pub(super) fence: Fence,
+    /// The first fencing token of the grants that were made together with this one, such as a round of a barrier.
     pub(super) round: Fence,
+    /// The item that the claim holds, if the primitive is a queue.
     pub(super) item: Option<ItemKey>,
 }
 
@@ -132,7 +134,7 @@ impl PrimitiveRecord {
             return self.next_round();
         }
         let mut used = self.used;
-        let mut shares = self.holders.get_min().is_none_or(|(_, holder)| self.claims[holder].mode == Mode::Shared);
+        let mut all_shared = self.holders.get_min().is_none_or(|(_, holder)| self.claims[holder].mode == Mode::Shared);
         let mut is_taken = !self.holders.is_empty();
         let mut items = self.free.len();
         let mut next = Vec::new();
@@ -142,7 +144,7 @@ impl PrimitiveRecord {
             let is_free = match self.claims[&id].mode {
                 Mode::Exclusive if kind == RightKind::Queue => items > 0,
                 Mode::Exclusive => !is_taken,
-                Mode::Shared => shares || is_on(Bug::ReadsBesideWriter),
+                Mode::Shared => all_shared || is_on(Bug::ReadsBesideWriter),
                 Mode::Permits { count, limit } => used + u64::from(count) <= u64::from(limit),
                 Mode::Member => true,
                 Mode::Party { .. } => false,
@@ -151,7 +153,7 @@ impl PrimitiveRecord {
                 break;
             }
             used += self.claims[&id].mode.permits();
-            shares &= self.claims[&id].mode == Mode::Shared;
+            all_shared &= self.claims[&id].mode == Mode::Shared;
             is_taken = true;
             items = items.saturating_sub(1);
             next.push(id);
@@ -159,8 +161,8 @@ impl PrimitiveRecord {
         next
     }
 
-    /// Returns the number of waiting claims that would be granted if this claim ended. A short line counts as zero, so
-    /// that an ordinary release does not have to be simulated.
+    /// Returns the number of waiting claims that would be granted if this claim ended. A short line counts as zero,
+    /// because the result is only an estimate of the cost, and simulating every ordinary release would be too slow.
     pub(super) fn granted_after(&self, kind: RightKind, id: ClaimId) -> usize {
         const SHORT_LINE: usize = 64;
         if self.waiting.len() <= SHORT_LINE {
@@ -272,8 +274,8 @@ impl PrimitiveRecord {
     /// Returns the primitive as users see it, with a page of holders that have greater fencing tokens than `after`.
     pub(super) fn view(&self, after: Fence) -> RightView {
         let mut room = MAX_PAGE_BYTES;
-        let behind = |fence| self.holders.range((Bound::Excluded(fence), Bound::Unbounded));
-        let page = behind(after).take(MAX_PAGE).map(|(_, id)| self.holder(*id));
+        let holders_after = |fence| self.holders.range((Bound::Excluded(fence), Bound::Unbounded));
+        let page = holders_after(after).take(MAX_PAGE).map(|(_, id)| self.holder(*id));
         let holders: Vec<Holder> = page
             .take_while(|holder| {
                 let fits = holder.value.len() <= room;
@@ -284,7 +286,7 @@ impl PrimitiveRecord {
         let last = holders.last().map_or(after, |holder| holder.fence);
         RightView {
             revision: self.head.modified,
-            has_more: behind(last).next().is_some(),
+            has_more: holders_after(last).next().is_some(),
             holders,
             waiting: self.waiting.len() as u64,
             items: self.free.len() as u64,

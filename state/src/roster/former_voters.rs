@@ -70,11 +70,13 @@ impl State {
 }
 
 impl FormerVoters {
-    /// Updates the lines for a new set of voters.
+    /// Updates the lines for a new set of voters. `unmatched` begins as that set, and loses each voter that is found in
+    /// a line.
     ///
     /// Each previous voter is appended to its own line. If a node of that line votes in the new configuration, it takes
     /// the part of the line before it. Otherwise the position is vacant, and its line goes to one of the new voters.
     fn update_lines(&mut self, before: &Roster, mut unmatched: BTreeSet<NodeId>) {
+        // The nodes that vote, are about to, or may get a vote back. Only these stay recorded as promoted.
         let mut entitled = &unmatched | &before.preferred;
         let mut old = std::mem::take(&mut self.lines);
         let mut vacant = Vec::new();
@@ -152,6 +154,6 @@ impl FormerVoters {
 /// The maximum number of former voters in one line. The earliest one is forgotten first.
 const LINE_MAX: usize = 8;
 
-/// The maximum number of promoted nodes in an image. Each voting position has a line, a voter, a pending promotion and
-/// a dropped one.
+/// The maximum number of promoted nodes in an image. Each voting position can account for a whole line and three more
+/// nodes: its voter, a pending promotion, and a promotion that the roster has dropped.
 const PROMOTED_MAX: usize = MAX_VOTERS * (LINE_MAX + 3);

@@ -1,8 +1,8 @@
 //! The roster: the nodes that operators want as voters.
 //!
 //! The roster is the desired state, and the configuration of the log follows it. For example, an operator promotes a
-//! node with one command, which only changes the roster. The leader then changes the configuration, one joint change at
-//! a time. A new leader continues from the same roster, so a failover loses no operation.
+//! node with one command, which only changes the roster. The leader then changes the configuration, one step of Raft's
+//! joint consensus at a time. A new leader continues from the same roster, so a failover loses no operation.
 //!
 //! # Invariants
 //!
@@ -70,8 +70,9 @@ impl Roster {
         self.make_room();
     }
 
-    /// Corrects the target after another node has taken a vote that was meant for a promoted node. The target grows by
-    /// one; if it is at its maximum already, one pending promotion is dropped instead.
+    /// Corrects the target after another node has taken a vote that was meant for a promoted node. The target grows, so
+    /// that the promoted node still gets a vote. If that would exceed `MAX_VOTERS`, pending promotions are dropped
+    /// instead.
     fn make_room(&mut self) {
         while self.wished().len() > MAX_VOTERS && self.preferred.pop_last().is_some() {}
         self.target = self.target.max(u8::try_from(self.wished().len().min(MAX_VOTERS)).expect("at most seven"));

@@ -21,7 +21,8 @@ pub enum Resource {
     Backlog,
     /// The bytes of all tasks, and of the idempotency keys of counters.
     Tasks,
-    /// The bytes of all data, as they count against keys, coordination primitives, counters and actors.
+    /// The bytes of all data, as they count against keys, coordination primitives, counters and actors. This can be
+    /// less than `Data`, because tasks are counted only up to their share of the quota.
     Keys,
     /// The bytes of the idempotency keys of counters.
     OnceKeys,

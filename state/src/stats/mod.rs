@@ -29,9 +29,9 @@ pub struct StateStats {
     pub limits: Vec<LimitView>,
     /// The first [`StateStats::KINDS_MAX`] kinds of durable actor, by name.
     pub actors: Vec<ActorKindView>,
-    /// As many singletons, by name.
+    /// The first singletons, by name, with the same limit.
     pub singletons: Vec<ActorKindView>,
-    /// As many sets of shards of applications, by name.
+    /// The first sets of shards that applications have defined, by name, with the same limit.
     pub shards: Vec<SetLine>,
     /// The size and the condition of the archive.
     pub archive: ArchiveStats,

@@ -1,4 +1,5 @@
-//! The work that is due and the next timer, for a test cluster that skips the time in between.
+//! The *outlook* of the state: the work that is due, and the time of the next timer. A test cluster uses it to skip
+//! ahead to that timer instead of waiting for it.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -22,7 +23,7 @@ pub struct Outlook {
 pub enum DueWork {
     /// A task that is running or ready to run, with the number of its attempts.
     Task(TaskId, u32),
-    /// The mailbox of an actor with a message to handle, by its stamp.
+    /// The mailbox of an actor with a message to handle, identified by the revision at which it became ready.
     Mailbox(Revision),
     /// A timer that has expired at this time, and that the master has not handled yet.
     Timer(ClusterTime),

@@ -14,7 +14,8 @@ pub struct Stalls {
     pub deadlocks: Vec<Deadlock>,
     /// The shards that are not released.
     pub shards: Vec<StuckShards>,
-    /// True if there were too many waits, pauses, revocations or busy kinds of actor to look at all.
+    /// True if the answer may be incomplete, because there were too many waits, pauses, revocations or busy kinds of
+    /// actor to check all of them.
     pub is_cut: bool,
     /// One task that a deadlock outside the prefix has stopped, with its kind. Only if `deadlocks` is empty.
     pub blocked: Option<(TaskId, String)>,

@@ -79,24 +79,27 @@ numbered! {
         14, V8 => pub headers: BTreeMap<String, String>,
         /// The scheduled time for which it runs, if it belongs to a schedule. A replay has the same time.
         15, V8 => pub planned_at: Option<UnixTime>,
-        /// The submitter's choices that cannot be told from the spec, because they equal the standard values or have no
-        /// field there. [`TaskDefinition::choose`] sets them.
+        /// The submitter's choices for retries and time limits that cannot be told from the spec, because they equal
+        /// the standard values or have no field there. [`TaskDefinition::choose`] sets them.
         16, V8 => pub chosen: Option<Box<PolicyChoices>>,
         /// The defaults of the worker of its last attempt. Each grant replaces them.
         17, V8 => pub defaults: Option<Box<PolicyChoices>>,
         /// The attempt that has submitted it.
         20, V8 => pub parent: Option<Parent>,
-        /// Its depth below tasks that may wait for it. Only the state sets it.
+        /// The number of its ancestors, which may wait for it. Workers count their slots separately for each depth.
+        /// Only the state sets it.
         21, V8 => pub depth: Depth,
         /// The resources that each attempt takes on its worker, in addition to its slot.
         22, V8 => pub resources: Resources,
         /// True if an attempt has changed one of its steps, or if it has inherited steps. Otherwise an attempt does not
         /// need to read any steps. The state sets it.
         23, V8 => pub has_steps: bool,
-        /// The earlier task whose idempotency keys its steps reuse, if it replays that task or has that task's retired
-        /// idempotency key. The state sets it.
+        /// The earlier task whose idempotency keys its steps reuse, if it replays that task or has that task's
+        /// idempotency key after the state has retired it because work was undone (see `retired_keys`). The state sets
+        /// it.
         24, V8 => pub resumes: Option<Box<Resumed>>,
-        /// True if a step of its parent owns its job. The state sets it.
+        /// True if it is a child in a workflow: it is a member of a job that a step of its parent has created. The
+        /// state sets it.
         25, V8 => pub is_child: bool,
         /// The idempotency key of its attempts, if it is a child. The state sets it.
         26, V8 => pub child_key: Option<Box<ChildKey>>,
@@ -114,7 +117,8 @@ numbered! {
         /// True if its record is retained for replay, after its retention period and its idempotency key have ended
         /// (D46 in `docs/internals/rules.md`). The state sets it.
         32, V9 => pub is_lingering: bool,
-        /// True if its submitter has chosen the standard retention period. [`TaskDefinition::choose_keep`] sets it.
+        /// True if its submitter has explicitly chosen a retention period that equals the default, which the spec alone
+        /// cannot show. [`TaskDefinition::choose_keep`] sets it.
         33, V9 => pub has_chosen_keep: bool,
         /// The task that the state submits if this one fails permanently or is lost.
         34, V9 => pub on_failure: Option<PackedHook>,
@@ -122,7 +126,8 @@ numbered! {
         35, V9 => pub restarts: u32,
         /// True if it retries for hours by default, because it undoes a step (W7). The state sets it.
         36, V9 => pub is_patient: bool,
-        /// True if it is a run of a schedule that had begun when a restart removed its steps (W13). The state sets it.
+        /// True if it is a run of a schedule that has restarted. The restart has removed its steps, so this records
+        /// that the run has begun (W13). The state sets it.
         37, V9 => pub is_begun_run: bool,
         /// The GPUs that were granted to its last attempts, by attempt number. The state sets it.
         40, V9 => pub granted_gpus: BTreeMap<u32, GpuSet>,
@@ -140,13 +145,14 @@ numbered! {
         50, V10 => pub submitter: Option<String>,
         /// The workers that have declined its attempts (D54). The state sets it.
         54, V10 => pub declines: Vec<Decline>,
-        /// True if it has paused at an obstacle, so that a client may have replaced its input. The state sets it.
+        /// True if it was ever paused because it could not continue with its steps, so that a client may have replaced
+        /// its input. The state sets it.
         55, V10 => pub was_paused: bool,
     }
 }
 
 impl TaskDefinition {
-    /// Creates a definition from the public types.
+    /// Creates a definition from the public types. A tenant or a trace in the spec's labels moves to the options.
     #[must_use]
     pub fn new(spec: TaskSpec, plan: TaskPlan) -> Self {
         Self { spec, plan, options: Options::new() }.lifted()
@@ -259,7 +265,8 @@ pub(super) fn check_headers(headers: &BTreeMap<String, String>) -> Result<(), Re
     if bytes > MAX_HEADER_BYTES { refuse(RefusalCode::LARGE_HEADERS, bytes) } else { Ok(()) }
 }
 
-/// Refuses a task that survives outages, if its attempts must stop before their session ends (D26).
+/// Refuses a task that survives outages if it runs at most once or has limits. The attempts of such a task must stop
+/// before their worker's session ends (D26).
 pub(super) fn check_survival(outage: Duration, spec: &TaskSpec, plan: Option<&TaskPlan>) -> Result<(), Refused> {
     let has_limits = || plan.is_some_and(|plan| plan.limits != TaskLimits::default());
     if !outage.is_zero() && (spec.delivery == Delivery::AtMostOnce || has_limits()) {

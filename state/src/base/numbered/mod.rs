@@ -8,8 +8,9 @@
 //! * The list is in ascending order, and leaves out default values. So a new field changes neither the bytes nor the
 //!   hash of a record that does not use it.
 //! * A field of a later release is kept, and encoded again. The reader of an answer ignores it. In a command or a
-//!   snapshot it is refused ([`Numbered::check_known`]), because replicas must not differ. The exception is a record of
-//!   `numbered_in_old_form`, so a rule of the state that reads such a record's field must wait for its cluster version.
+//!   snapshot it is refused ([`Numbered::check_known`]), because replicas must not differ. The exception is a record
+//!   that is declared with `numbered_in_old_form`: its unknown fields are accepted. An older replica would ignore such
+//!   a field, so a rule of the state may read it only from the cluster version on that introduced the rule.
 
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
@@ -87,8 +88,9 @@ macro_rules! numbered {
 }
 pub(crate) use numbered;
 
-/// Declares a record with numbered fields whose released encoding has no list for them. Its `compat` module carries
-/// each field in a part that all releases pass on unchanged, so the fields need no cluster version.
+/// Declares a record with numbered fields whose released encoding has no list for them. Code in `compat` stores each
+/// field in a part of the old encoding that all releases pass on unchanged, such as a label of a worker's offer. So the
+/// fields need no cluster version.
 macro_rules! numbered_in_old_form {
     (
         $(#[$attribute:meta])*
@@ -129,7 +131,8 @@ macro_rules! numbered_in_old_form {
 }
 pub(crate) use numbered_in_old_form;
 
-/// Decodes a field. Returns false and changes nothing unless [`Fields::with`] writes these bytes for the value.
+/// Decodes `bytes` into `field`. Returns false and changes nothing unless [`Fields::with`] would encode the value as
+/// exactly these bytes again. That excludes the default value, which is never written.
 pub(crate) fn set_exactly<T: Serialize + DeserializeOwned + Default + PartialEq>(field: &mut T, bytes: &[u8]) -> bool {
     let Ok(value) = wire::decode::<T>(bytes, wire::MAX_ENCODED) else { return false };
     let is_exact = Fields::default().with(0, &value).iter().any(|(_, again)| again == bytes);

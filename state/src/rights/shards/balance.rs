@@ -4,12 +4,15 @@
 //! A shard moves in two steps. First its grant is revoked, which tells the holder to stop. When the holder has released
 //! the shard, or its session has ended, the next member gets it.
 //!
+//! A member's *share* is the number of shards that it should hold. Members are *eligible* for shards if they are not
+//! draining and run the newest version of the code among those.
+//!
 //! # Invariants
 //!
 //! * A shard has at most one grant (H1 in `docs/internals/rules.md`). A revocation is never taken back.
 //! * When all revoked shards are released, the shares of the eligible members differ by at most one (H2).
-//! * A grant is revoked only if its holder has more than its share. The larger shares go to the members that have most,
-//!   so no even spread needs fewer moves (H2).
+//! * A grant is revoked only if its holder has more than its share. The larger shares go to the members that hold the
+//!   most shards already, so no other even distribution needs fewer moves (H2).
 
 use std::cmp::Reverse;
 
@@ -63,7 +66,7 @@ impl ShardSet {
         (0..self.count).filter(move |shard| !is_held[*shard as usize])
     }
 
-    /// Returns true if every grant is for another shard of this set.
+    /// Returns true if every grant is for a shard of this set, and no shard has two grants.
     pub(super) fn has_distinct_grants(&self) -> bool {
         self.grants().all(|(_, grant)| grant.shard < self.count)
             && self.free().count() + self.grants().count() == self.count as usize

@@ -80,7 +80,8 @@ impl Shards {
         }
     }
 
-    /// Gives the grants of a session to another one, which has no client and so must get no more.
+    /// Gives the grants of a session to its successor after a restore or a recovery. The successor has no client, so it
+    /// is marked as draining and gets no further shards.
     pub(super) fn transfer(&mut self, from: SessionId, to: SessionId, revision: Revision) {
         let Some(joined) = self.joined.remove(&from) else { return };
         for id in &joined {
@@ -156,6 +157,7 @@ impl Shards {
         let first = *step.revision;
         set.balance(step);
         self.note_revocations(id, &set, step.time);
+        // The change names this session, and every other member whose grants the balancing has changed.
         let others = set.members.iter().filter(|member| member.holding.revision >= first && member.session != session);
         let members = others.map(|member| member.session).chain([session]).collect();
         step.changes.push(ClusterChange::Shards(Box::new(ShardChange { set: id.clone(), members })));
@@ -207,7 +209,8 @@ impl Shards {
         self.session_with(right, fence).is_some()
     }
 
-    /// Returns the session of such a grant.
+    /// Returns the session that holds the grant with this fencing token, in a set that `right` names. Conditions of
+    /// transactions name a set as if it were a group with the same name.
     pub(super) fn session_with(&self, right: &RightId, fence: Fence) -> Option<SessionId> {
         let set = |purpose| self.sets.get(&SetId::new(purpose, right.name.clone()));
         let mut grants = SetPurpose::ALL.into_iter().filter_map(set).flat_map(|set| set.grants());

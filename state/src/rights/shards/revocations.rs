@@ -58,7 +58,8 @@ impl Shards {
         }
     }
 
-    /// Returns an item for each set with this prefix that has revoked shards: those that are stuck, if there are any.
+    /// Returns one item for each set with this prefix that has revoked shards. It is `None` if none of them is stuck
+    /// yet, so that the caller can limit the number of sets that it visits.
     pub(crate) fn stuck(&self, prefix: &str, now: ClusterTime) -> impl Iterator<Item = Option<StuckShards>> {
         let with_prefix = move |purpose| {
             let later = self.revocations.range(SetId::new(purpose, prefix)..);
@@ -101,7 +102,7 @@ impl Row for Revocations {
 
     const TAG: Tag = Tag::Revocations;
 
-    /// A revocation cannot be refused, so it counts as a part of its shard.
+    /// A revocation cannot be refused for lack of space, so its size is included in the size of its shard.
     fn weight(&self, _: &SetId) -> u64 {
         0
     }

@@ -16,7 +16,7 @@ impl Tasks {
         self.records.totals()
     }
 
-    /// Returns all tasks as records of a snapshot image, then their plans and undo records, and then the limits.
+    /// Returns all tasks as records of a snapshot image, then the rows of all features, and the limits last.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = ImageEntry> {
         let tasks = self.records.into_stored().flat_map(StoredTask::into_entries);
         let plans = self.stopping.into_items().chain(self.workflows.into_items());
@@ -46,9 +46,10 @@ impl Tasks {
         let Some(record) = Record::restored(record, options, payload) else { return false };
         let id = record.id();
         let has_long_key = record.spec().once_key.as_ref().is_some_and(|key| key.len() > MAX_KEY);
-        let is_known = id > self.records.last_id() || self.records.contains_key(&id);
-        // A plan comes after all tasks, because its effect depends on the tasks that have ended.
-        !has_long_key && !is_known && self.plans.is_empty() && self.enter(record)
+        let has_bad_id = id > self.records.last_id() || self.records.contains_key(&id);
+        // No plan may have been restored yet. Plans come after all tasks, because their effect depends on which tasks
+        // have ended.
+        !has_long_key && !has_bad_id && self.plans.is_empty() && self.enter(record)
     }
 
     /// Adds the row of a feature. Returns false if it is invalid, a duplicate or in the wrong order.

@@ -1,4 +1,6 @@
 //! The checks of new tasks against the quotas of prefixes, and the sizes that tasks and jobs count for there.
+//!
+//! A *ceiling* is the quota of one prefix together with its current use. A task counts for the prefix of its kind.
 
 use crate::prefix_quotas::{Ceilings, Charged, PrefixBytes};
 use crate::tasks::{Submission, Tasks};
@@ -45,9 +47,10 @@ impl Charged for Tasks {
     }
 
     fn taken_by(&self, index: usize) -> u64 {
+        // Limits count from cluster version 10 on, and the memory of archived tasks from version 11 on.
         let limits = if self.version >= Version::V10 { self.permits.taken_by(index) } else { 0 };
-        let keys = if self.version >= Version::V11 { self.archive.taken_by(index) } else { 0 };
+        let archived = if self.version >= Version::V11 { self.archive.taken_by(index) } else { 0 };
         let added = self.attachments.taken_by(index) + self.uploads.taken_by(index);
-        self.records.by_prefix().at(index) + self.jobs.by_prefix().at(index) + added + limits + keys
+        self.records.by_prefix().at(index) + self.jobs.by_prefix().at(index) + added + limits + archived
     }
 }

@@ -2,6 +2,8 @@
 //!
 //! The size that a record counts for is called its *weight*. It is computed from the content, so that it is the same on
 //! all replicas.
+//!
+//! Clusters before version 3 have simpler rules (`Weights::First`), which ignore the master's queues.
 
 use std::collections::BTreeSet;
 
@@ -80,12 +82,13 @@ impl Tasks {
     /// Returns the approximate size of all records in a snapshot image, in bytes. The additional memory around each
     /// record is not included.
     pub(crate) fn image_bytes(&self) -> u64 {
+        // Subtract the overhead in memory that each record was charged for, depending on its form.
         let whole = TASK_BYTES - IMAGE_BYTES;
         let pending = if self.records.sizes().weights == Weights::First { whole } else { QUEUED_BYTES };
-        let around = self.records.counts().assigned * whole
+        let overhead = self.records.counts().assigned * whole
             + self.records.counts().pending * pending
             + self.queues.expiring().len() as u64 * PACKED_BYTES;
-        let records = (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(around);
+        let records = (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(overhead);
         records + self.undo.bytes() + self.archive.bytes() / 2
     }
 

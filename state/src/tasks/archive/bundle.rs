@@ -46,7 +46,7 @@ pub struct Bundle {
 pub(super) enum BundlePhase {
     /// It accepts further tasks.
     Open { since: ClusterTime },
-    /// The nodes write it.
+    /// The nodes write it. `serial` is its position in the order of sealing, and `digest` is the hash of its frames.
     Sealed { serial: u64, digest: u64, since: ClusterTime },
     /// A quorum has written it.
     Stored { serial: u64, digest: u64 },
@@ -65,6 +65,7 @@ pub(super) struct Term {
 pub(super) struct Entrant {
     pub(super) task: TaskId,
     pub(super) stage: TaskStage,
+    /// True if a client has confirmed that it has the result.
     pub(super) is_acknowledged: bool,
     pub(super) ended: ClusterTime,
     pub(super) term: Term,
@@ -139,8 +140,8 @@ impl Bundle {
         self.term.delete_by.is_some()
     }
 
-    /// Returns true if a task may join this bundle: its retention is compatible, and it belongs to the same prefix
-    /// among `teams`, or to none like the bundle.
+    /// Returns true if a task may join this bundle: its retention is compatible, and it belongs to the same team as the
+    /// bundle's tasks. `teams` has the prefixes with a quota, and all tasks outside them count as one team.
     pub(super) fn accepts(&self, entrant: &Entrant, teams: &PrefixBytes) -> bool {
         self.term.merged_with(entrant.term).is_some() && teams.index_of(&self.prefix) == teams.index_of(&entrant.kind)
     }
@@ -148,6 +149,7 @@ impl Bundle {
     /// Updates the bundle's summary for a task that it [accepts](Self::accepts).
     pub(super) fn add(&mut self, entrant: &Entrant, now: ClusterTime) {
         self.term = self.term.merged_with(entrant.term).expect("the bundle was chosen for it");
+        // A bundle with a chosen retention period stays guaranteed until it is deleted at the end of that period.
         self.is_guaranteed |= self.term.keep_until > now || self.term.delete_by.is_some();
         self.last_end = self.last_end.max(entrant.ended);
         self.ids = (self.ids.0.min(entrant.task), self.ids.1.max(entrant.task));
@@ -221,6 +223,7 @@ impl Row for Frames {
     }
 }
 
+/// Returns the bit of a kind in the filter. The top six bits of its hash choose one of the 64 bits.
 fn bloom_bit(kind: &str) -> u64 {
     1 << (key_hash(kind) >> 58)
 }

@@ -5,6 +5,8 @@
 //! orders the bundles by the time at which they are removed. A bundle is *guaranteed* until the retention periods of
 //! its tasks have passed. After that, the limits on the age and the size of the archive may remove it.
 //!
+//! A *team* is a prefix with a quota, and a *run* is a range of consecutive task ids in the index.
+//!
 //! # Invariants
 //!
 //! * Every bundle has a task, and has frames exactly until it is stored.
@@ -42,7 +44,7 @@ pub struct Catalog {
     sealed: OrdSet<(u64, u64)>,
     /// The guaranteed bundles, by the ends of their retention periods.
     pub(super) guaranteed: OrdSet<(ClusterTime, u64)>,
-    /// The other bundles, by the ends of their last tasks.
+    /// The bundles that are not guaranteed, by the time at which their last task ended.
     retained: OrdSet<(ClusterTime, u64)>,
     /// The total file sizes of all bundles, of the sealed bundles, and of the bundles that are not guaranteed.
     bytes: u64,
@@ -63,6 +65,7 @@ pub(crate) struct Head {
     /// The serial numbers of the last sealed bundle and of the last stored one.
     pub(super) sealed: u64,
     stored: u64,
+    /// The time at which the newest task ended that was removed early, because the archive was too large.
     pub(super) trimmed_until: Option<ClusterTime>,
     pub(super) sweep: EvictionSweep,
 }
@@ -343,6 +346,7 @@ impl Catalog {
         self.put(bundle);
     }
 
+    /// Adds a bundle to the table, the indexes and the sums.
     pub(super) fn put(&mut self, bundle: Bundle) {
         let number = bundle.number;
         self.bytes += bundle.bytes;
@@ -365,6 +369,7 @@ impl Catalog {
         self.bundles.insert(&number, bundle);
     }
 
+    /// Removes a bundle from the table, the indexes and the sums, and returns it.
     pub(super) fn take(&mut self, number: u64) -> Bundle {
         let bundle = self.bundles.remove(&number).expect("the caller has found it");
         self.bytes -= bundle.bytes;

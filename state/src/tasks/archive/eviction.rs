@@ -79,6 +79,7 @@ impl Tasks {
     pub(crate) fn sweep(&mut self, pressure: Pressure) {
         let sweep = match self.archive.catalog.head.sweep {
             _ if self.next_sweep(pressure).is_some_and(|due| due <= pressure.now) => self.sweep_portion(pressure),
+            // If finished tasks have been removed meanwhile, lower the size from which further growth is measured.
             EvictionSweep::Resting { bytes, until } => {
                 EvictionSweep::Resting { bytes: bytes.min(self.usage(pressure).finished), until }
             }
@@ -86,6 +87,7 @@ impl Tasks {
         };
         self.archive.catalog.edit_head(|head| head.sweep = sweep);
         let room = self.room_for_finished(pressure);
+        // From version 11 on, each prefix with a quota (a team) gets its own bundles.
         let teams = if self.version >= Version::V11 { &self.prefix_quotas } else { &PrefixBytes::default() };
         self.archive.catalog.admit(std::mem::take(&mut self.archive.leaving), room, teams, pressure.now);
     }
@@ -136,7 +138,8 @@ impl Tasks {
         if self.archive.catalog.settings().mode == ArchiveMode::Eager {
             return MemoryUsage { finished, share: 0, margin: 0 };
         }
-        // Nothing is refused while the data takes at most half of the quota, so finished tasks should stay below that.
+        // Nothing is refused while all data takes at most half of the quota. So the share of finished tasks is also
+        // limited to what the other data leaves of that half.
         let share = (quota.0 / 8).min((quota.0 / 2).saturating_sub(all - finished + others));
         // In a cluster that is nearly full, finished tasks could never reach the usual margin.
         MemoryUsage { finished, share, margin: (quota.0 / 64).min(self.room_for_finished(pressure) / 8) }
@@ -202,8 +205,8 @@ impl Tasks {
         if term.keep_until <= pressure.now && !is_retained {
             return true;
         }
-        let is_needless = is_acknowledged && self.is_half_full(pressure);
-        self.keep_archived_key(&record, term.keep_until, is_needless, pressure.now);
+        let may_free_key_early = is_acknowledged && self.is_half_full(pressure);
+        self.keep_archived_key(&record, term.keep_until, may_free_key_early, pressure.now);
         let entries = stored.into_entries().chain(rows.into_iter().map(ImageEntry::Item));
         self.archive.leaving.push(Entrant {
             task,
@@ -255,9 +258,12 @@ impl Tasks {
     }
 }
 
+/// Returns the retention of a record in the archive. `of_parent` is the retention of its archived parent, if it has
+/// one.
 fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
     let keep_until = of_parent.map(|term| term.keep_until).or(record.end()).expect("the task has ended");
-    // The member of a removed job must not be retained, because its job is not.
+    // A member of a job without an archived parent is treated as if it had chosen its retention period. So it is
+    // deleted when that period ends, and does not outlive its job.
     let is_default = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());
     match of_parent {
         Some(term) if is_default || term.delete_by.is_some() => term,

@@ -21,11 +21,13 @@ pub(crate) enum ArchiveItem {
     Bundle(Box<Bundle>),
     /// A frame of the bundle with this number.
     Frame(u64, Frame),
+    /// An entry of the index: a range of consecutive task ids in one bundle.
     Run(Run),
     Key(TaskId, ArchivedKey),
     /// Children of a task. This is only a frame, and never a record of an image.
     Children(Vec<TaskId>),
-    /// The records of a prefix that its last sweep has left behind. Since [`Version::V11`].
+    /// A prefix with a quota, and the size of its finished tasks that could not be archived at the last try. Since
+    /// [`Version::V11`].
     Leftover(String, Leftover),
 }
 
@@ -57,6 +59,7 @@ impl Tasks {
                 is_first && self.version >= Version::V10 && head.next_bundle.max(head.sealed) <= COUNTER_MAX
             }
             ArchiveItem::Bundle(bundle) => {
+                // During a restore, `has_removed` means that the number was assigned, and is not in the table yet.
                 let is_sound = catalog.has_removed(bundle.number)
                     && bundle.prefix.len() <= MAX_KIND
                     && bundle.bytes <= BYTES_MAX

@@ -6,7 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * A run lies within one block of ids. The runs of a block are sorted, and adjacent runs have different places.
+//! * The ids are divided into *blocks* of a fixed size, and a run lies within one block. The runs of a block are
+//!   sorted, and adjacent runs have different places.
 //! * The hash depends only on the place of each task, and not on how the runs came about.
 
 use std::ops::RangeInclusive;
@@ -67,6 +68,8 @@ impl Run {
 
     /// Returns the hash of the run. If the run is split, the hashes of its parts add up to the same value.
     fn digest(self) -> u64 {
+        // The difference telescopes: the end of one part cancels the beginning of the next. The factor is odd, so the
+        // multiplication loses no bits.
         let span = mix(self.last.0.wrapping_add(1)).wrapping_sub(mix(self.first.0));
         span.wrapping_mul(fingerprint(Tag::ArchivePlace, &self.place) | 1)
     }

@@ -46,6 +46,7 @@ impl ArchiveListing {
             return catalog.bundle_of(*parent).is_some();
         }
         let has_stage = |stage: &TaskStage| catalog.index.count(*stage) > 0;
+        // If the answer from memory is a full page, only the archived tasks up to its end matter.
         let end = match from_memory {
             Answer::Tasks(tasks) if tasks.len() == page_len(self.limit) => tasks.last().map(|last| last.id),
             Answer::Found { next, .. } => *next,
@@ -102,6 +103,7 @@ impl ArchiveListing {
             }
             match reader.load(task, |record| self.meets(record)) {
                 Ok(is_loaded) => found += usize::from(is_loaded),
+                // If a file is missing, this page ends before it. Only a page without any progress fails.
                 Err(unavailable) => return last.map(Some).ok_or(unavailable),
             }
             last = Some(task);
@@ -118,10 +120,11 @@ impl ArchiveListing {
         Answer::Found { tasks, tenants, next: next.filter(|next| covered.contains(next)).or(Some(end)) }
     }
 
+    /// Returns false if no task of this run of ids can match the search, so that its file need not be read.
     fn may_meet(&self, catalog: &Catalog, Run { place, .. }: &Run) -> bool {
         let stages = &self.search.filter.stages;
         // The failed child of an old workflow needs no attention, so it is not listed. It can be found through its
-        // parent.
+        // parent, or by a search for an idempotency key or for the tasks that another task has caused.
         let is_listed =
             |bundle: &super::Bundle| bundle.is_guaranteed || !place.stage.is_dead() || self.search.follows_work();
         (stages.is_empty() || stages.contains(&place.stage))

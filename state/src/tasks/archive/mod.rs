@@ -55,7 +55,7 @@ use crate::{State, TaskStage, earliest};
 pub(in crate::tasks) struct Archive {
     catalog: Catalog,
     keys: ArchivedKeys,
-    /// The prefixes whose last sweep has left records behind.
+    /// The prefixes with a quota that have finished tasks which could not be archived at the last try.
     leftovers: Table<teams::Leftover>,
     /// The tasks that the current command has removed from their tables, and that are not in a bundle yet. It is empty
     /// between commands.
@@ -102,7 +102,8 @@ impl Charged for Archive {
         }
     }
 
-    /// The frames of a bundle do not count, because they soon leave memory.
+    /// Returns the memory that the archive takes for a prefix. The frames of a bundle do not count, because they soon
+    /// leave memory.
     fn taken_by(&self, index: usize) -> u64 {
         self.keys.rows.taken_by(index) + self.catalog.memory_by_prefix.at(index)
     }

@@ -113,6 +113,8 @@ impl ArchiveRead {
         }
         let mut loaded = 0;
         for task in self.state.tasks.named_by(&self.query) {
+            // If a task cannot be read after others were loaded, the answer ends before it. The client then asks again
+            // from that task, and gets the error.
             match reader.load(task, |_| true) {
                 Err(unavailable) if loaded == 0 => return Err(unavailable),
                 Err(_) => break,
@@ -197,11 +199,14 @@ impl ArchiveReader<'_> {
 
     fn is_past_keep(&self, record: &Record) -> bool {
         let of_bundle = || self.state.catalog().bundle_of(record.id()).map(|bundle| bundle.term.keep_until);
-        // A child lasts as long as its parent.
+        // A child lasts as long as its parent, whose retention period its bundle has taken over. A task that another
+        // task depends on (a pinned task) does not expire.
         let keep_until = if record.options.is_child() { of_bundle() } else { record.end() };
         keep_until <= Some(self.state.time) && !self.state.tasks.pins.has(record.id())
     }
 
+    /// Returns true if readers may see a task: its retention period has not passed, or it has the default period and
+    /// the archive's own, longer retention still covers it.
     fn is_visible(&self, record: &Record) -> bool {
         let catalog = self.state.catalog();
         let has_default_keep = catalog.bundle_of(record.id()).is_some_and(|bundle| !bundle.has_chosen_keep());

@@ -46,7 +46,9 @@ impl Tasks {
         }
     }
 
-    /// Handles a bundle whose retention period has ended.
+    /// Handles a bundle whose retention period has ended. If the archive retains its tasks for longer, it only loses
+    /// its guarantee. Otherwise it is removed. If one of its tasks is *pinned*, because another task depends on it, the
+    /// guarantee is extended instead, and at most the other tasks are removed.
     fn end_guarantee(&mut self, number: u64, now: ClusterTime) {
         let catalog = &mut self.archive.catalog;
         let bundle = &catalog.bundles[&number];

@@ -68,12 +68,13 @@ impl Tasks {
     /// Returns the time at which the results of this team should be archived.
     fn sweep_time(&self, index: usize, team: Ceiling<'_>, pressure: Pressure) -> Option<ClusterTime> {
         let (catalog, bytes) = (&self.archive.catalog, self.records.results_by_prefix().bytes_of(index));
-        let is_short = bytes > team.quota / 8
+        let is_short_of_memory = bytes > team.quota / 8
             || team.taken > team.quota / 2
             || self.is_half_full(pressure)
             || catalog.settings().mode == ArchiveMode::Eager;
         let has_room = catalog.disk_by_prefix.at(index) < team.quota.saturating_mul(DISK_QUOTAS);
-        let is_wanted = self.version >= Version::V11 && catalog.is_on() && bytes > 0 && is_short && has_room;
+        let is_wanted = self.version >= Version::V11 && catalog.is_on() && bytes > 0 && is_short_of_memory && has_room;
+        // If the results have hardly grown since a sweep that left some behind, wait until its pause has ended.
         let leftover =
             self.archive.leftovers.get(team.prefix).filter(|it| bytes <= it.bytes.saturating_add(it.bytes / 8));
         is_wanted.then(|| leftover.map_or(ClusterTime(0), |it| it.until))
