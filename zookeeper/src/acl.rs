@@ -25,7 +25,7 @@ pub enum AuthIdentity<'a> {
 }
 
 impl<'a> AuthIdentity<'a> {
-    /// Reads the text of a [`Principal::Digest`].
+    /// Parses the string of a [`Principal::Digest`], in which the tree stores all three kinds of identity.
     #[must_use]
     pub fn of(stored: &'a str) -> Self {
         let named = |mark| stored.strip_prefix(mark).filter(|name| !name.is_empty());
@@ -88,7 +88,8 @@ pub fn to_list(acl: &[Acl], caller: &Caller) -> Result<AccessList, Code> {
             "ip" if id.parse::<Network>().is_ok() => rules.push(rule(Principal::Network(id.clone()))),
             "sasl" if !id.is_empty() => rules.push(rule(Principal::Digest(AuthIdentity::Sasl(id).stored()))),
             "x509" if id.contains('=') => rules.push(rule(Principal::Digest(AuthIdentity::X509(id).stored()))),
-            // A longer list would be too large for the tree anyway.
+            // Each `auth` rule expands to all identities of the caller. `expanded` sums their sizes, so that the
+            // expansion stops once the list is too large for the tree anyway.
             "auth" if !caller.digests.is_empty() && expanded <= MAX_ACCESS_BYTES => {
                 expanded += caller.size();
                 rules.extend(caller.digests.iter().cloned().map(Principal::Digest).map(rule));
@@ -152,10 +153,11 @@ pub fn digest_of(secret: &[u8]) -> String {
     format!("{}:{hash}", user_of(&String::from_utf8_lossy(secret)))
 }
 
-/// Adds an identity to a caller. One of the `supers` passes every access list from then on.
+/// Adds an identity to a caller. If the identity is among the `supers` (superusers), the caller passes every access
+/// list from then on.
 pub(crate) fn admit(caller: &mut Caller, identity: AuthIdentity<'_>, supers: &[String]) -> Result<(), Code> {
     let stored = identity.stored();
-    // ZooKeeper knows this user of SASL, too.
+    // As in ZooKeeper, the SASL user `super` is always an administrator.
     caller.is_admin |= identity == AuthIdentity::Sasl("super") || supers.contains(&stored);
     if !caller.digests.contains(&stored) {
         caller.digests.push(stored);

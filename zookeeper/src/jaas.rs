@@ -39,10 +39,10 @@ impl FromStr for Users {
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
         let tokens = tokens(text)?;
-        let is_head =
+        let is_server_start =
             |pair: &[JaasToken]| matches!(pair, [JaasToken::Text(name), JaasToken::Mark('{')] if name == "Server");
-        let section = &tokens[tokens.windows(2).position(is_head).ok_or("it has no section `Server`")?..];
-        if section[1..].windows(2).any(is_head) {
+        let section = &tokens[tokens.windows(2).position(is_server_start).ok_or("it has no section `Server`")?..];
+        if section[1..].windows(2).any(is_server_start) {
             return Err("it has more than one section `Server`");
         }
         let end = section.iter().position(|token| *token == JaasToken::Mark('}'));
@@ -54,16 +54,17 @@ impl FromStr for Users {
         };
         let section = &section[..end.ok_or("its section `Server` has no end")?];
         let users = Self(section.windows(3).filter_map(user).collect());
-        // Without quotes, a property falls apart into `$`, `{` and its name.
-        let is_bare =
+        // A reference like `${name}` without quotes is split into the tokens `$`, `{` and the name.
+        let is_unquoted_property =
             |pair: &[JaasToken]| matches!(pair, [JaasToken::Text(text), JaasToken::Mark('{')] if text.ends_with('$'));
-        if users.0.values().any(|password| names_property(password)) || section.windows(2).any(is_bare) {
+        if users.0.values().any(|password| names_property(password)) || section.windows(2).any(is_unquoted_property) {
             return Err("it has `${...}`, for which Java puts in a system property; write the password itself");
         }
         if section[2..].contains(&JaasToken::Mark('{')) {
             return Err("its section `Server` has no end before the next `{`");
         }
-        // A file from which the last user was removed must count, or that user would stay.
+        // A file without users is accepted if it names the digest module. If it were refused, the previous list would
+        // stay in force, and the last user could never be removed.
         let is_digest =
             |token: &JaasToken| matches!(token, JaasToken::Text(module) if module.ends_with("DigestLoginModule"));
         if users.is_empty() && !section.iter().any(is_digest) {

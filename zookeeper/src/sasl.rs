@@ -69,13 +69,13 @@ impl SaslResponse {
     /// Returns the proof of one side that it knows the password (section 2.1.2.1).
     fn proof(&self, [user, password]: &[Vec<u8>; 2], side: &[u8]) -> String {
         let hash = |parts: &[&[u8]]| Md5::digest(parts.join(&b':'));
-        let in_digits = |parts: &[&[u8]]| hex(&hash(parts));
+        let hex_hash = |parts: &[&[u8]]| hex(&hash(parts));
         let [realm, nonce, cnonce, count, uri] =
             ["realm", "nonce", "cnonce", "nc", "digest-uri"].map(|name| self.field(name));
         let secret = hash(&[user, realm, password]);
         let first: Vec<&[u8]> =
             [&secret[..], nonce, cnonce].into_iter().chain(self.0.get("authzid").map(Vec::as_slice)).collect();
-        in_digits(&[in_digits(&first).as_bytes(), nonce, count, cnonce, b"auth", in_digits(&[side, uri]).as_bytes()])
+        hex_hash(&[hex_hash(&first).as_bytes(), nonce, count, cnonce, b"auth", hex_hash(&[side, uri]).as_bytes()])
     }
 }
 
@@ -113,7 +113,7 @@ fn is_same(one: &[u8], other: &[u8]) -> bool {
 /// The name that ZooKeeper's servers have in this mechanism.
 const REALM: &str = "zk-sasl-md5";
 
-/// The words with which the proofs of the two sides differ.
+/// The strings that the client and the server put into their proofs, so that the two proofs differ.
 const CLIENT: &[u8] = b"AUTHENTICATE";
 const SERVER: &[u8] = b"";
 

@@ -36,13 +36,14 @@ impl WatchKinds {
     pub(crate) const DATA: Self = Self(1);
     /// Fires once, when a child is created or removed, or the znode is removed.
     pub(crate) const CHILDREN: Self = Self(2);
-    /// Fires for the changes of both, and stays.
+    /// Fires for the changes of both `DATA` and `CHILDREN`, and stays.
     pub(crate) const PERSISTENT: Self = Self(4);
     /// Fires when the znode or one below it is created, set or removed, and stays.
     pub(crate) const RECURSIVE: Self = Self(8);
 
     /// Returns the kinds for their number in `removeWatches`. The numbers 4 and 5 come from ZooKeeper 3.9.
     pub(crate) fn numbered(number: i32) -> Option<Self> {
+        // The numbers begin at 1, and 3 means any kind.
         let all = [Self::CHILDREN, Self::DATA, Self(u8::MAX), Self::PERSISTENT, Self::RECURSIVE];
         all.get(usize::try_from(number).ok()?.checked_sub(1)?).copied()
     }
@@ -146,6 +147,7 @@ impl WatchTable {
         all.filter(move |(_, set)| set.meets(kinds)).map(|(connection, _)| *connection)
     }
 
+    /// Removes a connection from the entry of a key in `by_key`.
     fn unlist(&mut self, connection: ConnectionId, key: &str) {
         let Some(all) = self.by_key.get_mut(key) else { return };
         all.remove(&connection);

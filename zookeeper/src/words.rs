@@ -1,8 +1,8 @@
 //! Four-letter words: commands in place of the first frame, which health probes and monitoring agents send.
 //!
-//! The responses have the lines that those programs parse. A word comes without a login. So it lists only the paths
-//! that a client with the same address and certificate could find with ordinary requests, and none if the port requires
-//! a login.
+//! The responses have the lines that those programs parse. A word comes without a login. So its response lists only the
+//! paths that a client with the same address and certificate could find with ordinary requests, and none if the port
+//! requires a login.
 
 use std::fmt::Write as _;
 use std::iter::once;
@@ -88,7 +88,8 @@ pub(crate) fn answer(word: &str, stats: &ServerStats<'_>) -> String {
         "srvr" | "stat" | "mntr" | "conf" | "cons" | "wchs" | "dump" | "wchc" | "wchp" if service == Service::None => {
             NOT_SERVING.to_owned()
         }
-        // Probes take a `ServerMode` for a sign of health, and most clients cannot use a node without a master.
+        // These responses name the node's mode, such as `follower`, which probes take as a sign of health. But most
+        // clients cannot use a node without a master, so it reports that it is not serving.
         "srvr" | "stat" | "mntr" if service == Service::ReadOnly => NOT_SERVING.to_owned(),
         "srvr" => format!("Zookeeper version: {VERSION}\n{}", stats.summary()),
         "stat" => {
@@ -254,7 +255,7 @@ impl ServerStats<'_> {
         all
     }
 
-    /// The connection that asks counts, too.
+    /// Returns the number of connections. The one that asks is not in `clients`, and is added.
     fn connection_count(&self) -> usize {
         self.clients.len() + 1
     }
@@ -263,7 +264,7 @@ impl ServerStats<'_> {
         self.clients.iter().map(|client| client.outstanding).sum()
     }
 
-    /// The root and the three znodes of `/zookeeper` count, too.
+    /// Returns the number of znodes: the keys, the root, and the three znodes of `/zookeeper`.
     fn znode_count(&self) -> usize {
         self.tree.key_count() + 4
     }
@@ -313,7 +314,8 @@ pub(crate) const RESET: &str = "srst";
 /// The size after which a list of paths is cut, in bytes.
 const ANSWER_MAX: usize = 32 * 1024 * 1024;
 
-/// Clients choose their features by the number at the beginning. Agents look for "built on".
+/// The version that the gateway reports. Clients choose their features by the number at the beginning, and monitoring
+/// agents look for "built on".
 const VERSION: &str = concat!("3.8.0-tenure-", env!("CARGO_PKG_VERSION"), ", built on 1970-01-01 00:00 UTC");
 
 const NOT_SERVING: &str = "This ZooKeeper instance is not currently serving requests\n";

@@ -24,11 +24,12 @@ pub(crate) struct Write {
 }
 
 impl Write {
-    /// Returns the steps of a write, and their size in the log. A part that is invalid whatever the tree holds becomes
-    /// a last step that the tree refuses, because an earlier part may fail first.
+    /// Returns the steps of a write, and their size in the log. A part of a `multi` may be invalid whatever the tree
+    /// holds. It is not refused here, because an earlier part may fail first, and the reply must then name that one.
+    /// Instead, it becomes a last step that the tree always refuses.
     ///
-    /// Returns `None` as soon as the size exceeds `room` bytes. With the scheme `auth`, a step can be a thousand times
-    /// as large as its part of the request.
+    /// Returns `None` as soon as the size exceeds `room` bytes. An access rule with the scheme `auth` expands to all
+    /// identities of the caller, so a step can be a thousand times as large as its part of the request.
     pub(crate) fn plan(
         request: Request,
         caller: &Caller,
@@ -44,6 +45,7 @@ impl Write {
         while let Some(part) = parts.next().filter(|_| invalid.is_none() && size <= room) {
             let step = step(part, caller, session).unwrap_or_else(|code| {
                 invalid = Some((steps.len(), code));
+                // `/` is not a valid key, so this step always fails.
                 TreeStep::Check { key: "/".into(), version: None }
             });
             size += step.size();
@@ -67,7 +69,8 @@ impl Write {
         };
         let mut parts = self.ops.iter().zip(&self.at_root).zip(steps).map(|((&op, &is_root), stepped)| match stepped {
             Stepped::Created(key, _) if op == op::CREATE => (op, Reply::Path(path_of(&key), None)),
-            // Clients know only this number for a part with a path and a `Stat`.
+            // For a result with a path and a `Stat`, clients know only the operation `CREATE2`, also if the request has
+            // created a container or a znode with a time to live.
             Stepped::Created(key, stat) => {
                 (op::CREATE2, Reply::Path(path_of(&key), Some(znodes.stat_of(&stat, false))))
             }
@@ -123,8 +126,8 @@ fn step(request: Request, caller: &Caller, session: SessionId) -> Result<TreeSte
     })
 }
 
-/// Returns the key of a path that clients may change. The tree checks its names, because the path of a sequential
-/// znode is complete only there.
+/// Returns the key of a path that clients may change. The names in the path are checked later by the tree, because only
+/// the tree appends the number to the path of a sequential znode.
 fn key(path: &str) -> Result<String, Code> {
     let key = path.strip_prefix('/').filter(|key| key.len() <= MAX_PATH).ok_or(Code::BAD_ARGUMENTS)?;
     if is_reserved(key) { Err(Code::NO_AUTH) } else { Ok(key.to_owned()) }
@@ -132,6 +135,8 @@ fn key(path: &str) -> Result<String, Code> {
 
 /// Returns the lifetime of a new znode, and true if it is sequential.
 fn kind(create: &Create, session: SessionId) -> Option<(Life, bool)> {
+    // The flags are: 0 persistent, 1 ephemeral, 4 container, and 5 with a time to live. 2, 3 and 6 are the sequential
+    // forms of 0, 1 and 5.
     let life = match (create.flags, create.ttl_ms) {
         (0 | 2, None) => Life::Lasting,
         (1 | 3, None) => Life::Session(session),

@@ -19,7 +19,7 @@ pub(crate) struct Znodes {
     pub(crate) tree: Tree,
     /// The data of `/zookeeper/config`.
     pub(crate) config: Bytes,
-    /// The number of znodes that reads have visited since it was last taken.
+    /// The number of znodes that reads have visited since the last `take_visits`. It measures the cost of a read.
     visits: Cell<usize>,
 }
 
@@ -31,13 +31,14 @@ pub(crate) struct ReadContext<'a> {
 }
 
 impl Znodes {
-    /// Answers a request that only reads znodes. A reply that is too large is [`Code::MARSHALLING`]. It is found before
-    /// the reply is complete, so its size does not matter.
+    /// Answers a request that only reads znodes. A reply that is too large is [`Code::MARSHALLING`]. That is detected
+    /// while the reply is built, so an oversized reply is never held in memory.
     pub(crate) fn read(&self, request: &Request, reading: &mut ReadContext<'_>) -> Result<Reply, Code> {
         reading.take(REPLY_BYTES)?;
         match request {
             Request::Sync { path } => Ok(Reply::Path(path.clone(), None)),
-            // ZooKeeper asks for this permission since 3.8.4. Without it, the event of the watch would not come.
+            // ZooKeeper asks for this permission since 3.8.4. Without it, the client could set a watch, but would never
+            // get its event.
             Request::Exists { path, .. } => {
                 self.open(path, reading.caller, Permissions::READ).map(|(_, stat)| Reply::Stat(stat))
             }
@@ -109,6 +110,7 @@ impl Znodes {
 
     /// Returns the `Stat` for the history of a key.
     pub(crate) fn stat_of(&self, stat: &state::Stat, is_root: bool) -> Stat {
+        // The root also has the child `zookeeper`, unless the tree counts a key of that name already.
         let has_system = is_root && self.tree.stat(SYSTEM).is_none();
         Stat {
             czxid: stat.created.0.cast_signed(),
@@ -116,6 +118,7 @@ impl Znodes {
             ctime: stat.created_at.0.cast_signed(),
             mtime: stat.modified_at.0.cast_signed(),
             version: stat.version.cast_signed(),
+            // Creations plus removals of children. The removals are the creations minus the present children.
             cversion: stat.children_created.wrapping_mul(2).wrapping_sub(stat.children.into()) as i32,
             aversion: stat.access_version.cast_signed(),
             ephemeral_owner: if let Life::Session(owner) = stat.life { owner.0.cast_signed() } else { 0 },

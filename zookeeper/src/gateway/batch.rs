@@ -19,7 +19,7 @@ use crate::znodes::Znodes;
 /// The requests of a call that have no reply yet.
 #[derive(Debug, Default)]
 pub(super) struct RequestBatch {
-    /// One turn for each transaction.
+    /// One entry for each transaction of the call, in order: a write, or the reads at one read point.
     turns: VecDeque<BatchTurn>,
     results: VecDeque<TreeResult>,
     /// The reads that set watches, for each read point that the changes from the replica have not reached yet.
@@ -42,7 +42,9 @@ enum BatchTurn {
 /// A write in a call.
 #[derive(Debug)]
 pub(super) struct PendingWrite {
+    /// The client's number for the request.
     pub(super) xid: i32,
+    /// The time of its arrival.
     pub(super) at: Nanos,
     pub(super) write: Write,
 }
@@ -56,8 +58,8 @@ struct ReadPoint {
 
 /// The next thing to send for a batch.
 pub(super) enum NextSend {
-    /// The reply to a write. If a read point follows, the client must not be told a later revision than that point's
-    /// yet.
+    /// The reply to a write. The revision is set if a read point follows. The reply must then carry that point's
+    /// revision, so that the client is not told a newer one before the replies to those reads.
     Write(PendingWrite, TreeResult, Option<Revision>),
     Read(Arrival, Znodes),
     Events(BytesMut),
@@ -68,6 +70,7 @@ pub(super) enum NextSend {
 pub(super) struct BatchLimits {
     /// The maximum size of its first write in the log, in bytes.
     pub(super) first_write: usize,
+    /// The maximum number of read points.
     pub(super) read_points: usize,
 }
 
@@ -88,9 +91,10 @@ impl RequestBatch {
             }
             let left = if transactions.is_empty() { room.first_write } else { BATCH_MAX.saturating_sub(total) };
             let planned = Request::decode(&next.frame).ok().and_then(|write| Write::plan(write, caller, session, left));
-            // A `multi` without parts would be taken for a read point.
+            // A `multi` without parts ends the batch, because its empty transaction would be taken for a read point.
             let Some((write, steps, size)) = planned.filter(|(_, steps, _)| !steps.is_empty()) else { break };
-            // The parts after an invalid one have no step, but a place in the reply.
+            // The memory is at least the size of the frame: the parts of a `multi` after an invalid one become no step,
+            // so `size` omits them, but the reply still needs an entry for each.
             let (pending, bytes) = (PendingWrite { xid: next.xid, at: next.at, write }, size.max(next.frame.len()));
             if reads > 0 {
                 batch.add_reads(std::iter::from_fn(|| requests.pop()).take(reads).collect());

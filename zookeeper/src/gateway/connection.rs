@@ -1,4 +1,7 @@
 //! One connection: its buffers, its session, and the requests that wait.
+//!
+//! A *zxid* is ZooKeeper's name for a revision, an *xid* is the client's number for a request, and a *call* is a
+//! request of the gateway to the cluster.
 
 use std::collections::VecDeque;
 use std::net::SocketAddr;
@@ -36,11 +39,12 @@ pub(super) struct GatewayConnection {
     pub(super) pings: usize,
     /// Replies and events of the current step.
     pub(super) out: BytesMut,
-    /// The number of bytes that were handed to the caller and have not left the process.
+    /// The number of bytes that the gateway has emitted as `Effect::Send`, and that have not left the process.
     pub(super) unsent: usize,
     /// The newest zxid in a reply.
     pub(super) zxid: i64,
     pub(super) traffic: Traffic,
+    /// True if reading from the client is paused, because enough of its requests wait.
     pub(super) is_paused: bool,
     /// The time by which the client must have a session.
     pub(super) greeting_ends: Nanos,
@@ -48,7 +52,8 @@ pub(super) struct GatewayConnection {
     pub(super) waits_since: Option<Nanos>,
     /// The time until which no request is executed, because the last one has visited many znodes.
     pub(super) rests_until: Option<Nanos>,
-    /// The deadline and the memory under which the gateway lists the connection.
+    /// The deadline and the memory (in bytes) that the gateway has last recorded for this connection, in its index of
+    /// deadlines and in its total. It needs the old values to update these.
     pub(super) listed: (Nanos, usize),
 }
 
@@ -59,12 +64,13 @@ pub(super) struct GatewaySession {
     /// The connection as the cluster knows it. `None` if the client only reads old data, in which case the cluster does
     /// not know the connection.
     pub(super) current: Option<state::Connection>,
+    /// The time for which the gateway knows that the session is alive.
     pub(super) lease: SessionRenewals,
     /// True if the client has asked for less than linearizable reads.
     pub(super) accepts_old_data: bool,
 }
 
-/// The progress of a login by SASL. Until its end, it has the nonce of this connection.
+/// The progress of a login by SASL. Until the login is done, the state holds the nonce for this connection's challenge.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Login {
     Possible(String),
@@ -72,7 +78,8 @@ pub(super) enum Login {
     Done,
 }
 
-/// Requests in the order of their arrival. They are decoded when it is their turn, so their size is exact.
+/// Requests in the order of their arrival. They stay encoded until it is their turn, so that their memory is simply the
+/// length of their frames.
 #[derive(Debug, Default)]
 pub(super) struct Requests {
     waiting: VecDeque<Arrival>,
@@ -100,14 +107,15 @@ pub(super) enum ConnectionPhase {
     Ready,
     /// The response of the cluster.
     Calling(ClusterCall),
-    /// The copy of the tree at this revision. The events of a write must come before its reply.
+    /// The gateway's copy of the tree must reach this revision, because the events of a write must come before its
+    /// reply.
     Settling(Revision, ClusterCallOutcome),
 }
 
 /// A call of a connection.
 #[derive(Debug)]
 pub(super) enum ClusterCall {
-    /// Opens or resumes the session, as it was asked at this time.
+    /// Opens or resumes the session. It has the client's request, the session timeout, and the time of the call.
     Connect(ConnectRequest, Duration, Nanos),
     /// Executes the batch.
     Write,
@@ -247,7 +255,7 @@ impl GatewayConnection {
         session.min(self.rests_until.unwrap_or(Nanos::NEVER))
     }
 
-    /// Releases the queue of a burst.
+    /// Frees the capacity that a burst of requests has left in the queue, once that is empty.
     pub(super) fn shrink(&mut self) {
         if self.requests.waiting.is_empty() {
             self.requests.waiting.shrink_to(4);

@@ -19,7 +19,8 @@ impl Gateway {
         let Some(tree) = news.tree else { return };
         self.znodes.tree = tree;
         if news.has_gap {
-            // The clients connect again, and `setWatches` tells them what they have missed.
+            // Some changes were missed, so their events cannot be sent. The clients connect again, and `setWatches`
+            // tells them what they have missed.
             self.hang_up_if(|connection| connection.session.is_some());
         }
         for change in news.changes {
@@ -38,16 +39,17 @@ impl Gateway {
         self.wake_waiting();
     }
 
-    /// Closes the connections that this node can no longer serve as they were promised.
+    /// Records this node's role and its view of the cluster. If the level of service changes, it closes the connections
+    /// that were opened for another level.
     pub(super) fn on_ensemble(&mut self, ensemble: EnsembleView) {
         let service = ensemble.service;
         if service != self.ensemble.service {
-            let is_for = |connection: &GatewayConnection| match &connection.session {
+            let service_of = |connection: &GatewayConnection| match &connection.session {
                 Some(session) if session.current.is_none() => Service::ReadOnly,
                 _ if matches!(connection.phase, ConnectionPhase::Greeting) => service,
                 _ => Service::Full,
             };
-            self.hang_up_if(|connection| is_for(connection) != service);
+            self.hang_up_if(|connection| service_of(connection) != service);
         }
         if (service, ensemble.mode) != (self.ensemble.service, self.ensemble.mode) {
             self.serves_since = self.now;
@@ -104,8 +106,8 @@ impl Gateway {
         Ok(Reply::Empty)
     }
 
-    /// Sets the watches of an earlier connection again. One that has missed its change fires immediately. Watches that
-    /// stay get no events for the time in between, as in ZooKeeper.
+    /// Sets the watches of an earlier connection again. One that has missed its change fires immediately. Persistent
+    /// watches get no events for the time in between, as in ZooKeeper.
     pub(super) fn restore_watches(
         &mut self,
         (id, connection): (ConnectionId, &mut GatewayConnection),
@@ -202,6 +204,7 @@ fn config_of(ensemble: &EnsembleView) -> String {
     config + "version=0"
 }
 
-/// The size of the events of a connection after which they are counted immediately, in bytes. One step can bring many
-/// changes for many connections, and the limit for memory must hold in it, too.
+/// The size of a connection's buffered events above which the gateway flushes immediately, in bytes. The flush updates
+/// the memory total and enforces its limit, which must also hold within a step that brings many changes for many
+/// connections.
 const EVENTS_MAX: usize = 16 * 1024;

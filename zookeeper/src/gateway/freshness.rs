@@ -7,7 +7,8 @@
 //!
 //! * This node leads, and its lease was valid when the request arrived. That costs nothing.
 //! * A write was sent after the request arrived, and the copy has reached its revision.
-//! * The same with a linearizable query, which the gateway sends only if a read needs it.
+//! * A linearizable query was sent after the request arrived, and the copy has reached the revision in its response.
+//!   The gateway sends such a query only if a read needs it.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,9 @@ pub(super) struct ArrivalTicket(u64);
 /// The tickets for which the copy is new enough.
 #[derive(Debug, Default)]
 pub(super) struct FreshTickets {
+    /// The newest ticket that was issued.
     last: ArrivalTicket,
+    /// The newest ticket for which the copy is new enough.
     proven: ArrivalTicket,
     /// The newest ticket of a read that waits.
     wanted: ArrivalTicket,
@@ -79,7 +82,8 @@ impl FreshTickets {
         self.wanted = self.wanted.max(ticket);
     }
 
-    /// Asks for a query, although no read needs its proof. The leader sends its commit index with the response.
+    /// Asks for a query, although no read needs its proof. The leader sends its commit index with the response, so this
+    /// node's copy catches up sooner.
     pub(super) fn hurry(&mut self) {
         self.wanted = self.issue();
     }

@@ -1,4 +1,5 @@
-//! Settings, inputs and effects of the gateway.
+//! Settings, inputs and effects of the gateway. The gateway is a state machine without I/O, and *the caller* is the
+//! code that drives it.
 
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -15,7 +16,7 @@ use crate::wire::{FRAME_MAX, Password};
 /// Settings of a gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
-    /// The address of the port, for four-letter words.
+    /// The address on which the gateway listens. It is only reported, by the monitoring command `conf`.
     pub address: SocketAddr,
     /// The shortest session timeout. A client that asks for less gets this.
     pub min_timeout: Duration,
@@ -28,7 +29,7 @@ pub struct Config {
     pub max_reply: usize,
     /// True if a client must log in by SASL before any other request.
     pub needs_sasl: bool,
-    /// The [stored](crate::acl::AuthIdentity::stored) identities that pass every access list.
+    /// The [stored](crate::acl::AuthIdentity::stored) identities of the superusers, which pass every access list.
     pub supers: Vec<String>,
     /// The maximum number of connections.
     pub max_connections: usize,
@@ -73,7 +74,7 @@ pub enum Input<'a> {
         subject: Option<String>,
     },
     /// Bytes have arrived. The caller must first pass all [`Input::News`] that the replica had when they arrived,
-    /// because the gateway may answer reads from the lease in them.
+    /// because the gateway uses the leader's lease in these news to answer reads from its own copy of the tree.
     Received(ConnectionId, &'a [u8]),
     /// This many bytes of [`Effect::Send`] have left the process.
     Sent(ConnectionId, usize),

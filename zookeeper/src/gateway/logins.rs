@@ -41,7 +41,7 @@ impl Gateway {
                 connection.login = Login::Challenged(nonce);
                 Ok(challenge)
             }
-            // The client sends the first token only in other mechanisms.
+            // In DIGEST-MD5, the client's first token is empty. So this client uses another mechanism.
             Login::Possible(_) => Err("the mechanism is not DIGEST-MD5, and Kerberos is not supported".to_owned()),
             Login::Challenged(nonce) => sasl::verify(token, &nonce, &self.users).and_then(|(user, proof)| {
                 let admitted = acl::admit(&mut connection.caller, AuthIdentity::Sasl(&user), &self.config.supers);

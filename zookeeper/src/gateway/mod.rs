@@ -54,7 +54,8 @@ pub struct Gateway {
     current_until: Nanos,
     freshness: FreshTickets,
     watches: WatchTable,
-    /// The time until which the gateway expects watches, because it has recently had watches or read points.
+    /// The time until which the gateway expects watches, because it has recently had watches, or reads between the
+    /// writes of a batch, which may set watches.
     watched_until: Nanos,
     connections: BTreeMap<ConnectionId, GatewayConnection>,
     /// The connection of each session that is known to the cluster.
@@ -70,8 +71,9 @@ pub struct Gateway {
     last_call: u64,
     /// Sessions for the next renewal.
     due: BTreeSet<SessionId>,
-    /// The earliest times of the next renewal and the next query; never while one is in flight.
+    /// The earliest time of the next renewal of sessions. It is `NEVER` while a renewal is in flight.
     renew_at: Nanos,
+    /// The earliest time of the next query that proves the copy fresh. It is `NEVER` while a query is in flight.
     query_at: Nanos,
     counts: GatewayCounts,
     latency: Latency,
@@ -171,7 +173,8 @@ impl Gateway {
         while let Some(&(_, id)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= self.now) {
             self.deadlines.pop_first();
             self.with(id, |gateway, connection| {
-                connection.listed.0 = Nanos::NEVER;
+                let (indexed_deadline, _) = &mut connection.listed;
+                *indexed_deadline = Nanos::NEVER;
                 if connection.end() <= gateway.now { Err(HangUp(None)) } else { Ok(()) }
             });
         }
@@ -202,6 +205,7 @@ impl Gateway {
         self.counts.bytes_received += bytes.len() as u64;
         let len = connection.received.len();
         if matches!(connection.phase, ConnectionPhase::Greeting) {
+            // A four-letter word, such as `ruok`, is a monitoring command in place of the first frame.
             if let Some(word) = connection.received.first_chunk().and_then(words::parse) {
                 let answer = words::answer(word, &self.stats(connection));
                 if word == words::RESET {
@@ -286,8 +290,9 @@ impl Gateway {
         self.leave_session(id, &connection);
         self.watches.forget(id);
         self.waiting.remove(&id);
-        self.deadlines.remove(&(connection.listed.0, id));
-        self.bytes -= connection.listed.1;
+        let (indexed_deadline, counted_bytes) = connection.listed;
+        self.deadlines.remove(&(indexed_deadline, id));
+        self.bytes -= counted_bytes;
         self.counts.past.add(connection.traffic);
         let peer = connection.peer;
         self.effects.extend(why.map(|why| Effect::Note(format!("closed the connection of {peer}: {why}"))));
@@ -297,8 +302,8 @@ impl Gateway {
 
     /// Closes the connections that meet a condition.
     fn hang_up_if(&mut self, should_close: impl Fn(&GatewayConnection) -> bool) {
-        let meant = self.connections.iter().filter(|(_, connection)| should_close(connection));
-        meant.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.hang_up(id, None));
+        let closing = self.connections.iter().filter(|(_, connection)| should_close(connection));
+        closing.map(|(id, _)| *id).collect::<Vec<_>>().into_iter().for_each(|id| self.hang_up(id, None));
     }
 
     /// Hands over the output of this step, and updates deadlines and sizes.
@@ -315,15 +320,16 @@ impl Gateway {
                 self.effects.push(if connection.is_paused { Effect::Pause(id) } else { Effect::Resume(id) });
             }
             connection.shrink();
-            let listed = (connection.next_deadline(), connection.bytes() + self.watches.bytes_of(id));
-            let before = std::mem::replace(&mut connection.listed, listed);
-            if before.0 != listed.0 {
-                self.deadlines.remove(&(before.0, id));
-                self.deadlines.insert((listed.0, id));
+            let (deadline, bytes) = (connection.next_deadline(), connection.bytes() + self.watches.bytes_of(id));
+            let (old_deadline, old_bytes) = std::mem::replace(&mut connection.listed, (deadline, bytes));
+            if old_deadline != deadline {
+                self.deadlines.remove(&(old_deadline, id));
+                self.deadlines.insert((deadline, id));
             }
-            self.bytes = self.bytes - before.1 + listed.1;
+            self.bytes = self.bytes - old_bytes + bytes;
         }
         while self.bytes > self.config.max_bytes {
+            // Close the connection that uses the most memory, which is the second part of `listed`.
             let sizes = self.connections.iter().map(|(id, connection)| (connection.listed.1, *id));
             let Some((bytes, id)) = sizes.max() else { break };
             let limit = self.config.max_bytes;
@@ -387,8 +393,8 @@ const HELLO_MAX: usize = 1024;
 /// The time after which a query or a renewal is sent again.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The time in which a client is expected to set a watch again after it has fired. The leader would need a round trip
-/// to learn that this node wants commits immediately again.
+/// The time in which a client is expected to set a watch again after it has fired. For this long, the node keeps asking
+/// the leader to report each commit immediately, because asking again would take a round trip.
 const WATCH_AGAIN: Duration = Duration::from_secs(2);
 
 /// The pause after a query or a renewal has failed.

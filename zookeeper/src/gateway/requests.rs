@@ -64,17 +64,20 @@ impl Gateway {
         Ok(())
     }
 
-    /// Sends one kind of reply, or starts one call. Returns false if the connection has to wait.
+    /// Does the next piece of work for a connection: answers a ping, sends a reply, or starts a call to the cluster.
+    /// Returns false if the connection has to wait.
     fn take_turn(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let newest = self.znodes.tree.revision();
         if connection.pings > 0 && connection.session.is_some() && connection.may_reply(self.now) {
             connection.pings -= 1;
+            // The client takes the zxid of a reply to mean that it has all events up to that revision. That is not
+            // certain while requests or events wait.
             let has_all_events = connection.next().is_none() && connection.batch.held_events().is_none();
             let revision = if has_all_events { newest } else { NOTHING_NEW };
             connection.reply(PING_XID, revision, &Ok(Reply::Empty));
             return Ok(true);
         }
-        let has_moved = match connection.phase {
+        let has_progressed = match connection.phase {
             ConnectionPhase::Greeting | ConnectionPhase::Calling(_) => false,
             ConnectionPhase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
             // Without watches, no event can belong before the replies.
@@ -85,8 +88,8 @@ impl Gateway {
             ConnectionPhase::Settling(revision, _) => self.reply_to_call(id, connection, revision)?,
             ConnectionPhase::Ready => self.execute_next(id, connection)?,
         };
-        connection.waits_since.take_if(|_| has_moved);
-        Ok(has_moved)
+        connection.waits_since.take_if(|_| has_progressed);
+        Ok(has_progressed)
     }
 
     /// Lets a connection wait for a commit that this node has not been told about. A node with watches is told about
@@ -212,7 +215,8 @@ impl Gateway {
             let needs_proof = op == op::SYNC || (reads_znodes(op) && !accepts_old_data);
             let lacks_proof = needs_proof && !self.freshness.has_proven(ticket);
             let is_behind = reads_znodes(op) && connection.zxid > self.znodes.tree.revision().0.cast_signed();
-            // A read that has to wait anyway travels with the next write.
+            // A read that has to wait anyway joins the batch of the next write, and is answered at a read point (see
+            // `batch`).
             if (Request::is_write(op) || lacks_proof || is_behind) && self.call_with_batch(id, connection, current) {
                 return Ok(false);
             }
@@ -276,7 +280,7 @@ impl Gateway {
             Request::Other(op::RECONFIG) => Err(Code::RECONFIG_DISABLED),
             Request::Multi(parts) if parts.is_empty() => Ok(Reply::Multi(Vec::new())),
             Request::Other(_) => Err(Code::UNIMPLEMENTED),
-            // All other writes have gone to the log.
+            // A write arrives here only if it was too large for the log.
             write if Request::is_write(write.op()) => {
                 let peer = connection.peer;
                 self.effects.push(Effect::Note(format!(
@@ -295,7 +299,7 @@ impl Gateway {
     /// Answers a read from the znodes of a read point, or else from the newest ones.
     fn read(&mut self, connection: &mut GatewayConnection, at: Option<&Znodes>, read: &Request) -> Result<Reply, Code> {
         let znodes = at.unwrap_or(&self.znodes);
-        // A few bytes can ask for the same long list many times.
+        // A `multiRead` has its own limit, because a few bytes of it can ask for the same long list many times.
         let most = if matches!(read, Request::MultiRead(_)) { MULTI_READ_MAX } else { usize::MAX };
         let (limit, session) =
             (self.config.max_reply.min(most), connection.session.as_ref().map_or(SessionId(0), |own| own.id));
@@ -334,8 +338,9 @@ fn describe(read: &Request) -> String {
     }
 }
 
-/// The revision for a reply that may come before `setWatches` is executed: the connection repeats its last zxid. The C
-/// client takes the zxid of every frame, and would skip the missed changes if its connection broke in between.
+/// The revision for a reply that may come before `setWatches` is executed. With it, the connection repeats its last
+/// zxid (ZooKeeper's name for a revision). The C client takes the zxid of every frame, and would skip the missed
+/// changes if its connection broke in between.
 const NOTHING_NEW: Revision = Revision(0);
 
 /// The part of a command that is for the identities of the caller, in bytes.
@@ -351,5 +356,5 @@ const MULTI_READ_MAX: usize = 64 * 1024 * 1024;
 /// need a long search, and a thousand such requests fit into one packet.
 const VISITS_MAX: usize = 1_000;
 
-/// The pause after such a read. It ends the current step.
+/// The pause after such a read. It is tiny, because it only has to end the connection's work in the current step.
 const REST: Duration = Duration::from_micros(1);

@@ -6,8 +6,8 @@
 //! cluster does, also if this node is cut off or frozen: a session ends for its owner first (K7 in
 //! `docs/internals/rules.md`).
 //!
-//! Events are not held back, because the watches of an idle client would be late. A client that has taken one for a
-//! sign of life learns of the end from its connection, which the gateway closes before the session can expire.
+//! Events are not held back, because the watches of an idle client would be late. A client may take an event as proof
+//! that its session is alive. That is safe, because the gateway closes the connection before the session can expire.
 //!
 //! The gateway renews a session only for signs of life of its client, and at most ten times per timeout.
 
@@ -21,7 +21,8 @@ use protocol::profile::shortened;
 #[derive(Clone, Copy, Debug)]
 pub(super) struct SessionRenewals {
     timeout: Duration,
-    /// The time at which the last confirmed renewal was sent. The cluster counts from a later one.
+    /// The time at which the last confirmed renewal was sent. The cluster counts the timeout from a later moment, so
+    /// this is a safe estimate.
     confirmed: Nanos,
     /// The time at which the last renewal was asked for.
     asked: Nanos,
@@ -44,7 +45,7 @@ impl SessionRenewals {
         self.is_wanted = true;
     }
 
-    /// Returns true if a sign of life has not been passed on.
+    /// Returns true if the client has shown a sign of life since the last renewal was requested.
     pub(super) fn is_wanted(&self) -> bool {
         self.is_wanted
     }
@@ -66,6 +67,7 @@ impl SessionRenewals {
     /// Returns true if the gateway may reply. If not, a renewal is in flight afterwards or soon will be.
     pub(super) fn allows_reply(&mut self, now: Nanos) -> bool {
         let allows = now + self.timeout * 2 / 3 <= self.end() || is_on(Bug::RepliesWithoutLease);
+        // Ask for a renewal, unless the last one is still unconfirmed.
         self.is_wanted |= !allows && self.asked <= self.confirmed;
         allows
     }

@@ -35,10 +35,11 @@ impl Gateway {
             }
             Service::ReadOnly | Service::None => return Err(HangUp(None)),
         }
-        // The cluster decides about a session that is resumed. A client that comes from another cluster with greater
-        // zxids must learn that its session has expired, or it would try forever.
+        // A client that resumes a session is not checked here, so that its request reaches the cluster. It may come
+        // from another cluster with greater zxids (revisions), and must then learn that its session has expired, or it
+        // would try forever.
         if resumes.is_none() {
-            self.require_seen(&hello)?;
+            self.refuse_if_client_is_ahead(&hello)?;
         }
         let label = format!("zookeeper {}", connection.peer);
         let connect = Connect { resumes, password: hash(&connection.password), ttl: timeout, label, date: self.date };
@@ -47,7 +48,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Welcomes a client whose session the copy of the tree has reached.
+    /// Completes the handshake of a client, once the gateway's copy of the tree contains its new or resumed session.
     pub(super) fn on_connected(
         &mut self,
         (id, connection): (ConnectionId, &mut GatewayConnection),
@@ -55,8 +56,8 @@ impl Gateway {
         mut lease: SessionRenewals,
         current: state::Connection,
     ) -> Result<(), HangUp> {
-        self.require_seen(&hello)?;
-        // The session may have moved on in the meantime.
+        self.refuse_if_client_is_ahead(&hello)?;
+        // The session may have ended, or may have been resumed by another connection, in the meantime.
         if self.znodes.tree.connection(current.session) != Some(current) || !lease.allows_reply(self.now) {
             return Err(HangUp(None));
         }
@@ -125,7 +126,8 @@ impl Gateway {
         );
     }
 
-    /// Welcomes a client that accepts old data while there is no master. The cluster never learns of the connection.
+    /// Completes the handshake of a client that accepts old data while there is no master. The cluster never learns of
+    /// the connection.
     fn admit_reader(
         &self,
         id: ConnectionId,
@@ -133,9 +135,10 @@ impl Gateway {
         hello: ConnectRequest,
         timeout: Duration,
     ) -> Result<(), HangUp> {
-        self.require_seen(&hello)?;
+        self.refuse_if_client_is_ahead(&hello)?;
         let session = SessionId(if hello.session == 0 { LOCAL | id.0 } else { hello.session.cast_unsigned() });
-        // This node cannot know that a session has expired.
+        // An unknown session may just be missing from this node's old copy. So the connection is closed without telling
+        // the client that the session has expired.
         if session.0 & LOCAL == 0 && !self.znodes.tree.has_password(session, &hash(&hello.password)) {
             return Err(HangUp(None));
         }
@@ -145,7 +148,7 @@ impl Gateway {
     }
 
     /// Refuses a client that has seen a newer tree than this node has.
-    fn require_seen(&self, hello: &ConnectRequest) -> Result<(), HangUp> {
+    fn refuse_if_client_is_ahead(&self, hello: &ConnectRequest) -> Result<(), HangUp> {
         let (seen, ours) = (hello.last_zxid, self.znodes.tree.revision().0.cast_signed());
         if seen <= ours {
             Ok(())
@@ -161,6 +164,7 @@ pub(super) fn expired(connection: &mut GatewayConnection, hello: ConnectRequest)
     HangUp(None)
 }
 
+/// Sends the response that ends the handshake, and makes the connection ready for requests.
 fn welcome(connection: &mut GatewayConnection, hello: ConnectRequest, session: GatewaySession) {
     let welcome = Welcome {
         timeout_ms: i32::try_from(session.lease.timeout().as_millis()).unwrap_or(i32::MAX),
@@ -177,5 +181,6 @@ fn hash(password: &Password) -> TokenHash {
     TokenHash(Sha256::digest(password).into())
 }
 
-/// The bit in the ids of sessions that only this node knows. No revision reaches it.
+/// The bit in the ids of sessions that only this node knows. The ids of the cluster's sessions are revisions, which
+/// never get this large.
 const LOCAL: u64 = 1 << 62;

@@ -1,4 +1,4 @@
-//! Error codes.
+//! The error codes of ZooKeeper's protocol that the gateway sends.
 
 use std::fmt;
 

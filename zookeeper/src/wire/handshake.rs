@@ -1,4 +1,4 @@
-//! The first frames of a connection.
+//! The handshake of ZooKeeper's protocol: the first frame in each direction, which opens or resumes a session.
 
 use bytes::BytesMut;
 
@@ -10,7 +10,7 @@ pub type Password = [u8; 16];
 /// The request to open or resume a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ConnectRequest {
-    /// The newest zxid that the client has seen.
+    /// The newest zxid (ZooKeeper's name for a revision) that the client has seen.
     pub last_zxid: i64,
     /// The session timeout that the client wants, in milliseconds.
     pub timeout_ms: i32,
@@ -76,6 +76,7 @@ impl Welcome {
     }
 }
 
+/// Reads the protocol version, which must be zero, and returns a reader for the remaining fields.
 fn versioned(frame: &[u8]) -> Result<JuteReader<'_>, Malformed> {
     let mut fields = JuteReader(frame);
     if fields.int()? == 0 { Ok(fields) } else { Err(Malformed) }

@@ -64,7 +64,8 @@ impl<'a> JuteReader<'a> {
         Ok(String::from_utf8_lossy(self.slice()?.unwrap_or_default()).into_owned())
     }
 
-    /// Reads a list, which grows only with the items that are there. Null is an empty list.
+    /// Reads a list. It allocates only for the items that it has read, because the claimed count may be false. Null is
+    /// an empty list.
     pub(super) fn list<T>(&mut self, item: impl Fn(&mut Self) -> Result<T, Malformed>) -> Result<Vec<T>, Malformed> {
         let mut items = Vec::new();
         for _ in 0..self.int()? {

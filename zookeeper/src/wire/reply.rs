@@ -1,4 +1,4 @@
-//! Replies and events of servers.
+//! The replies and the watch events that a server sends in ZooKeeper's protocol.
 
 use bytes::{Bytes, BytesMut};
 
@@ -10,7 +10,7 @@ use super::{AUTH_XID, Acl, Code, EVENT_XID, op};
 pub struct Header {
     /// The client's number for the request, or [`EVENT_XID`].
     pub xid: i32,
-    /// The newest change that the client has been told of.
+    /// The revision of the newest change that the client has been told of.
     pub zxid: i64,
     /// The error code. Only [`Code::OK`] is followed by a body.
     pub code: Code,
@@ -113,7 +113,8 @@ impl Reply {
             out.int(xid).long(zxid).int(result.err().unwrap_or(Code::OK).0);
             match result {
                 Ok(reply) => reply.write(out),
-                // During a login, the Java client reads a token before it looks at the code.
+                // During a SASL login, the Java client reads a token before it looks at the code, so the error needs a
+                // body. The reply to an `auth` request, which has `AUTH_XID`, needs none.
                 Err(Code::AUTH_FAILED) if xid != AUTH_XID => Self::Token(None).write(out),
                 Err(_) => {}
             }
@@ -132,6 +133,8 @@ impl Reply {
         }
         let mut parts = Vec::new();
         loop {
+            // Each part has a header: its operation (-1 for an error), a flag that marks the end of the list, and an
+            // error code.
             parts.push(match (from.int()?, from.flag()?, from.int()?) {
                 (_, true, _) => return Ok(Self::Multi(parts)),
                 (-1, ..) => Err(Code(from.int()?)),
@@ -184,6 +187,7 @@ impl Stat {
     /// Returns the number of children that were ever created, which the next sequential child gets.
     #[must_use]
     pub fn children_created(&self) -> u32 {
+        // `cversion` is created + removed, and `num_children` is created - removed.
         self.cversion.wrapping_add(self.num_children).cast_unsigned() / 2
     }
 
@@ -232,5 +236,5 @@ impl WatchNotification {
     }
 }
 
-/// The state of the session in every event of a server.
+/// The session state that every event carries: ZooKeeper's number for "connected".
 const CONNECTED: i32 = 3;

@@ -1,4 +1,4 @@
-//! Requests of clients.
+//! The requests that a client sends in ZooKeeper's protocol, and their encoding.
 
 use std::collections::BTreeSet;
 
@@ -125,7 +125,7 @@ pub struct Acl {
 /// The watches of a client, by their paths.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Watches {
-    /// The newest zxid that the client has seen. Later changes fire immediately.
+    /// The newest zxid (revision) that the client has seen. Later changes fire immediately.
     pub zxid: i64,
     /// Watches of the data of znodes that existed.
     pub data: Vec<String>,
@@ -253,6 +253,7 @@ impl Request {
     fn read_parts(from: &mut JuteReader<'_>, allowed: &[i32], most: usize) -> Result<Vec<Self>, Malformed> {
         let mut parts = Vec::new();
         loop {
+            // Each part has a header: its operation, a flag that marks the end of the list, and an unused error code.
             match (from.int()?, from.flag()?, from.int()?) {
                 (_, true, _) => return Ok(parts),
                 (op, false, _) if allowed.contains(&op) && parts.len() < most => parts.push(Self::read(op, from)?),
