@@ -1,10 +1,14 @@
 //! The tokens of HTTP clients. A token is a secret string, and the state stores only its hash.
 //!
+//! An expiry is stored twice: in cluster time, and as a wall-clock *date*, because cluster time stands still while the
+//! cluster is stopped (see `expiry_dates`). A token is valid only while neither has passed.
+//!
 //! # Invariants
 //!
 //! * No two valid tokens have the same name.
 //! * A token that has expired counts like a revoked one. Its record is removed when another token is created. If
-//!   only its date has passed, the record stays until its name or its place is needed, because the date may be wrong.
+//!   only its date has passed, the record stays until a new token needs its name or the maximum number of tokens is
+//!   reached, because the wall clock may be wrong.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -131,7 +135,8 @@ impl Tokens {
         Ok(())
     }
 
-    /// Gives a date to the tokens that were created before the cluster knew the date.
+    /// Computes the wall-clock expiry of the tokens that have a TTL. A token lacks it if it was created before any log
+    /// entry had carried the wall-clock time.
     pub(super) fn set_dates(&mut self, now: Now) {
         for (hash, token) in &self.tokens {
             token.expires.into_iter().for_each(|end| self.dates.set(*hash, end, now));
@@ -197,12 +202,12 @@ impl Tokens {
         before.is_none()
     }
 
-    /// Removes the tokens that fulfil `is_meant`. Returns false if there are none.
-    fn remove_if(&mut self, is_meant: impl Fn(&Token) -> bool) -> bool {
-        let meant = self.tokens.iter().filter(|(_, token)| is_meant(token)).map(|(hash, _)| *hash);
-        let meant: Vec<TokenHash> = meant.collect();
-        meant.iter().for_each(|hash| self.remove(hash));
-        !meant.is_empty()
+    /// Removes the tokens for which `should_remove` returns true. Returns false if there are none.
+    fn remove_if(&mut self, should_remove: impl Fn(&Token) -> bool) -> bool {
+        let hashes = self.tokens.iter().filter(|(_, token)| should_remove(token)).map(|(hash, _)| *hash);
+        let hashes: Vec<TokenHash> = hashes.collect();
+        hashes.iter().for_each(|hash| self.remove(hash));
+        !hashes.is_empty()
     }
 
     fn remove(&mut self, hash: &TokenHash) {

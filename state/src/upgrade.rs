@@ -15,6 +15,7 @@ impl State {
     }
 
     /// Returns the number of nodes with a session that speak this version, and the number of all nodes with a session.
+    /// External workers do not count.
     #[must_use]
     pub fn speakers(&self, version: Version) -> (usize, usize) {
         let nodes =
@@ -45,14 +46,15 @@ impl State {
         self.tasks.begin_version(self.version);
         self.actors.begin_version(self.version);
         self.rights.shards.begin_version(self.version, self.time);
+        // These versions change which workers count as available for the tasks under limits.
         if version == Version::V8 || version == Version::V10 {
             self.review_offers();
         }
         Ok(Answer::Ok)
     }
 
-    /// Returns true if a worker accepts tasks. From version 8 on, a worker that is shutting down may still accept
-    /// children (D42).
+    /// Returns true if a worker accepts tasks. From version 8 on, a worker that is shutting down offers zero `slots`,
+    /// but may still accept the children of its running tasks (D42).
     pub(super) fn has_slots(&self, offer: &WorkerOffer) -> bool {
         if self.version >= Version::V8 { offer.capacity() > 0 } else { offer.slots > 0 }
     }

@@ -23,7 +23,7 @@ numbered! {
         /// Its kind.
         pub kind: String,
     } and {
-        /// The reasons that hold at every worker.
+        /// The reasons that apply whichever worker is chosen.
         1, V9 => pub holds: Vec<TaskHold>,
         /// All workers by their reasons, as if the task had no hold.
         2, V9 => pub workers: Vec<WorkerGroup>,
@@ -41,7 +41,7 @@ numbered! {
         /// The reason.
         pub code: HoldCode,
     } and {
-        /// Its end.
+        /// The events that will end it.
         1, V9 => pub end: WaitEnd,
     }
 }
@@ -61,8 +61,9 @@ numbered! {
         3, V9 => pub slots: u64,
         /// The labels of the task that all of them lack.
         4, V9 => pub missing_labels: BTreeMap<String, String>,
-        /// The greatest amount of each asked resource at any of them. It is the free amount for [`Unfit::IN_USE`], the
-        /// one that parents leave for [`Unfit::PARENTS`], and otherwise the offered one.
+        /// For each resource that the task asks for, the greatest amount that any of these workers has. For
+        /// [`Unfit::IN_USE`], this is the free amount. For [`Unfit::PARENTS`], it is the amount that is not held by
+        /// tasks that wait for their children. Otherwise it is the amount that the worker offers.
         5, V9 => pub most: Resources,
     }
 }
@@ -119,11 +120,11 @@ pub struct HoldCode(u16);
 impl HoldCode {
     /// The task waits for its start, or for other tasks.
     pub const PLAN: Self = Self(1);
-    /// It waits for an operator, because a lost cluster may have run it.
+    /// It waits for an operator, because the original cluster may have run it before a restore or a recovery.
     pub const IN_DOUBT: Self = Self(2);
     /// It sleeps until one of its steps has ended.
     pub const SLEEP: Self = Self(3);
-    /// It waits for the permits of its limits, or for its key.
+    /// It waits for the permits of its limits, or for another task with the same `one_per` key.
     pub const PERMIT: Self = Self(4);
     /// Its job lets no further member start.
     pub const JOB: Self = Self(5);
@@ -139,9 +140,9 @@ impl HoldCode {
     pub const STARTING: Self = Self(10);
     /// Workers have died while they ran it, so it waits for a worker on which nothing else starts.
     pub const SUSPECT: Self = Self(11);
-    /// Its job keeps its remaining places for larger members.
+    /// Its job may start only a few more members, and reserves that capacity for members that need more resources.
     pub const JOB_KEPT: Self = Self(12);
-    /// The prefix of its kind has taken too much beyond its quota.
+    /// The prefix of its kind is so far over its quota that its tasks get no attempts.
     pub const QUOTA: Self = Self(13);
 }
 
@@ -163,7 +164,7 @@ impl Unfit {
     pub const DRAINED: Self = Self(100);
     /// It has a session, but the master cannot reach it.
     pub const UNREACHABLE: Self = Self(101);
-    /// It has handed an attempt back, and gets none until its next report.
+    /// It has returned an attempt without starting it, and gets none until its next report.
     pub const HANDED_BACK: Self = Self(102);
     /// Its slots for this kind are taken.
     pub const SLOTS_TAKEN: Self = Self(103);
@@ -172,9 +173,10 @@ impl Unfit {
     /// It keeps losing contact with the master, so it gets only tasks that no other worker can run.
     pub const FLAPPING: Self = Self(105);
 
-    /// Its free slots are lent to deeper tasks.
+    /// Its free slots belong to tasks that wait for their children. Only tasks with more ancestors than those parents,
+    /// such as their children, may use them.
     pub const DEPTH: Self = Self(110);
-    /// Waiting parents hold the resources.
+    /// Tasks that wait for their children hold the resources.
     pub const PARENTS: Self = Self(111);
 
     /// Attempts hold the resources.
@@ -182,8 +184,8 @@ impl Unfit {
     /// The resources are free, but reserved for another task.
     pub const EARMARKED: Self = Self(121);
     /// Like `EARMARKED`, but the task could start if it had a time limit that ends before the other task needs the
-    /// resources. The end of the reason has the latest start of the other task. If that is unknown, any limit is
-    /// enough.
+    /// resources. The time in its `WaitEnd` is the latest time at which the other task will start. If that is unknown,
+    /// any limit is enough.
     pub const NO_TIME_LIMIT: Self = Self(122);
 
     /// This task has failed there, and waits for another worker or GPU.
@@ -193,7 +195,8 @@ impl Unfit {
     /// The worker has declined this task, which waits for another worker.
     pub const DECLINED: Self = Self(132);
 
-    /// Returns true if the worker never gets the task while its offer stays.
+    /// Returns true if the worker never gets the task, unless it changes its offer: its kinds, labels, resources or
+    /// slots.
     #[must_use]
     pub fn is_never(self) -> bool {
         self.0 < Self::DRAINED.0
@@ -210,7 +213,8 @@ impl Unfit {
         Self::ZERO_SLOTS.unless(offer.capacity() > 0)
     }
 
-    /// Applies all rules that need only the offer. It also shows the resources of waiting parents.
+    /// Applies all rules that need only the worker's offer. These include the rule for the resources that waiting
+    /// parents hold, because the offer reports them.
     ///
     /// # Errors
     ///
@@ -243,7 +247,8 @@ impl TaskWait {
     /// The greatest number of tasks in one query. The master looks at all workers for each of them.
     pub const MAX_TASKS: usize = 16;
 
-    /// Judges workers without a master. Each comes with its offer, and with true if it is drained.
+    /// Groups the workers by the reasons that are known without a master. Each comes with its offer, and with true if
+    /// it is drained.
     #[must_use]
     pub fn from_offers<'a>(
         task: TaskId,
@@ -327,7 +332,7 @@ impl WaitEnd {
         Self { time: time.into(), ..Self::new() }
     }
 
-    /// Sets the time of the end.
+    /// Sets the time at which the reason lapses if its tasks have not ended by then. It replaces any earlier value.
     #[must_use]
     pub fn or_at(self, time: Option<ClusterTime>) -> Self {
         Self { time, ..self }

@@ -11,7 +11,7 @@
 //! | `features` | plans, limits, jobs, steps and others, which report to `life` |
 //! | `archive` | the finished tasks that have moved to disk |
 //! | `views` | the answers to queries |
-//! | `accounts` | the sizes, the hashes and the snapshot image of all that |
+//! | `accounts` | the sizes, the hashes and the snapshot image of all these tables |
 
 mod accounts;
 pub(super) mod archive;
@@ -94,6 +94,7 @@ pub struct Tasks {
     version: Version,
     /// The quotas of prefixes, which decide whose dead tasks are evicted first.
     prefix_quotas: PrefixBytes,
+    /// The tasks that the current entry has finished, for the task history.
     endings: Endings,
     // The tables of the features.
     plans: Plans,
@@ -113,6 +114,7 @@ pub struct Tasks {
     jobs: Jobs,
     workflows: Workflows,
     archive: Archive,
+    /// The size of the data that belongs to a task but is stored outside its record, such as steps and checkpoints.
     attachments: Table<AttachmentSize>,
 }
 
@@ -137,7 +139,8 @@ impl Tasks {
         self.records.get(&id).map(|stored| stored.record().state().clone())
     }
 
-    /// Moves the last used task id to a greater number, so that the ids between them are never used.
+    /// Skips task ids, so that they are never used. `beyond` gets the last used id, and returns the greater id that
+    /// replaces it.
     pub(crate) fn pass_over(&mut self, beyond: impl Fn(TaskId) -> TaskId) {
         self.records.advance_to(beyond(self.records.last_id()));
     }

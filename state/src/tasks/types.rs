@@ -86,7 +86,7 @@ pub enum Outcome {
     Done {
         /// The result.
         output: Bytes,
-        /// Changes that are applied in the step that records the result, and only then. If one is refused, the task
+        /// Changes that are applied by the command that records the result, and only then. If one is refused, the task
         /// fails without a retry.
         effects: Vec<TaskEffect>,
     },

@@ -1,7 +1,7 @@
 //! Access lists of keys, and the callers that they are checked against.
 //!
-//! A list applies to its own key only. Children do not inherit it. Plain reads and writes of keys have no identity, so
-//! they may do what the list allows to anyone.
+//! A list applies to its own key only. Children do not inherit it. Reads and writes through the ordinary key API, which
+//! does not use the tree, have no identity, so they may do what the list allows to anyone.
 
 use core::net::IpAddr;
 use std::ops::BitOr;
@@ -29,8 +29,9 @@ pub enum Principal {
     Anyone,
     /// Callers that know the password of a user. The text is `user:base64(sha1(user:password))`.
     ///
-    /// Programs match on these variants, so there can be no further ones. A user of SASL is `:sasl:NAME`, and the owner
-    /// of a certificate `:x509:SUBJECT`. No password gives such a string.
+    /// This variant also holds two other kinds of identity, because programs match on this enum and a new variant would
+    /// break them. A user of SASL is `:sasl:NAME`, and the owner of a certificate `:x509:SUBJECT`. No password gives
+    /// such a string.
     Digest(String),
     /// Callers from the addresses of a [`Network`], in the spelling in which it was given.
     Network(String),
@@ -154,8 +155,8 @@ impl FromStr for Network {
         let address: IpAddr = address.parse().map_err(|_| wrong())?;
         let all: u32 = if address.is_ipv4() { 32 } else { 128 };
         let length = length.map_or(Ok(all), str::parse).map_err(|_| wrong())?;
-        let free = all.checked_sub(length).ok_or_else(wrong)?;
-        Ok(Self { address: bits(address), mask: u128::MAX.checked_shl(free).unwrap_or(0) })
+        let host_bits = all.checked_sub(length).ok_or_else(wrong)?;
+        Ok(Self { address: bits(address), mask: u128::MAX.checked_shl(host_bits).unwrap_or(0) })
     }
 }
 

@@ -58,7 +58,8 @@ impl State {
         }
     }
 
-    /// Opens a session, or resumes one. Either way the connection gets its own revision.
+    /// Opens a session, or resumes one. Either way the connection gets its own revision, which distinguishes it from
+    /// the earlier connections of the session.
     fn connect(&mut self, connect: &Connect, changes: &mut Vec<ClusterChange>) -> Result<Connection, Refused> {
         let about = About { label: connect.label.clone(), ..About::default() };
         let opening = OpenSession { ttl: connect.ttl, about };
@@ -106,6 +107,7 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let limits = TreeLimits::of(self.version);
         let transact = |steps: &Vec<TreeStep>| {
+            // An empty transaction is a read point: the gateway gets a copy of the tree as it is between two writes.
             if let Some(connection) = batch.connection.filter(|_| steps.is_empty()) {
                 let tree = Box::new(Tree::new(self.keys.clone(), self.passwords.clone(), *step.revision));
                 step.changes.push(ClusterChange::Tree(TreeChange::ReadPoint { connection, tree }));

@@ -21,7 +21,7 @@ pub struct Passwords {
 pub(crate) struct Password {
     /// Only the hash is stored, so a backup gives no access to sessions.
     pub(super) hash: TokenHash,
-    /// The revision at which the password was last shown.
+    /// The revision at which the session was last opened or resumed. It identifies the current connection.
     pub(super) since: Revision,
 }
 

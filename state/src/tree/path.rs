@@ -5,6 +5,7 @@
 /// U+FFEF.
 #[must_use]
 pub fn is_name(name: &str) -> bool {
+    // The gap between the first two ranges is the slash.
     let is_allowed =
         |letter: char| matches!(letter, ' '..='.' | '0'..='~' | '\u{a0}'..='\u{d7ff}' | '\u{f900}'..='\u{ffef}');
     !matches!(name, "" | "." | "..") && name.chars().all(is_allowed)
@@ -16,8 +17,8 @@ pub fn is_path(key: &str) -> bool {
     key.is_empty() || key.split('/').all(is_name)
 }
 
-/// Returns true for the keys in which Tenure itself stores the checkpoints, progress and output of tasks. The access list
-/// of the root does not apply to them.
+/// Returns true for the keys in which Tenure itself stores the checkpoints, progress and output of tasks. The access
+/// list of the root does not apply to them.
 #[must_use]
 pub fn is_own(key: &str) -> bool {
     key.starts_with("tenure.") || key.starts_with("tenure/")

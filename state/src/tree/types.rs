@@ -83,7 +83,7 @@ pub enum TreeStep {
         /// Appends ten digits to the key: the number of children that were ever created in its parent.
         is_numbered: bool,
     },
-    /// Sets the value of a key that exists. Its owner and its life stay as they are.
+    /// Sets the value of a key that exists. Its owning session and its `Life` stay as they are.
     Set {
         /// The key.
         key: String,
@@ -186,7 +186,7 @@ pub enum TreeFault {
     /// An access list does not allow it.
     #[error("an access list does not allow it")]
     Forbidden,
-    /// The key is no path or the root, or the life is too short or too long.
+    /// The key is not a valid path or is the root, or its time to live is too short or too long.
     #[error("the key is not a valid path, or its time to live is not valid")]
     Invalid,
     /// The key, the value or the access list is too large.
@@ -203,7 +203,8 @@ pub enum TreeFault {
     OwnsTooMuch,
 }
 
-/// The history and the size of a path. A directory has zeros for its own history.
+/// The history and the size of a path. A *directory*, which is a path that exists only because keys lie below it, has
+/// zeros for its own history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Stat {
     /// The revision that created the key.
@@ -212,7 +213,7 @@ pub struct Stat {
     pub modified: Revision,
     /// The revision that last created or removed a child, and at first the one that created the key.
     pub children_modified: Revision,
-    /// The date of the creation. Zero for a key that is older than the root.
+    /// The date of the creation. Zero for a key that was created before the cluster first used the tree.
     pub created_at: UnixTime,
     /// The date at which the value was last set.
     pub modified_at: UnixTime,
@@ -265,7 +266,8 @@ pub struct TreeImport {
     pub above: Revision,
     /// The sender's wall clock.
     pub date: UnixTime,
-    /// The keys. Children must come before their parent, because each new child is counted by a parent that exists.
+    /// The keys. Children must come before their parent. Otherwise, each child would increase the counters that were
+    /// imported with the parent.
     pub keys: Vec<ImportedKey>,
 }
 
@@ -399,7 +401,8 @@ impl TreeResults {
     }
 }
 
-/// The key counts twice, because a step can also turn its parent from a directory into a key.
+/// Returns an upper bound of the encoded size of a step, in bytes. The key counts twice, because a step can also turn
+/// its parent from a directory into a key.
 fn size(key: &str, value: Option<&Bytes>, access: &AccessList) -> usize {
     STEP_BYTES + 2 * key.len() + value.map_or(0, Bytes::len) + access.size()
 }

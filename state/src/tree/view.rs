@@ -1,4 +1,6 @@
 //! A copy of the tree at one revision, for reading.
+//!
+//! A *directory* is a path that is no key itself, and exists only because keys lie below it.
 
 use std::hash::{Hash, Hasher};
 
@@ -59,7 +61,7 @@ impl Tree {
     }
 
     /// Returns true if [`Stat::children_modified`] of this path shows every change of its children. That is not so for
-    /// a directory, or for a key that was last written before the root was created.
+    /// a directory, or for a key that was last written before the cluster first used the tree.
     #[must_use]
     pub fn counts_children(&self, key: &str) -> bool {
         self.keys.counts_children(key)

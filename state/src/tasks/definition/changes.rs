@@ -129,8 +129,8 @@ impl TaskChanges {
             task.choose(|chosen| *chosen = self.policy.or(chosen));
         }
         task.spec.priority = self.priority.unwrap_or(task.spec.priority);
-        change_texts(&mut task.spec.needs, &self.needs);
-        change_texts(&mut task.options.headers, &self.headers);
+        apply_map_changes(&mut task.spec.needs, &self.needs);
+        apply_map_changes(&mut task.options.headers, &self.headers);
         if let Some(tenant) = &self.tenant {
             task.options.tenant = (!tenant.is_empty()).then(|| tenant.clone());
         }
@@ -139,7 +139,8 @@ impl TaskChanges {
         }
     }
 
-    /// Refuses changes that are larger than needed to replace all labels, headers and resources of a task.
+    /// Refuses changes with more entries than it takes to replace all labels, headers and resources of a task. That is
+    /// twice the limit for a task: one entry removes each old name, and one sets each new name.
     pub(in crate::tasks) fn check(&self) -> Result<(), Refused> {
         self.check_known()?;
         self.policy.check()?;
@@ -155,7 +156,8 @@ impl TaskChanges {
     }
 }
 
-fn change_texts(texts: &mut BTreeMap<String, String>, changes: &BTreeMap<String, Option<String>>) {
+/// Applies changes to the labels or the headers of a task. A change of `None` removes the entry.
+fn apply_map_changes(texts: &mut BTreeMap<String, String>, changes: &BTreeMap<String, Option<String>>) {
     for (name, text) in changes {
         match text {
             Some(text) => texts.insert(name.clone(), text.clone()),

@@ -5,7 +5,7 @@ use std::ops::{BitAnd, BitOr, Sub};
 
 use serde::{Deserialize, Serialize};
 
-/// Some GPUs of one worker, by their positions.
+/// Some GPUs of one worker, as a bit mask: bit `n` stands for the GPU at position `n` of the worker's list.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct GpuSet(u64);
 
@@ -77,7 +77,8 @@ impl Sub for GpuSet {
 }
 
 impl GpuOffer {
-    /// Returns `None` if there are no GPUs, or too many for a set.
+    /// Creates the offer of a worker whose GPUs have these ids. Returns `None` if there are no GPUs, or too many for a
+    /// set.
     pub fn new(ids: &[String], taken: GpuSet) -> Option<Box<Self>> {
         let numbers = ids.iter().map(|id| id.parse().ok()).collect::<Option<_>>().unwrap_or_default();
         let all = (0..ids.len()).collect();

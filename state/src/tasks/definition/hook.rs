@@ -18,7 +18,7 @@ use crate::{Options, Refusal, RefusalCode, Refused, TaskDefinition, TaskPlan};
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Hook {
-    /// The task. It has no idempotency key, and its plan has only limits.
+    /// The task. It has no idempotency key, and its plan may name limits, but no times and no dependencies.
     pub task: TaskDefinition,
 }
 
@@ -54,7 +54,8 @@ numbered! {
 }
 
 impl Hook {
-    /// The greatest size of a hook, in bytes. It is small, because its tasks may exceed the quota.
+    /// The greatest size of a hook, in bytes. It is small, because the state submits the task of a hook even if that
+    /// exceeds the quota.
     pub const MAX_SIZE: usize = 8 * 1024;
 
     /// Returns an upper bound of the encoded size, in bytes.
@@ -74,6 +75,7 @@ impl Hook {
         require(options.on_failure.is_none(), RefusalCode::NESTED_HOOK, 0)?;
         self.task.check()?;
         check_size(self.size(), Self::MAX_SIZE)?;
+        // Apart from a trace, the task may only have the options that are the same in every run (see `owners`).
         let is_plain = spec.once_key.is_none()
             && *plan == TaskPlan { limits: plan.limits.clone(), ..TaskPlan::default() }
             && *options == Options { trace: options.trace.clone(), ..options.clone().up_to(OptionOwner::Template) };
@@ -91,7 +93,8 @@ impl PackedHook {
     /// Decodes the hook. Returns `None` for bytes that the state refuses.
     #[must_use]
     pub fn unpack(&self) -> Option<Hook> {
-        // In an answer, hidden names may be longer than the real ones.
+        // The limit is doubled for answers in which names were redacted, because a placeholder may be longer than the
+        // name that it replaces.
         wire::decode(&self.0, 2 * Hook::MAX_SIZE).ok()
     }
 
@@ -116,7 +119,7 @@ impl From<TaskDefinition> for PackedHook {
 }
 
 impl FailureNotice {
-    /// Returns the name of the schedule or the job.
+    /// Returns the name of the schedule or the job. Returns nothing if the hook belongs to a single task.
     pub fn names(&self) -> impl Iterator<Item = &String> {
         self.schedule.iter().chain(&self.job)
     }

@@ -25,6 +25,8 @@ impl TaskDefinition {
     pub fn chosen_key(&self) -> Option<&str> {
         let Self { spec, options, .. } = self;
         let key = self.key_of_work()?;
+        // Tenure generates the keys of children and undo tasks, the random keys of clients, and the keys that name a
+        // session, a schedule or a replayed task.
         let is_generated = options.is_child
             || options.undoes_step
             || is_drawn_key(key, &spec.kind)
@@ -63,6 +65,8 @@ pub(crate) fn is_drawn_key(key: &str, kind: &str) -> bool {
 /// The part of an idempotency key between the kind and the id of the dead task.
 pub(crate) const REPLAY: &str = "/replay/";
 
+/// The end of a schedule's `one_per` key, after the name of the schedule.
 pub(crate) const OVERLAP: &str = "/schedule";
 
+/// The beginning of the idempotency key of a schedule's run.
 pub(crate) const SCHEDULE: &str = "schedule/";

@@ -9,16 +9,17 @@ use super::Options;
 /// The thing to which an option belongs, from the longest-lived to the shortest-lived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum OptionOwner {
-    /// The template, which is the same whenever the task runs. A hook can have such an option.
+    /// The template: a definition from which any number of tasks can be submitted, such as the task of a hook.
     Template,
-    /// The piece of work. Each replay and retry keeps the option.
+    /// The piece of work, which is a task together with its replays and retries. Each replay and retry keeps the
+    /// option.
     Work,
     /// The submission. A retry of a job keeps the option, because the job is still the same submission, but a replay
     /// does not.
     Submission,
     /// This one task.
     Task,
-    /// The state. A submission with the option is refused.
+    /// The replicated state, which alone sets the option. A submission with the option is refused.
     State,
 }
 

@@ -32,7 +32,7 @@ enum OptionEntry {
     AttachedTo(SessionId),
     ReplayOf(TaskId),
     TraceState(String),
-    /// All other options.
+    /// All other options, in the encoding of the macro `numbered!`, which identifies each field by a number.
     Numbered(Box<Options>),
 }
 
@@ -89,7 +89,7 @@ impl PackedOptions {
         self.numbered().and_then(|options| options.schedule.as_deref()).or_else(|| schedule_of(once_key?))
     }
 
-    /// Returns true if there are none.
+    /// Returns true if no option is set.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -261,14 +261,16 @@ impl PackedOptions {
                 OptionEntry::Numbered(options) => options.check()?,
             }
         }
+        // An option is misplaced if it is inside `Numbered` although it has its own variant. Packing would move it out.
         let is_misplaced = self.numbered().is_some_and(|rest| Self::from(rest.clone()).numbered() != Some(rest));
+        // `or` keeps only the first entry of each variant, so it changes a list in which a variant is repeated.
         if is_misplaced || Self::default().or(self.clone()) != *self || self.tenant() == Some("") {
             return Err(Refused::Invalid("a task has each option once, and a tenant has a name".into()));
         }
         Ok(())
     }
 
-    /// Appends the entries of the variants that this list lacks.
+    /// Appends each entry of `other` whose variant this list lacks.
     pub(crate) fn or(mut self, other: Self) -> Self {
         for entry in other.0 {
             if !self.0.iter().any(|known| discriminant(known) == discriminant(&entry)) {

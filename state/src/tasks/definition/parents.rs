@@ -4,6 +4,10 @@
 //! never find a slot. So a worker's slots are counted for each depth separately while parents wait there: the parents
 //! have depth 0, and their children, with depth 1, can still start (D40 in `docs/internals/rules.md`).
 //!
+//! A parent that waits *lends* its slot and its CPUs, which means that other tasks may use them meanwhile. It keeps its
+//! other resources, such as memory and GPUs. A worker describes these conditions to the master in its *offer*
+//! (`WorkerOffer`), which lists the work that it accepts.
+//!
 //! # Invariants
 //!
 //! * A recorded parent is an attempt that this cluster has granted. If a submission names any other parent, the parent
@@ -26,7 +30,8 @@ pub struct Parent {
     pub fence: Fence,
 }
 
-/// The number of ancestors of a task, up to [`Depth::MAX`]. A task that waits for it counts as its parent, too.
+/// The number of ancestors of a task, up to [`Depth::MAX`]. If task A waits for task B, A counts as a parent of B, even
+/// if it has not submitted B.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Depth(u8);
@@ -34,9 +39,10 @@ pub struct Depth(u8);
 /// The limits on the tasks that a worker accepts while parents wait there (D40).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Nesting {
-    /// The number of attempts of all depths. It replaces the slots of the offer, which are zero while a worker stops.
+    /// The maximum number of attempts of all depths together. The master uses it instead of the offer's own `slots`,
+    /// which are zero while a worker stops.
     pub slots: u32,
-    /// The number of attempts of each depth but [`Depth::MAX`], including those that wait.
+    /// The maximum number of attempts of one depth, including those that wait. It does not apply to [`Depth::MAX`].
     pub per_depth: u32,
     /// The lowest depth that the worker accepts.
     pub min_depth: Depth,
@@ -55,7 +61,8 @@ pub struct KeeperRoom {
     /// The number of resource holders, if none has started or ended for a long time. The master may learn of a change
     /// before it gets the next offer.
     pub stalled: Option<u32>,
-    /// True if the stall has lasted so long that resource holders lend to their own depth, too.
+    /// True if the stall has lasted so long that resource holders lend their slots and CPUs to tasks of their own
+    /// depth, too.
     pub is_overdue: bool,
 }
 
@@ -152,9 +159,11 @@ impl Tasks {
             self.records.get(&parent.task)
         });
         let recurs = ancestors.clone().take(CYCLE_MAX).any(|stored| stored.record().spec().kind == kind);
-        let ended = depth.0.min(if recurs { ENDED_RECURRING_MAX } else { ENDED_MAX });
-        let open = ancestors.take(usize::from(depth.0 - ended)).take_while(|stored| !stored.stage().is_final());
-        Some(open.fold(Depth(ended), |depth, _| depth.below()))
+        // Start from the capped depth, and add one for each ancestor below the nearest finished one. The result never
+        // exceeds the uncapped depth.
+        let capped = depth.0.min(if recurs { ENDED_RECURRING_MAX } else { ENDED_MAX });
+        let unfinished = ancestors.take(usize::from(depth.0 - capped)).take_while(|stored| !stored.stage().is_final());
+        Some(unfinished.fold(Depth(capped), |depth, _| depth.below()))
     }
 }
 

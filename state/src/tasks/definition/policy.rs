@@ -1,9 +1,9 @@
 //! The policy for the attempts of a task: its retries, the delays between them, and its time limit.
 //!
 //! Each value comes from the submitter if it has chosen one, otherwise from the worker's defaults, and otherwise from
-//! the standard. But a [`TaskSpec`] has no way to say "not chosen". So a value there counts as chosen if it differs
-//! from the standard value, or if [`Options::chosen`] repeats it. For example, `retries: 5` needs no option, but an
-//! explicit `retries: 3` does, because 3 is the standard.
+//! the *standard*, which is the value that `TaskSpec::new` sets. But a [`TaskSpec`] has no way to say "not chosen". So
+//! a value there counts as chosen if it differs from the standard value, or if [`Options::chosen`] repeats it. For
+//! example, `retries: 5` needs no option, but an explicit `retries: 3` does, because 3 is the standard.
 
 use std::time::Duration;
 
@@ -68,6 +68,7 @@ impl AttemptPolicy {
     pub fn of(spec: &TaskSpec, options: &Options) -> Self {
         let chosen = PolicyChoices::of_submitter(spec, options);
         let mut defaults = options.defaults.as_deref().cloned().unwrap_or_default();
+        // `is_patient` marks the undo task of a step, which retries for much longer unless its retries were chosen.
         if options.is_patient && chosen.retries.or(defaults.retries).is_none() {
             defaults.retries = Some(PATIENT_RETRIES);
             defaults.backoff_max.get_or_insert(PATIENT_BACKOFF_MAX.max(defaults.backoff.unwrap_or_default()));
@@ -129,6 +130,7 @@ impl PolicyChoices {
         }
     }
 
+    /// Returns the values that the submitter has chosen, by the rule in the module comment.
     fn of_submitter(spec: &TaskSpec, options: &Options) -> Self {
         let (stored, standard) = (options.chosen.as_deref().cloned().unwrap_or_default(), TaskSpec::new("", ""));
         Self {

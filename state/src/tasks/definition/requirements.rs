@@ -2,6 +2,10 @@
 //!
 //! Waiting tasks with equal requirements share a queue. The queues are sorted by their requirements, so the master can
 //! find the queues that a worker could serve without visiting all of them.
+//!
+//! A worker's *offer* lists its task kinds, its labels and its resources. With few queues, the master simply visits all
+//! of them. With many, it derives *prefixes* from the offers, each of which is a kind and a first label, and visits
+//! only the queues whose requirements begin with one of them. Some functions call a prefix a *beginning*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -155,6 +159,8 @@ impl Requirements {
     pub fn searched<'a>(len: usize, seek: impl Fn(Self) -> Option<&'a Self>) -> impl Iterator<Item = &'a Self> {
         let first = if len > Self::VISITED_MAX { seek(Self::default()) } else { None };
         std::iter::successors(first, move |requirements| {
+            // A value with a NUL appended is the smallest string after that value, so the search skips all other
+            // entries with this label. After an entry without labels, the empty label sorts before every real one.
             let next_label =
                 requirements.labels.first_key_value().map(|(name, value)| (name.clone(), format!("{value}\0")));
             seek(Self {
@@ -204,24 +210,26 @@ impl Requirements {
     ) -> Vec<T> {
         let (mut visited, mut first) = (Vec::new(), Self::first_with(beginning));
         while let Some(requirements) = Self::take_short_runs(list(first), beginning, &mut visited) {
-            let all = Self { tenant: String::new(), job: None, ..requirements.clone() };
-            let begin = Self { tenant: tenant.to_owned(), ..all.clone() };
-            let later = list(begin.clone()).take_while(|(requirements, _)| requirements.is_like(&all));
-            let earlier = list(all.clone()).take_while(|(requirements, _)| **requirements < begin);
+            // `requirements` is part of a long run of entries that are alike. Visit that run from `tenant` to its end,
+            // and then from its start up to `tenant`.
+            let run_start = Self { tenant: String::new(), job: None, ..requirements.clone() };
+            let begin = Self { tenant: tenant.to_owned(), ..run_start.clone() };
+            let later = list(begin.clone()).take_while(|(requirements, _)| requirements.is_like(&run_start));
+            let earlier = list(run_start.clone()).take_while(|(requirements, _)| **requirements < begin);
             let (mut tenants, mut last) = (0, None);
-            let is_near = |&(requirements, _): &(&'a Self, T)| {
+            let is_within_limit = |&(requirements, _): &(&'a Self, T)| {
                 tenants += usize::from(last.replace(&requirements.tenant) != Some(&requirements.tenant));
                 tenants <= Self::TENANTS_VISITED
             };
-            visited.extend(later.chain(earlier).take_while(is_near).map(|(_, entry)| entry));
-            // No tenant has such a long name, so this is after all of them.
-            first = Self { tenant: char::MAX.to_string().repeat(MAX_KIND), ..all };
+            visited.extend(later.chain(earlier).take_while(is_within_limit).map(|(_, entry)| entry));
+            // No tenant has such a long name, so the search continues after the whole run.
+            first = Self { tenant: char::MAX.to_string().repeat(MAX_KIND), ..run_start };
         }
         visited
     }
 
-    /// Collects the entries with this prefix. If it meets a long run of requirements that are alike, it stops and
-    /// returns one of them.
+    /// Collects the entries with this prefix. If it meets a run of `TENANTS_VISITED` consecutive entries that are
+    /// alike, it leaves that run out of `taken`, stops, and returns the requirements of one entry in the run.
     fn take_short_runs<'a, T>(
         list: impl Iterator<Item = (&'a Self, T)>,
         beginning: RequirementsPrefix<'_>,

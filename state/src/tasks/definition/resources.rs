@@ -83,16 +83,17 @@ impl Resources {
 
     /// Returns the amounts that a task gets if it asks for these.
     ///
-    /// Each size has its own queue, so computed memory is rounded up by at most an eighth. Sizes that people type stay
-    /// as they are: whole GiB, and bytes or MiB with two significant digits.
+    /// Tasks with different amounts wait in different queues. To keep the queues few, an amount of memory that a
+    /// program has computed is rounded up, by at most an eighth. Sizes that people type stay as they are: whole GiB,
+    /// and bytes or MiB with two significant digits.
     #[must_use]
     pub fn rounded(&self) -> Self {
         let memory = self.memory.min(Self::MAX_AMOUNT);
-        let is_short = |number: u64| number.is_multiple_of(10_u64.pow(number.ilog10().saturating_sub(1)));
-        let is_typed = memory.is_multiple_of(1 << 30)
-            || is_short(memory)
-            || (memory.is_multiple_of(1 << 20) && is_short(memory >> 20));
-        let step = if is_typed { 1 } else { 1 << memory.ilog2().saturating_sub(3) };
+        let has_two_digits = |number: u64| number.is_multiple_of(10_u64.pow(number.ilog10().saturating_sub(1)));
+        let is_round = memory.is_multiple_of(1 << 30)
+            || has_two_digits(memory)
+            || (memory.is_multiple_of(1 << 20) && has_two_digits(memory >> 20));
+        let step = if is_round { 1 } else { 1 << memory.ilog2().saturating_sub(3) };
         Self { memory: memory.next_multiple_of(step), ..self.clone() }
     }
 

@@ -31,9 +31,9 @@ impl Operation {
             return;
         }
         if let Some(submission) = self.submission() {
-            let named = |place: u32| {
-                let options = submission.options.get(&place).map(PackedOptions::unpack).unwrap_or_default();
-                (place, PackedOptions::from(Options { submitter: submitter(), ..options }))
+            let named = |index: u32| {
+                let options = submission.options.get(&index).map(PackedOptions::unpack).unwrap_or_default();
+                (index, PackedOptions::from(Options { submitter: submitter(), ..options }))
             };
             let options = (0..).take(count).map(named).collect();
             *self = Self::SubmitWith { tasks: submission.tasks.to_vec(), plans: submission.plans.clone(), options };

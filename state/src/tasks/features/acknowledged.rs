@@ -7,6 +7,8 @@
 //! The idempotency key of an evicted record stays for a while, as a **spent key**. A duplicate of the submission may
 //! still be in flight, for example at a frozen node, and must not record the task again.
 //!
+//! A record is *pinned* while another task depends on it. A pinned record is not evicted, even if it is acknowledged.
+//!
 //! # Invariants
 //!
 //! * Only acknowledged records are evicted during their retention period: the oldest first, and dead tasks last (D22 in
@@ -55,8 +57,8 @@ impl EvictionRank {
         if stage.is_dead() { Self::Dead } else { Self::Settled }
     }
 
-    /// Returns the total size of all data above which records of this rank are evicted, in bytes. While the data takes
-    /// at most half of the quota, no request is refused for its share of the quota.
+    /// Returns the total size of all data above which records of this rank are evicted, in bytes. Eviction starts at
+    /// half of the quota, because below that no request is refused for exceeding its share of the quota.
     fn threshold(self, quota: Quota) -> u64 {
         match self {
             Self::Settled => quota.0 / 2,

@@ -3,10 +3,10 @@
 //! For example, a task that imports a file returns its result and adds 1 to the counter `imported`.
 //!
 //! An attempt reports its effects with its result, and both are accepted if the fencing token is the task's current one
-//! (F13 in `docs/internals/rules.md`). The effects are applied in the step that records the result. That happens at
-//! most once per task, so the effects are applied once even if several attempts ran to completion. If one effect is
-//! refused, none is applied and the task fails without a retry, because another attempt would produce the same effects
-//! (F9). A task with steps pauses instead (W10).
+//! (F13 in `docs/internals/rules.md`). The effects are applied by the same command that records the result. That
+//! happens at most once per task, so the effects are applied once even if several attempts ran to completion. If one
+//! effect is refused, none is applied and the task fails without a retry, because another attempt would produce the
+//! same effects (F9). A task with steps pauses instead (W10).
 //!
 //! # Invariants
 //!
@@ -129,12 +129,12 @@ impl Metadata<'_> {
         if effects.is_empty() {
             return Ok(());
         }
-        // Copies are cheap. They replace the originals if no effect is refused.
+        // The effects are applied to copies, which are cheap. The copies replace the originals if no effect is refused.
         let (mut keys, mut counters) = (self.keys.clone(), self.counters.clone());
         let (revision, mut changes) = (step.upcoming(), Vec::new());
         for effect in effects {
             let limit = self.quota.left(self.others + counters.bytes());
-            // Only the conditions of transactions depend on the version, and effects have none.
+            // Any version will do: it only matters for the conditions of transactions, and effects have no conditions.
             let (clients, rights, version) = (self.clients, self.rights, Version::FIRST);
             let context = WriteContext { time: step.time, limit, ceilings: Ceilings::NONE, clients, rights, version };
             match effect {
@@ -155,7 +155,8 @@ impl Metadata<'_> {
                 }
             }
         }
-        // The record of the result changes too, so everything is under this revision.
+        // `grant` takes the upcoming revision, which the effects have used above. The record of the result changes too,
+        // so everything is under this revision.
         step.grant();
         (*self.keys, *self.counters) = (keys, counters);
         step.changes.append(&mut changes);

@@ -1,5 +1,8 @@
 //! The ids of the [erased](crate::erasure) tasks.
 //!
+//! To erase a task is to delete its data on request. The state keeps only the id, in a list of ranges of consecutive
+//! ids.
+//!
 //! # Invariants
 //!
 //! * An erased task has no record, and its id is never used again (D48 in `docs/internals/rules.md`).
@@ -37,16 +40,19 @@ impl Tasks {
     pub(crate) fn erase(&mut self, tasks: &[TaskId]) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
         let used = TaskId(1)..=self.records.last_id();
+        // Uploads take their ids from the same counter as tasks.
         let is_task = |id: &TaskId| used.contains(id) && !self.uploads.has(*id);
         let known: BTreeSet<TaskId> = tasks.iter().copied().filter(is_task).collect();
         self.remove_unpinned(known.iter().copied().filter(|id| !self.awaits_undo(*id)).collect());
-        let (gone, kept): (Vec<_>, Vec<_>) = known.into_iter().partition(|&id| {
+        // This removes the records while it sorts the ids. A task without a record counts as erased, unless it is in
+        // the archive.
+        let (erased, kept): (Vec<_>, Vec<_>) = known.into_iter().partition(|&id| {
             !self.is_archived(id)
                 && !self.awaits_undo(id)
                 && self.stage(id).is_none_or(|stage| stage.is_final() && self.remove(id, Removal::Erase).is_some())
         });
-        let answer = Erased { kept, ..Erased::new(gone.len() as u64) };
-        self.erased.push_all(&gone);
+        let answer = Erased { kept, ..Erased::new(erased.len() as u64) };
+        self.erased.push_all(&erased);
         Ok(Answer::Erased(Box::new(answer)))
     }
 
@@ -80,6 +86,7 @@ impl State {
         self.tasks.erased.count()
     }
 
+    /// Returns one page of the erased ranges, for a reader that has already read `after` ranges.
     pub(crate) fn erasures(&self, after: u64) -> Erasures {
         let page = self.tasks.erased.ranges.range(after..).take(MAX_PAGE);
         Erasures { ranges: page.map(|(_, &IdRange(first, last))| (first, last)).collect(), ..Erasures::new(self.time) }

@@ -1,8 +1,9 @@
 //! Failure hooks: tasks that the state submits when a task, a run of a schedule or a job has failed.
 //!
 //! Suppose that a task `import` has the hook `alert`. When `import` fails permanently, the state submits `alert`, with
-//! a small notice of the failure as an option. That task pins the record of the dead task, so that its worker can read
-//! the input and the output with [`Query::FailedTask`](crate::Query::FailedTask).
+//! a small notice of the failure as an option. The task `alert` *pins* the record of `import`, which keeps the record
+//! from being removed, so that the worker of `alert` can read the input and the output with
+//! [`Query::FailedTask`](crate::Query::FailedTask).
 //!
 //! # Invariants
 //!
@@ -39,14 +40,15 @@ pub(in crate::tasks) struct DeadHooks(OrdMap<TaskId, String>);
 pub struct FailedHooks {
     /// The kind.
     pub kind: String,
-    /// Their number among the newest 16,384.
+    /// The number of these tasks. Only the newest 16,384 dead hook tasks of all kinds are counted.
     pub tasks: u64,
     /// The newest one.
     pub example: TaskId,
 }
 
 impl DeadHooks {
-    /// Adds a task to the index, if it is dead and is the hook of another task.
+    /// Adds a task to the index, if it is dead and is the hook of another task. The notice for such a hook names
+    /// neither a schedule nor a job.
     pub(in crate::tasks) fn note(&mut self, task: &Record) {
         if task.state().stage().is_dead() && task.options.hook_for().is_some_and(|it| it.names().next().is_none()) {
             self.0.insert(task.id(), task.spec().kind.clone());
@@ -67,7 +69,7 @@ impl Tasks {
         self.dead_hooks.note(&record);
         let Some(hook) = record.options.on_failure() else { return };
         let task = self.fire(&hook, self.notice_of(dead), step);
-        // A lost cluster may have run the hook for the same failure.
+        // If this cluster was restored or recovered, the original cluster may have run the hook for the same failure.
         if hook.task.spec.delivery == Delivery::AtMostOnce && self.is_inherited(dead) {
             self.mark_in_doubt(task, InDoubtMark::Start);
         }

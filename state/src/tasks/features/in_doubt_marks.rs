@@ -71,7 +71,8 @@ pub(crate) enum InDoubtMark {
     Start,
     /// Its running attempt. Even if that attempt never began, the lost cluster may have run the next one.
     Attempt,
-    /// Its undo records. If such a record runs at most once, the task that it becomes is held.
+    /// Its undo records, which are the stored definitions of the undo tasks that it may still submit. An at-most-once
+    /// undo task is held when it is submitted.
     Undo,
     /// The replay of a finished task, or the retry of a job's member. The new task is held when it is submitted.
     Replay,
@@ -180,6 +181,9 @@ impl Tasks {
         };
         let record = stored.record();
         let is_replayed = mark == InDoubtMark::Replay && self.successor_of(&record).is_some();
+        // The pending undo task of a step is held even if it runs at least once, because the workflow may have
+        // succeeded in the lost cluster. An undo task that sleeps or is paused has begun already, so this does not
+        // apply to it.
         let is_due_undo =
             mark == InDoubtMark::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
         (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(mark)
@@ -218,7 +222,7 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<Answer, Refused> {
         check_size(tasks.len(), MAX_FORGOTTEN)?;
-        let (needs, mut count) = (self.plans.count_needs(), 0);
+        let (dependencies_before, mut count) = (self.plans.count_needs(), 0);
         for &id in tasks {
             if !self.in_doubt.is_held(id) {
                 continue;
@@ -228,7 +232,8 @@ impl Tasks {
                 HeldVerdict::Drop => drop(self.cancel(id, DROPPED, step)?),
             }
             count += 1;
-            if self.plans.has_removed_many(needs) {
+            // Cancelling a task removes dependencies between tasks, and their number measures the work done so far.
+            if self.plans.has_removed_many(dependencies_before) {
                 return Ok(Answer::Purged { count, next: Some(id) });
             }
         }

@@ -87,10 +87,11 @@ impl Lineages {
         let task = record.id();
         let next = self.unlink(task);
         let Some(&before) = self.predecessors.get(&task) else { return };
+        // The link from the predecessor keeps a summary of the removed task.
         let own = match record.state().stage() {
             TaskStage::Done if next.is_none() => Trace::Done,
-            // A cancelled task with steps or in a job has had an effect: it may have undone steps under the keys of the
-            // older task, and a job has decided about its member.
+            // A cancelled task counts as without effect only if it has no steps and no job. With steps, it may have
+            // undone work under the keys of the older task. In a job, its cancellation is the outcome of the member.
             TaskStage::Cancelled if !record.options.has_steps() && record.options.job().is_none() => Trace::Nothing,
             _ => Trace::Effect,
         };
@@ -174,6 +175,8 @@ impl Row for Successor {
     }
 }
 
+/// Returns the entry of a task in `aliases`, unless the task itself holds the idempotency key of its original
+/// submission.
 fn alias_of(record: &Record) -> Option<(Arc<str>, TaskId)> {
     let key = record.key_of_work().filter(|key| record.taken_key() != Some(key))?;
     Some((key.into(), record.id()))

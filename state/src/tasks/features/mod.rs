@@ -17,9 +17,9 @@
 //! | `reports` | the checkpoints and the progress of attempts |
 //! | `runners` | the external workers of attempts |
 //! | `lineages` | the replays and retries that have taken over the work of finished tasks |
-//! | `unmet` | the tasks that dead tasks waited for |
+//! | `unmet` | the dependencies that dead tasks still waited for when they ended |
 //! | `acknowledged` | the records whose outcome a client has used |
-//! | `erasures` | the tasks of which no node may keep anything |
+//! | `erasures` | the ids of the erased tasks, of which no node may keep any data |
 //! | `uploads` | the files that clients send with commands |
 //! | `pauses` | the paused task types and the drained workers |
 //! | `effects` | none: the writes that come with a result |

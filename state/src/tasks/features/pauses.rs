@@ -115,7 +115,8 @@ impl Pauses {
         self.workers.contains(&node)
     }
 
-    /// Returns true if a worker gets no attempts, because of an order for itself or for its node.
+    /// Returns true if a worker gets no attempts, because of an order for itself or for its node. `outside` is set for
+    /// an external worker, and names the node through which it fetches tasks.
     #[doc(hidden)]
     #[must_use]
     pub fn drains(&self, worker: NodeId, outside: Option<&Outside>, version: Version) -> bool {
@@ -151,7 +152,8 @@ impl Pauses {
             PauseOperation::ResumeKind(kind) => self.set_kind(kind, None)?,
             PauseOperation::DrainWorker(node) => {
                 if self.workers.len() >= MAX_NODES {
-                    // A cluster rarely has more nodes than this, so some of the drained ones probably no longer exist.
+                    // A cluster rarely has more nodes than this, so some of the drained ones have probably left. Drop
+                    // those without a session, to keep the list bounded.
                     self.retain_workers(has_session);
                 }
                 self.insert_worker(*node);
@@ -161,7 +163,8 @@ impl Pauses {
         Ok(Answer::Ok)
     }
 
-    /// Refuses the grant of an attempt that an order forbids. The master decided before it knew of the order.
+    /// Refuses the grant of an attempt that an order forbids. This happens if the master has decided before it knew of
+    /// the order. `is_drained` is true if the chosen worker is drained.
     pub(crate) fn check_grant(&self, task: TaskId, is_drained: bool, tasks: &Tasks) -> Result<(), Refused> {
         let is_drained = is_drained && !is_on(Bug::GrantsToDrained);
         let is_paused = || tasks.kind_of(task).is_some_and(|kind| self.is_paused(&kind));

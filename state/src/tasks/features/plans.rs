@@ -8,12 +8,12 @@
 //! its followers, a limited number at a time.
 //!
 //! Start times and deadlines are either cluster times or wall-clock dates. The plans store how far the date is ahead of
-//! cluster time, so they know the date at every command. That offset comes from the `calendar`, or in version 3 from
-//! `SetDate`.
+//! cluster time, so they know the date at every command. That offset comes from the module `calendar`, which tracks the
+//! leader's wall clock, or in cluster version 3 from the command `SetDate`.
 //!
 //! # Invariants
 //!
-//! * Starts, deadlines and followers have indexes, so no step visits all tasks with a plan.
+//! * Starts, deadlines and followers have indexes, so no command visits all tasks with a plan.
 //! * A task waits only for older tasks, so there are no cycles.
 //! * The record of a task remains until all its followers have been told of its end, however it has ended. Only an
 //!   operator can remove it earlier, and only if the task is dead. So a missing record means that there is no result.
@@ -151,9 +151,9 @@ impl Plans {
         self.needs.len()
     }
 
-    /// Returns true if the current step has removed so many dependencies that it must leave the rest of its work to the
-    /// next step. `before` is their number when the step began. The end of a single task can remove [`MAX_AFTER`] of
-    /// them.
+    /// Returns true if the current command has removed so many dependencies that it must leave the rest of its work to
+    /// the next command. `before` is their number when the command began. The end of a single task can remove
+    /// [`MAX_AFTER`] of them.
     pub(in crate::tasks) fn has_removed_many(&self, before: usize) -> bool {
         self.needs.len() + MAX_ENDED_AT_ONCE < before
     }
@@ -250,6 +250,7 @@ impl Plans {
 
     /// Returns the first entry of an index, by the cluster's clock.
     fn first(&self, index: &OrdSet<(Moment, TaskId)>) -> Option<(ClusterTime, TaskId)> {
+        // Cluster times sort before all dates, so the first of each sort is a candidate.
         let heads = [index.get_min(), index.range(FIRST_DATE..).next()];
         heads.into_iter().flatten().filter_map(|&(moment, task)| Some((self.cluster_time(moment)?, task))).min()
     }
@@ -362,6 +363,8 @@ impl Tasks {
         self.fresh_plans(specs, plans).map(|plan| plan.weight() + pin_bytes * plan.after.len() as u64).sum()
     }
 
+    /// Returns the plans of the tasks that a submission would record, and skips those whose idempotency key is taken.
+    /// `plans` is indexed by the position of the task in `specs`.
     fn fresh_plans<'a>(
         &'a self,
         specs: &'a [TaskSpec],
@@ -376,7 +379,7 @@ impl Tasks {
         let moment = |when: Option<When>| when.map(|when| Moment::of(when, now));
         let conditions =
             Conditions { start: moment(plan.start), deadline: moment(plan.deadline), any_end: plan.any_end };
-        // Tasks whose records have expired have ended.
+        // A task whose record has expired has ended, so the new task does not wait for it.
         let after: Vec<TaskId> = plan.after.iter().copied().filter(|task| self.known_stage(*task).is_some()).collect();
         if conditions.start.is_some() || conditions.deadline.is_some() || !after.is_empty() {
             self.add_plan(id, conditions, &after);
@@ -392,7 +395,7 @@ impl Tasks {
     /// Adds a plan from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::tasks) fn restore_plan(&mut self, id: TaskId, conditions: Conditions, after: &[TaskId]) -> bool {
         let stage = self.stage(id);
-        // A task that has had an attempt was released before.
+        // Only a task that has had no attempt can still wait for its start or for other tasks.
         let may_wait =
             stage == Some(TaskStage::Pending) && !self.queues.returned().contains(&id) && !self.workflows.is_asleep(id);
         let is_sound = stage.is_some_and(|stage| !stage.is_final())
@@ -437,7 +440,7 @@ impl Tasks {
 
     /// Ends tasks whose deadline has passed, and releases tasks that may start. Each call handles a limited number.
     pub(crate) fn follow_plans(&mut self, now: ClusterTime, step: &mut Step<'_>) {
-        let started = if is_on(Bug::StartsEarly) { now + Duration::from_secs(2) } else { now };
+        let start_cutoff = if is_on(Bug::StartsEarly) { now + Duration::from_secs(2) } else { now };
         let needs = self.plans.count_needs();
         for _ in 0..MAX_EXPIRED_AT_ONCE {
             if self.plans.has_removed_many(needs) {
@@ -447,7 +450,7 @@ impl Tasks {
                 self.give_up(id, "its deadline has passed".into(), step);
             } else if let Some(&ended) = self.plans.ended.get_min() {
                 self.tell_follower(ended, step);
-            } else if let Some(id) = self.plans.due(&self.plans.starts, started) {
+            } else if let Some(id) = self.plans.due(&self.plans.starts, start_cutoff) {
                 self.release_planned(id, step);
             } else {
                 break;

@@ -8,8 +8,8 @@
 //!   needs the fencing token of its last attempt.
 //! * A checkpoint stays until its task is done or restarts, or its record is removed.
 //! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result,
-//!   and the output of a cancelled task and the cause of a failed one with its record. The progress outlasts a
-//!   suspension.
+//!   and the output of a cancelled task and the cause of a failed one with its record. The progress also stays when an
+//!   attempt is suspended.
 
 use std::time::Duration;
 
@@ -250,7 +250,8 @@ impl Tasks {
     ) -> Result<Answer, Refused> {
         let running = self.running_fence(id);
         let is_current = match report {
-            // The confirmation of the stop does not wait for the output, and may arrive first.
+            // The worker may confirm that the attempt has stopped before it sends the output. The attempt is then not
+            // running any more, so the token is compared with the task's last attempt.
             AttemptReport::Output(_) => self.is_cancelled_after(id, fence),
             _ => running == Some(fence),
         };
@@ -275,6 +276,7 @@ impl Tasks {
                 }
                 self.reports.set_notes(id, notes);
             }
+            // The remaining reports end with the grant, so they are ignored if the attempt is already stopping.
             _ if self.stage(id) != Some(TaskStage::Assigned) => {}
             // These are small, and each attempt has at most one of each. So they are not checked against the quota.
             AttemptReport::Progress(progress) => {
@@ -315,7 +317,7 @@ impl Tasks {
         Some(Value { value, created: revision, modified: revision, owner: None, expires: None })
     }
 
-    /// Returns the last attempts of the tasks in the list that have a progress.
+    /// Returns the progress of each task in the list that has reported one, together with the task's last attempt.
     pub(crate) fn progress_of(&self, tasks: &[TaskId]) -> Vec<(Attempt, Progress)> {
         let known = tasks.iter().take(MAX_PAGE).filter_map(|&task| {
             let progress = self.reports.progress.get(&task)?.clone();
@@ -386,5 +388,5 @@ fn weight(len: usize) -> u64 {
     PLAN_BYTES + len as u64
 }
 
-/// The greatest length of the words of a progress, in bytes.
+/// The greatest length of the description in a progress report, in bytes.
 const TEXT_MAX: usize = 4 * MAX_LINE;

@@ -1,8 +1,9 @@
 //! Schedules: tasks that the cluster submits again and again, at the times of a cron expression or at an interval.
 //!
-//! The scheduled times of a schedule are called its **ticks**, or its dates. Each tick submits one task, a *run*. The
-//! state stores the next tick of each schedule, and the module `ticks` handles the ticks that are due. Each proposal
-//! names the tick that the state should expect, so a repeated proposal has no effect.
+//! The scheduled times of a schedule are called its **ticks**, or its dates. Each tick submits one task, a *run*. In
+//! this code, a *date* is a wall-clock timestamp, not a calendar day. The state stores the next tick of each schedule,
+//! and the module `ticks` handles the ticks that are due. Each proposal names the tick that the state should expect, so
+//! a repeated proposal has no effect.
 //!
 //! # Invariants
 //!
@@ -11,7 +12,8 @@
 //! * The tasks of one schedule never run concurrently, unless its overlap is [`Overlap::Parallel`]. A run may begin
 //!   between two attempts of another run, unless that run has reserved the key of the schedule by reaching a step (W13
 //!   in `docs/internals/rules.md`).
-//! * Nothing in the state computes with time zones, because nodes may have different editions of their rules.
+//! * Nothing in the state computes with time zones, because nodes may have different versions of the time zone
+//!   database.
 
 mod details;
 mod inherited;
@@ -233,10 +235,11 @@ numbered! {
         2, V3 => pub(crate) last_tick: Option<UnixTime>,
         3, V3 => pub(crate) last_task: Option<TaskId>,
         4, V3 => pub(crate) skipped: u64,
+        /// The skipped ticks by reason, and the event for which the schedule waits.
         5, V4 => pub(crate) tally: Tally,
         6, V7 => pub(crate) last_skip: Option<LastSkip>,
-        /// The time at which a restored or recovered cluster took it over. It is set as long as the lost cluster may
-        /// have run its next tick.
+        /// The time at which a restored or recovered cluster took it over. It stays set as long as the original cluster
+        /// may have run the next tick.
         7, V8 => pub(crate) inherited: Option<ClusterTime>,
         8, V8 => pub(crate) runs: RunSummary,
     }
@@ -265,8 +268,9 @@ impl Timing {
         }
     }
 
-    /// Returns a date after which [`Timing::after`] finds the first tick that comes after both `begin` and `tick`, a
-    /// known tick. An interval keeps its rhythm.
+    /// Skips from the known tick `tick` forward to `begin`, and returns a date from which [`Timing::after`] finds the
+    /// first tick after both. For an interval, that is the last tick at or before `begin`, so that the later ticks do
+    /// not shift.
     pub(crate) fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
         match self {
             Self::Every(span) if tick < begin => {
@@ -323,13 +327,15 @@ impl ScheduleDefinition {
     fn task(&self, name: &str, once_key: Option<String>, after: Option<TaskId>) -> TaskDefinition {
         let mut task = self.task.clone();
         (task.spec.once_key, task.plan.after, task.plan.any_end) = (once_key, after.into_iter().collect(), true);
-        // Only the last task is remembered. An earlier one may still run, if the last one was cancelled or run by hand.
+        // The schedule remembers only its last task, but an earlier one may still run if the last one was cancelled or
+        // started manually. So the runs also exclude each other with a `one_per` key.
         if self.overlap != Overlap::Parallel && !is_on(Bug::ScheduleOverlaps) {
             task.plan.limits.one_per.get_or_insert_with(|| overlap_key(name));
         }
         task
     }
 
+    /// Returns the edition: a hash of the definition, by which a caller detects that another caller has changed it.
     fn edition(&self) -> u64 {
         fingerprint(Tag::Schedule, self)
     }
@@ -460,7 +466,8 @@ impl Schedules {
         schedule.task.spec.once_key = None;
         let record = match self.records.get(name) {
             Some(old) => {
-                // With the same dates, a tick that is due must not be lost, and an interval does not begin again.
+                // If the timing is unchanged, the earlier next tick stays. So a tick that is due is not lost, and an
+                // interval does not begin again.
                 let is_same = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
                 let next = if is_same { old.next.min(next) } else { next };
                 let returned_from = old.tally.returned_from.filter(|date| is_same && *date > next);
@@ -585,7 +592,8 @@ pub const MAX_TICKS: usize = 100;
 const EVERY_MIN: Duration = Duration::from_secs(1);
 const EVERY_MAX: Duration = Duration::from_secs(366 * 24 * 3600);
 
-/// If two clocks differ by at least this many milliseconds, one of them was wrong. `cron` has the same limit.
+/// If two clocks differ by at least this many milliseconds, one of them was wrong. The Unix `cron` daemon has the same
+/// limit.
 pub(crate) const AHEAD_MS: u64 = 3 * 3_600_000;
 
 /// A tick that is later than this is missed, in milliseconds.

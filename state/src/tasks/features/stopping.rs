@@ -53,7 +53,7 @@ pub(in crate::tasks) struct StoppingAttempts {
 /// The state's knowledge about the process of an attempt whose grant ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::tasks) enum ProcessStatus {
-    /// Nothing has to wait for it.
+    /// The process has ended, or nothing has to wait for its end.
     Over,
     /// It may still run.
     MayRun,
@@ -114,12 +114,12 @@ impl Tasks {
 
     /// Returns what is known of the process of an attempt that the master takes back.
     pub(in crate::tasks) fn process_after(&self, id: TaskId, cause: ReleaseCause) -> ProcessStatus {
-        let is_undone = self.undo.concerns(id) || self.precedes_undo(id);
-        let is_guarded = (self.resources_of(id).is_some() || self.permits.knows(id) || is_undone)
+        let involves_undo = self.undo.concerns(id) || self.precedes_undo(id);
+        let must_await_stop = (self.resources_of(id).is_some() || self.permits.knows(id) || involves_undo)
             && !is_on(Bug::EvidenceFreesPermits);
         match cause {
             ReleaseCause::TimedOut => ProcessStatus::MayRun,
-            ReleaseCause::Evidence | ReleaseCause::NotHeld if is_guarded => ProcessStatus::MayRun,
+            ReleaseCause::Evidence | ReleaseCause::NotHeld if must_await_stop => ProcessStatus::MayRun,
             _ => ProcessStatus::Over,
         }
     }
@@ -166,6 +166,8 @@ impl Tasks {
         let id = stopping.attempt.task;
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
         let (end, waits) = (record.end(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
+        // The task has ended or waits for the stop. An image has the stopping attempts before all plans, so no plan may
+        // exist yet.
         let is_sound = (end.is_some() || waits) && !self.stopping.has(id) && self.plans.is_empty();
         if is_sound {
             self.stopping.insert(stopping);

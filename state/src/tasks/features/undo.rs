@@ -2,9 +2,9 @@
 //! a handler records "cancel the booking" before it books a hotel.
 //!
 //! A handler adds such a record before each side effect. If the result of the attempt is recorded, the records are
-//! removed in the same step. If the attempt ends in any other way, the last record becomes a task. When that task has
-//! ended, the one before it follows, and so on. Meanwhile, the next attempt of the original task has to wait: the task
-//! is pending until [`ClusterTime::NEVER`].
+//! removed by the same command. If the attempt ends in any other way, the last record becomes a task. When that task
+//! has ended, the one before it follows, and so on. Meanwhile, the next attempt of the original task has to wait: the
+//! task is pending until [`ClusterTime::NEVER`].
 //!
 //! # Invariants
 //!
@@ -12,8 +12,8 @@
 //!   to one that waits for the stop of its children.
 //! * Each task has at most one undo task at a time. So the end of an attempt submits one task, however many records the
 //!   attempt has.
-//! * A record counts for at least as many bytes as the task that it becomes, apart from the key that it gets from a
-//!   closing task. So undo tasks are never refused.
+//! * A record counts for at least as many bytes as the task that it becomes, apart from the `one_per` key that it
+//!   inherits from a closing task. So undo tasks are never refused.
 //! * An undo task has neither undo records nor an idempotency key. So no task waits for itself.
 
 use std::sync::Arc;
@@ -40,9 +40,9 @@ use crate::{
 pub(in crate::tasks) struct Undo {
     /// The records, by the task and their number, counted from zero.
     records: OrdMap<(TaskId, u32), Arc<TaskDefinition>>,
-    /// The tasks whose last attempt is being undone.
+    /// The tasks whose last attempt is being undone, each with its current undo task.
     running: OrdMap<TaskId, Undoing>,
-    /// The same pairs, by the undo task.
+    /// The reverse of `running`: for each undo task, the original task. Such an entry is called a *pair* below.
     tasks: OrdMap<TaskId, TaskId>,
     /// Size of all records, in bytes.
     bytes: u64,
@@ -237,10 +237,13 @@ impl Tasks {
         let by = self.record(&spec, plan.as_ref(), Some(&options.into()), step).task;
         self.undo.begin(id, Undoing { by, not_before });
         if self.workflows.is_closing(id) {
-            // Another task may have taken the key while this one slept.
+            // The undo task must wait for the `one_per` key of the closing task, because another task may have taken
+            // that key while the closing task slept.
             let key = TaskLimits { one_per: self.permits.named_by(id).one_per, ..TaskLimits::default() };
             self.add_limits(by, &key, undo.spec.priority);
         }
+        // After a restore or a recovery, the undo task is held for an operator if the original cluster may have run it,
+        // or may have continued the workflow.
         let may_have_run = self.in_doubt.has(InDoubtMark::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
         if may_have_run || (undo.options.undoes_step && self.is_inherited(id)) {
             self.mark_in_doubt(by, InDoubtMark::Start);

@@ -21,14 +21,15 @@ use crate::tasks::Tasks;
 use crate::types::TaskId;
 use crate::version::Version;
 
-/// The tasks that one ended task waited for.
+/// The unmet dependencies of one dead task: the tasks that it still waited for when it ended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Unmet {
     after: Vec<TaskId>,
+    /// True if these tasks only had to finish, successfully or not.
     any_end: bool,
 }
 
-/// The entries of all tasks that can be replayed.
+/// The unmet dependencies of all tasks that can be replayed. A *need* is a task that another task waits for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct UnmetNeeds {
     tasks: Table<Unmet>,
@@ -99,8 +100,8 @@ impl Tasks {
         Some(PlanView { after, any_end, ..PlanView::default() })
     }
 
-    /// Returns some of the dead tasks that waited for this task or its predecessors, directly or indirectly, and that
-    /// have no replay.
+    /// Returns the dead tasks without a replay that waited, directly or indirectly, for this task or for an earlier
+    /// task that it replays. The search is bounded, so the list may be incomplete.
     pub(in crate::tasks) fn dead_followers(&self, id: TaskId) -> Vec<TaskId> {
         let (mut found, mut needs, mut visits) = (BTreeSet::new(), vec![id], 0..VISITS_MAX);
         while let Some(need) = needs.pop() {

@@ -40,7 +40,7 @@ numbered! {
         /// Its length.
         pub bytes: u64,
     } and {
-        /// The name whose prefix is charged for it.
+        /// The name of a job, a schedule or a task type. The upload counts against the quota of that name's prefix.
         1, V10 => pub owner: String,
         /// The end of its lease.
         2, V10 => pub leased_until: ClusterTime,
@@ -161,7 +161,7 @@ impl Tasks {
     }
 
     /// Removes the uploads that no task names and whose leases have ended at `time`. Those that schedules name get a
-    /// new lease instead.
+    /// new lease instead. `scheduled` returns their hashes, and is only called if needed.
     pub(crate) fn expire_uploads(&mut self, time: ClusterTime, scheduled: impl FnOnce() -> BTreeSet<UploadHash>) {
         let due = self.uploads.unheld.iter().take_while(|(end, _)| *end <= time).take(MAX_EXPIRED_AT_ONCE);
         let due = Vec::from_iter(due.map(|(_, hash)| *hash));

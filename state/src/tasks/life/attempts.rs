@@ -51,7 +51,7 @@ impl Ender {
 
 impl Tasks {
     /// Grants an attempt, if the task is pending and this is its next attempt. The caller has checked that the worker's
-    /// session exists.
+    /// session exists. `declared` has the worker's default retries and time limits for each task kind.
     pub(crate) fn assign(
         &mut self,
         (attempt, gpus): (Attempt, GpuSet),
@@ -66,12 +66,12 @@ impl Tasks {
             TaskState::Pending { not_before }
                 if not_before <= step.time && record.attempts.checked_add(1) == Some(attempt.number) => {}
             TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
-            _ => return Err(elsewhere(&record)),
+            _ => return Err(stale_attempt_refusal(&record)),
         }
         if self.hold(attempt.task).is_some()
             || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline))
         {
-            return Err(elsewhere(&record));
+            return Err(stale_attempt_refusal(&record));
         }
         if let Some(asked) = record.options.resources() {
             self.check_resources(&asked, session, offer)?;
@@ -79,6 +79,7 @@ impl Tasks {
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
         let has_other_defaults = record.options.defaults() != defaults;
         let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
+        // A task on standby has left its permits to other tasks while it waited for a worker, and must take them again.
         if self.is_on_standby(attempt.task) {
             self.end_standby(attempt.task, step)?;
         }
@@ -116,14 +117,16 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
         let record = self.live_record(id)?;
-        let Some(grant) = record.grant().filter(|grant| grant.fence == fence) else { return Err(elsewhere(&record)) };
+        let Some(grant) = record.grant().filter(|grant| grant.fence == fence) else {
+            return Err(stale_attempt_refusal(&record));
+        };
         let may_end_it = match cause {
             ReleaseCause::Evidence => record.spec().delivery == Delivery::AtLeastOnce || is_on(Bug::EvidenceMovesAll),
             ReleaseCause::SessionEnded => false,
             ReleaseCause::NotHeld | ReleaseCause::TimedOut | ReleaseCause::HandedBack => true,
         };
         if !may_end_it {
-            return Err(elsewhere(&record));
+            return Err(stale_attempt_refusal(&record));
         }
         self.take_back(id, grant, cause, self.process_after(id, cause), step);
         Ok(())
@@ -153,12 +156,12 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Answer {
         let Some(stored) = self.records.get(&id) else {
-            judged(id, fence, false, step);
+            report_verdict(id, fence, false, step);
             return Answer::Refused(Refused::NotFound);
         };
         let (grant, fate, why) = {
             let record = stored.record();
-            let why = if record.state().is_final() { Refused::Ended } else { elsewhere(&record) };
+            let why = if record.state().is_final() { Refused::Ended } else { stale_attempt_refusal(&record) };
             (record.grant(), record.fate(fence), why)
         };
         if let Some(grant) = grant.filter(|_| is_on(Bug::JudgesWithoutFence)) {
@@ -173,7 +176,7 @@ impl Tasks {
             }
             // The outcome was recorded before, but the worker has not received the acknowledgement.
             Some((_, AttemptVerdict::Judged)) => {
-                judged(id, fence, true, step);
+                report_verdict(id, fence, true, step);
                 return Answer::Ok;
             }
             Some((number, AttemptVerdict::TakenBack)) => {
@@ -184,7 +187,7 @@ impl Tasks {
             }
             Some((_, AttemptVerdict::Refused)) | None => {}
         }
-        judged(id, fence, false, step);
+        report_verdict(id, fence, false, step);
         Answer::Refused(why)
     }
 
@@ -199,7 +202,8 @@ impl Tasks {
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
         let is_in_doubt = self.is_in_doubt(id);
         self.end(id, grant, state, Ender::Cluster(ProcessStatus::MayRun), step);
-        // A retry of its job would run the task again.
+        // The task may have run before a restore or a recovery. A retry of its job would run it again, so that retry
+        // must be held for an operator.
         if is_in_doubt && self.jobs.has(id) {
             self.mark_in_doubt(id, InDoubtMark::Replay);
         }
@@ -233,11 +237,13 @@ impl Tasks {
         self.records.sizes().charged > metadata.quota.with_results() || metadata.is_overdrawn
     }
 
-    /// Returns true if the task may have run without a record of that.
+    /// Returns true if the task may have run in the original cluster, before a restore or a recovery.
     fn is_in_doubt(&self, id: TaskId) -> bool {
         self.in_doubt.is_held(id) || self.in_doubt.has(InDoubtMark::Attempt, id)
     }
 
+    /// Applies the outcome of a live attempt: the task ends, waits for a retry, is suspended, or goes to another
+    /// worker.
     fn judge(
         &mut self,
         id: TaskId,
@@ -246,7 +252,7 @@ impl Tasks {
         metadata: &mut Metadata<'_>,
         step: &mut Step<'_>,
     ) {
-        judged(id, grant.fence, true, step);
+        report_verdict(id, grant.fence, true, step);
         let full = self.lacks_room_for_results(metadata);
         let is_overdue = self.plans.is_overdue(id, step.time);
         let record = self.records.open(id, None).expect("the caller has found it");
@@ -310,6 +316,8 @@ impl Tasks {
         if record.state().is_final() { Err(Refused::Ended) } else { Ok(record) }
     }
 
+    /// Revokes a live attempt. Depending on the cause and the delivery guarantee, the task runs again, fails or is
+    /// lost.
     fn take_back(
         &mut self,
         id: TaskId,
@@ -349,13 +357,13 @@ impl Tasks {
         }
     }
 
-    /// Handles a failed attempt: the task waits for its next attempt, or ends with the state `verdict`.
+    /// Handles a failed attempt: the task waits for its next attempt, or ends with `final_state`.
     fn fail(
         &mut self,
         id: TaskId,
         grant: Assigned,
         retry: bool,
-        verdict: TaskState,
+        final_state: TaskState,
         ender: Ender,
         step: &mut Step<'_>,
     ) {
@@ -363,7 +371,7 @@ impl Tasks {
         record.failures += 1;
         let policy = record.policy();
         if !retry || record.failures > policy.retries {
-            return self.end(id, Some(grant), verdict, ender, step);
+            return self.end(id, Some(grant), final_state, ender, step);
         }
         let backoff = policy.pause(record.attempt(&grant), record.failures);
         let wait = self.reports.notes_of(id).retry_after.unwrap_or(backoff);
@@ -390,6 +398,8 @@ impl Tasks {
         }
     }
 
+    /// Gives a task its final state, and starts everything that follows from that: its hook, its undo tasks and the
+    /// cancellation of its children. `grant` is its live attempt, if it has one.
     pub(super) fn end(
         &mut self,
         id: TaskId,
@@ -433,10 +443,11 @@ impl Tasks {
 }
 
 /// Returns the refusal of a decision about an attempt that is not the current one.
-fn elsewhere(record: &Record) -> Refused {
+fn stale_attempt_refusal(record: &Record) -> Refused {
     Refused::Conflict { current: Revision(record.grant().map_or(0, |grant| grant.fence.0)) }
 }
 
-fn judged(task: TaskId, fence: Fence, recorded: bool, step: &mut Step<'_>) {
+/// Tells the master whether the outcome of an attempt was recorded or refused.
+fn report_verdict(task: TaskId, fence: Fence, recorded: bool, step: &mut Step<'_>) {
     step.changes.push(ClusterChange::Judged { task, fence, recorded });
 }

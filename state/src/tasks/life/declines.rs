@@ -5,8 +5,9 @@
 //! it uses no retry, and even an at-most-once task gets another one. The task fails when no other worker is left to
 //! try.
 //!
-//! An attempt that pauses its task counts as passed on (W10). During a rolling deployment, another worker may have the
-//! code that the task needs.
+//! A worker may also *pass on* a task: it declines although it could run the task, because another worker may suit it
+//! better. An attempt that pauses its task is recorded in the same way (W10), because during a rolling deployment,
+//! another worker may have the code that the task needs.
 //!
 //! # Invariants
 //!
@@ -52,17 +53,18 @@ impl State {
         let is_untried = |id| Some(id) != present && declines.iter().all(|it| it.could_run || it.session != id);
         let has_untried_worker = || {
             self.nodes.sessions().iter().any(|(id, session)| {
-                let run = &session.holder;
+                let worker = &session.holder;
                 is_untried(id)
-                    && requirements.is_met_by(&run.offer)
-                    && run.offer.capacity() > 0
-                    && !self.is_drained(run)
+                    && requirements.is_met_by(&worker.offer)
+                    && worker.offer.capacity() > 0
+                    && !self.is_drained(worker)
             })
         };
         if declines.len() + 1 < MAX_DECLINES && (*could_run || has_untried_worker()) {
             return Cow::Borrowed(outcome);
         }
-        // The undo task of a step outlasts an outage of a file server like any other outage (W7).
+        // The undo task of a step (`is_patient`) is retried even then, because the cause may be a temporary outage,
+        // such as a file server that is down (W7).
         let retry = record.options.unpack().is_patient;
         Cow::Owned(Outcome::failed(*cause, message.clone(), retry, output.clone()))
     }
@@ -88,8 +90,8 @@ impl Tasks {
             return;
         }
         let mut options = self.records[&id].record().options.unpack();
-        // A task that returns to a worker may have tried them all. It then begins a new round, because a task that
-        // avoids every worker prefers none.
+        // A task that returns to a worker may have tried them all. It then forgets the workers that have passed it on,
+        // because a task that avoids every worker has no preference left.
         let has_returned = options.declines.iter().any(|decline| decline.worker == grant.node);
         if has_returned || options.declines.len() >= MAX_PAUSED_ON {
             options.declines.retain(|decline| !decline.could_run && decline.session != grant.session);

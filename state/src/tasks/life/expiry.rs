@@ -5,8 +5,8 @@
 //! idempotency key at that time, and its record is **retained for replay** (D46 in `docs/internals/rules.md`). The
 //! stored flag for this is [`Options::is_lingering`].
 //!
-//! Retained and acknowledged records are evicted when memory is short. Done and cancelled tasks may move to the
-//! `archive` instead.
+//! Retained records, and the records whose outcome a client has acknowledged, are evicted when memory is short. Done
+//! and cancelled tasks may move to the `archive` instead.
 
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
@@ -66,16 +66,17 @@ impl Tasks {
         if self.next_to_give_way(quota, others).is_none() {
             return;
         }
-        // Without a margin, each further write would cause an `Expire`.
+        // A little more than necessary is evicted. Otherwise, each further write would need another `Expire` command.
         let margin = quota.0 / 64;
-        let mut steps = 0;
+        let mut step_bytes = 0;
         for _ in 0..MAX_EXPIRED_AT_ONCE {
             let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
             let record = self.remove(id, Removal::Room).expect("it was chosen because it may be removed");
             self.spend_key(&record, now);
-            // Steps are removed later, so the sums do not show yet how much memory they free.
-            steps += if record.options.is_retained_for_replay() { self.workflows.bytes_of(id) as u64 } else { 0 };
-            if steps > margin {
+            // The workflow steps of a removed task are deleted later, so the sums do not show yet how much memory they
+            // free. Stop once they add up to the margin.
+            step_bytes += if record.options.is_retained_for_replay() { self.workflows.bytes_of(id) as u64 } else { 0 };
+            if step_bytes > margin {
                 break;
             }
         }
@@ -90,6 +91,8 @@ impl Tasks {
         self.may_retain_for_replay(record).then(|| end + DEAD_KEEP.saturating_sub(STANDARD_KEEP))
     }
 
+    /// Returns true if a record stays beyond its retention period: the task can be replayed, the replay of another task
+    /// needs its outcome, or it is reported for signals that it has not received.
     fn may_retain_for_replay(&self, record: &Record) -> bool {
         let awaits_replay = record.options.job().is_none() && record.is_replayable(self.version);
         let is_needed =

@@ -7,13 +7,13 @@ use crate::types::TaskId;
 
 /// A reason why a pending task is not granted, although the time of its next attempt has come.
 ///
-/// A task whose last attempt is stopping or being undone needs none: it is pending until
+/// A task whose last attempt is stopping or being undone needs no hold: it is pending until
 /// [`NEVER`](crate::types::ClusterTime::NEVER).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::tasks) enum Hold {
     /// It waits for its start, or for other tasks.
     Plan,
-    /// It waits for an operator, because a lost cluster may have run it.
+    /// It waits for an operator after a restore or a recovery, because the original cluster may have run it.
     InDoubt,
     /// It sleeps until one of its steps has ended.
     Sleep,
@@ -57,7 +57,9 @@ impl Tasks {
         if !self.queues.set_queued(task, is_queued) {
             return None;
         }
-        // The master reads the queues for first attempts itself, and has a copy of each other task.
+        // The master reads the queues of first attempts directly, so it only needs a notice that a task is due. It
+        // keeps its own copy of each task that has had an attempt, so it must be told when such a task enters or leaves
+        // its queue.
         match (task.attempts, is_queued) {
             (0, true) => Some(ClusterChange::Due(id)),
             (0, false) => None,

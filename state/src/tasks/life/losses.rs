@@ -7,8 +7,8 @@
 //! The state applies the rule when a machine dies. When an external worker is lost, its node applies the rule and
 //! reports a failure, because only a reported failure can carry the reason.
 //!
-//! A machine that has only lost contact looks dead, too. When its process returns, the loss is *excused*: it no longer
-//! counts against the task (D56).
+//! A machine that has only lost contact looks dead, too. When its process returns, the loss is *excused*: it stops
+//! counting against the task (D56).
 
 use crate::bounds::MAX_DEATHS;
 use crate::mutants::{Bug, is_on};

@@ -9,7 +9,7 @@
 //! | `replays` | which dead tasks run again, and in which order |
 //! | `reruns` | what a replay or the retry of a job inherits |
 //! | `resubmissions` | which new task makes a replay needless |
-//! | `depths` | when it moves below a task that waits for it |
+//! | `depths` | when it gets a greater depth (see `definition/parents`), because another task waits for it |
 //! | `retention` | if its record may be removed |
 //! | `expiry` | when its record is removed |
 //! | `purges` | which tasks an operator ends or removes together |
@@ -107,7 +107,8 @@ impl Tasks {
             return;
         }
         if self.workflows.is_closing(id) {
-            // The children of its undo tasks may need the permits. `end_closing` frees the rest.
+            // A closing task frees its permits, because the children of its undo tasks may need them. It keeps its
+            // `one_per` key reserved for these tasks, and `end_closing` frees everything else.
             self.permits.reserve_key(id, true);
             return self.permits.on_end(id, true);
         }
@@ -115,6 +116,8 @@ impl Tasks {
         self.permits.on_end(id, is_replayable || self.jobs.has(id));
     }
 
+    /// Lets the record of a finished task expire at `end`, lets the tasks that wait for it continue, and releases the
+    /// records that it has pinned.
     pub(super) fn free_record_and_followers(&mut self, id: TaskId, end: ClusterTime) {
         if self.may_remove(id, Removal::Expiry) {
             self.queues.expire_at(end, id);

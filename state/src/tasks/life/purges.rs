@@ -33,11 +33,12 @@ impl Tasks {
     pub(crate) fn purge(&mut self, purge: &Purge, step: &mut Step<'_>) -> Result<Answer, Refused> {
         purge.filter.check()?;
         let end = purge.before.map_or(Bound::Unbounded, Bound::Excluded);
+        // No id lies between the two bounds.
         if purge.before.is_some_and(|before| before.0 <= purge.after.0.saturating_add(1)) {
             return Ok(Answer::Purged { count: 0, next: None });
         }
         let visited = self.records.range((Bound::Excluded(purge.after), end)).take(PURGED_MAX);
-        let (mut meant, mut last, mut count) = (Vec::new(), None, 0);
+        let (mut selected, mut last, mut count) = (Vec::new(), None, 0);
         for (&id, stored) in visited {
             last = Some(id);
             count += 1;
@@ -51,15 +52,18 @@ impl Tasks {
                     && !undoes_steps
                     && purge.filter.accepts(record.submitted(), &record.spec().kind)
                 {
-                    meant.push(id);
+                    selected.push(id);
                 }
             }
         }
         let reason = kept_text(&purge.reason);
-        let (needs, mut purged, mut next) = (self.plans.count_needs(), 0, last.filter(|_| count == PURGED_MAX));
+        let (dependencies_before, mut purged, mut next) =
+            (self.plans.count_needs(), 0, last.filter(|_| count == PURGED_MAX));
         let mut previous = None;
-        for id in meant {
-            if self.plans.has_removed_many(needs) {
+        for id in selected {
+            // Ending a task removes its dependencies. After too many of them, the rest is left to the next request,
+            // which continues after `next`.
+            if self.plans.has_removed_many(dependencies_before) {
                 next = previous;
                 break;
             }
@@ -88,15 +92,15 @@ impl Tasks {
         let next = visited.last().filter(|_| visited.len() == PURGED_MAX).map(|(id, _)| **id);
         let ended =
             visited.iter().filter(|(_, stored)| matches!(stored.stage(), TaskStage::Done | TaskStage::Cancelled));
-        let meant = ended.filter(|&&(&id, stored)| {
+        let selected = ended.filter(|&&(&id, stored)| {
             let record = stored.record();
             purge.filter.accepts(record.submitted(), &record.spec().kind) && self.may_remove(id, Removal::CleanUp)
         });
-        let meant: Vec<TaskId> = meant.map(|&(&id, _)| id).collect();
-        for &id in &meant {
+        let selected: Vec<TaskId> = selected.map(|&(&id, _)| id).collect();
+        for &id in &selected {
             self.remove(id, Removal::CleanUp);
         }
-        Ok(Answer::Purged { count: meant.len() as u64, next })
+        Ok(Answer::Purged { count: selected.len() as u64, next })
     }
 
     /// Removes the records of the tasks in the list that are dead, unless they are in use.
@@ -111,6 +115,6 @@ impl Tasks {
     }
 }
 
-/// The number of records that one command visits to remove waiting tasks. A longer step would delay heartbeats (F28 in
-/// `docs/internals/rules.md`).
+/// The number of records that one command visits to remove waiting tasks. A longer command would delay heartbeats (F28
+/// in `docs/internals/rules.md`).
 const PURGED_MAX: usize = 1_024;

@@ -96,6 +96,7 @@ impl Queues {
                 }
             }
         } else if task.attempts > u32::from(task.grant().is_some()) {
+            // The task had an attempt before. If it was just granted, `attempts` already includes that new attempt.
             self.returned.remove(&id);
         } else if !self.waiting.remove(task) {
             self.waiting.remove_held_back(task);

@@ -18,7 +18,8 @@ impl Tasks {
         self.dead_task_marked_by(id).is_some_and(|dead| dead < id && self.records.contains_key(&dead))
     }
 
-    /// Pins a record that is about to expire, if it is the replay of a pinned task.
+    /// Keeps a replay's record from expiring if the dead task's record is *pinned*, which means that it stays because
+    /// another task depends on it. That other task then pins the replay, too.
     pub(super) fn pin_replay(&mut self, id: TaskId) {
         // This check lets most clusters skip unpacking the record.
         if !self.pins.is_empty()
@@ -39,7 +40,8 @@ impl Tasks {
         }
     }
 
-    /// Restores the retention period of a purged replay to its dead task's period, and returns that period.
+    /// A purge sets the retention period of a cancelled replay to zero, so its mark would vanish too early. This gives
+    /// such a replay the period of its dead task again, and returns that period.
     pub(super) fn revive_purged(&mut self, id: TaskId) -> Option<Duration> {
         let keep_of = |task| self.records.get(&task).map(|stored| stored.record().spec().keep);
         let keep = keep_of(self.dead_task_marked_by(id)?)

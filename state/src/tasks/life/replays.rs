@@ -21,8 +21,8 @@ numbered! {
     /// A request to replay tasks, a limited number at a time.
     #[derive(Clone, Debug, PartialEq, Eq, Hash)]
     pub struct Replay {
-        /// At most 1,024 tasks, in the order of their [origins](Options::origin). Each then comes after those that it
-        /// needs.
+        /// At most 1,024 tasks, in the order of their [origins](Options::origin). The origin is the first task that
+        /// tried the same work, so each task then comes after those that it needs.
         pub tasks: Vec<TaskId>,
         /// Their kinds, and the kinds of their hooks. The client must be allowed to submit them.
         pub kinds: BTreeSet<String>,
@@ -77,7 +77,8 @@ pub enum Replayed {
     Closing,
     /// The task that replays it, and a needed task whose result the replay has to do without.
     Without(Submitted, TaskId),
-    /// It was left out, because this task has its key and has not finished. Since cluster version 10.
+    /// It was left out, because this other task has the same idempotency key and has not finished. Since cluster
+    /// version 10.
     Rival(TaskId),
 }
 
@@ -97,8 +98,9 @@ impl Replay {
 }
 
 impl Tasks {
-    /// Replays the next tasks of a request. It is refused only if the first of them is, or if a named one cannot be
-    /// replayed.
+    /// Replays the next tasks of a request. The request is refused only if the first of them is refused, or if a task
+    /// fails the checks of `check_replay`. Otherwise the results may cover only some tasks, and the client sends the
+    /// request again.
     pub(crate) fn replay(
         &mut self,
         request: &Replay,
@@ -132,7 +134,7 @@ impl Tasks {
                 Err(refused) if results.is_empty() => return Err(refused),
                 Err(_) => break,
             }
-            // A longer step would delay heartbeats (F28).
+            // `work` estimates the bytes that this command has handled. A longer command would delay heartbeats (F28).
             if work > MAX_PAGE_BYTES {
                 break;
             }
@@ -212,7 +214,8 @@ impl Tasks {
             let end = if is_visible { self.last_of_lineage(need) } else { (need, None) };
             match end {
                 (_, Some(TaskStage::Done)) => {}
-                // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
+                // The replay of a needed task is awaited even if it has failed already, so that the outcome does not
+                // depend on how fast it failed.
                 (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => _ = after.insert(last),
                 _ if unmet.any_end => {}
                 (last, _) if is_obstacle(last) => return Err(Replayed::Needs(last)),

@@ -89,13 +89,15 @@ impl Tasks {
         self.run_again(dead, TaskDefinition { spec, plan: plan.cloned().unwrap_or_default(), options }, step)
     }
 
-    /// Records the task that repeats a finished one. It takes over the steps, the place in the job, the in-doubt mark,
-    /// and the depth of a hook.
+    /// Records the task that repeats a finished one. It takes over the steps, the place in the job, the in-doubt mark
+    /// (see `in_doubt_marks`), and the scheduling depth that hooks have.
     pub(in crate::tasks) fn run_again(&mut self, old: TaskId, next: TaskDefinition, step: &mut Step<'_>) -> TaskId {
         let TaskDefinition { mut spec, plan, mut options } = next;
         if self.version >= Version::V9 {
             options.origin = Some(Box::new(self.origin_of(old)));
         } else if spec.once_key.is_some() {
+            // Up to version 8, the record of a replay is the only sign that its dead task was replayed (see
+            // `replay_marks`).
             spec.keep = self.revive_purged(old).unwrap_or(spec.keep);
         }
         let (mark, is_member) = (self.in_doubt_mark_of_replay(old), options.job.is_some());
@@ -115,8 +117,8 @@ impl Tasks {
         id
     }
 
-    /// Returns the definition with which a finished task runs again. It has the limits, and the options of the owners
-    /// up to `kept`, but no idempotency key, start time or deadline.
+    /// Returns the definition with which a finished task runs again. It has the limits, and the options that last at
+    /// least as long as `kept` (see `definition/owners`), but no idempotency key, start time or deadline.
     pub(in crate::tasks) fn repetition_of(
         &self,
         old: TaskId,

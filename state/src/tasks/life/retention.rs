@@ -22,7 +22,7 @@ enum RetentionReason {
     Pin,
     /// A task that depends on it has not been told of its end.
     UntoldFollower,
-    /// Only its replay can make up for the failed undo of a step.
+    /// It is the failed undo task of a step, and only its replay can still undo that step.
     FailedUndo,
     /// A dead task has waited for it, and the replay of that task needs to know the outcome of its work.
     DeadFollower,
@@ -104,10 +104,11 @@ impl Tasks {
         self.version >= Version::V11 && self.workflows.has_undelivered(id)
     }
 
-    /// Returns true if a dead task has waited for this one, which is done or runs again.
+    /// Returns true if a dead task has waited for this one, and this one is done or was replayed. The replay of that
+    /// dead task needs to know this.
     pub(super) fn serves_dead_follower(&self, id: TaskId) -> bool {
-        let has_gone_on = || self.stage(id) == Some(TaskStage::Done) || self.lineages.successor(id).is_some();
-        self.version >= Version::V9 && self.unmet.names(id) && has_gone_on()
+        let is_done_or_replayed = || self.stage(id) == Some(TaskStage::Done) || self.lineages.successor(id).is_some();
+        self.version >= Version::V9 && self.unmet.names(id) && is_done_or_replayed()
     }
 
     /// Removes the record of a finished task with its rows in all tables, unless a retention reason prevents it.
@@ -129,6 +130,7 @@ impl Tasks {
         self.forget_attachments(id);
         self.uploads.release(record.options.uploads(), cause);
         self.leave_line(&record);
+        // If this was a failed undo task, the record of the task whose step it undoes may expire.
         self.review_undone(self.workflows.failed_to_undo(id));
         Some(record)
     }

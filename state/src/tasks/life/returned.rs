@@ -27,7 +27,7 @@ pub struct ReturnedTasks {
 impl ReturnedTasks {
     pub(in crate::tasks) fn new(tasks: OrdSet<TaskId>, records: OrdMap<TaskId, StoredTask>, runners: Runners) -> Self {
         let mut returned = Self { tasks, records, runners };
-        returned.drop_records_at_the_end();
+        returned.drop_records_if_empty();
         returned
     }
 
@@ -47,12 +47,12 @@ impl ReturnedTasks {
     pub fn forget(&mut self, task: TaskId) -> bool {
         let was_there = self.tasks.remove(&task).is_some();
         if was_there {
-            self.drop_records_at_the_end();
+            self.drop_records_if_empty();
         }
         was_there
     }
 
-    fn drop_records_at_the_end(&mut self) {
+    fn drop_records_if_empty(&mut self) {
         if self.tasks.is_empty() {
             (self.records, self.runners) = Default::default();
         }
@@ -65,7 +65,7 @@ impl Iterator for ReturnedTasks {
     fn next(&mut self) -> Option<LiveTask> {
         let id = self.tasks.remove_min()?;
         let task = self.records.get(&id).expect("a pending task has a record").record().for_master(&self.runners);
-        self.drop_records_at_the_end();
+        self.drop_records_if_empty();
         Some(task)
     }
 }

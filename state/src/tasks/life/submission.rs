@@ -93,6 +93,7 @@ impl Tasks {
             return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
         }
         for (place, options) in options {
+            // A client may not set the options that only the state sets.
             definition::check_no_claims(options)?;
             definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
             if let Some(name) = options.first_step() {
@@ -100,15 +101,15 @@ impl Tasks {
                 self.check_first_step(dead, name)?;
             }
         }
-        let fresh = self.weight_of(submission);
-        if !share.has_room(fresh) {
+        let new_bytes = self.weight_of(submission);
+        if !share.has_room(new_bytes) {
             let (taken, ended) = (share.in_words(), self.queues.expiring().len());
             return Err(Refused::Quota(format!(
                 "the cluster is full: tasks and the once keys of counters take {taken}, and {ended} of the tasks have \
                  ended; keep tasks for a shorter time, or set a higher quota"
             )));
         }
-        if fresh > room {
+        if new_bytes > room {
             return Err(full());
         }
         Ok(())
@@ -169,7 +170,9 @@ impl Tasks {
         mut options: PackedOptions,
         step: &mut Step<'_>,
     ) -> TaskId {
+        // If work under this idempotency key was undone earlier, the steps of the new task need new keys.
         self.renew_keys(spec, &mut options);
+        // `superseded` is a dead task with the same idempotency key, whose work the new task takes over.
         let (mark, superseded) = (self.in_doubt_mark_of_new(spec, &options), self.superseded_by(spec));
         let id = self.create(spec, plan, options, step);
         if let Some(old) = superseded {

@@ -35,7 +35,8 @@ use crate::{Delivery, Depth, Pauses, Requirements, TaskSpec, WorkerOffer};
 /// The queues of the tasks that wait for their first attempt.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct WaitingTasks {
-    /// The requirements are shared, because each change copies a node of these maps while the master has the old one.
+    /// The queues by their requirements. The keys are in an `Arc` to make them cheap to clone: while the master has a
+    /// copy of this map, each change clones one of its nodes.
     queues: OrdMap<Arc<Requirements>, TaskQueue>,
     /// The numbers of tasks that are held back, by requirements. No number is zero.
     held_back: OrdMap<Arc<Requirements>, u64>,
@@ -56,10 +57,12 @@ pub struct WaitingTasks {
     jobs: OrdMap<JobId, i64>,
     /// The version of the cluster. Only the master's copy has it.
     version: Version,
+    /// The facts that decide which tasks need a free slot to be granted, and so cannot be prefetched.
     slot_bound: SlotBound,
     /// The tasks that have no permits because no worker can run them. Only the master's copy has them.
     blocked: BlockedTasks,
-    /// The limits whose permits other tasks could use (see `standby`). Only the master's copy has them.
+    /// The *contested* limits: a task has one of their permits but may find no worker, while another task that waits
+    /// for the permit could start (see `permits/standby`). Only the master's copy has them.
     contests: Option<Arc<Contests>>,
 }
 
@@ -254,13 +257,14 @@ impl WaitingTasks {
         self.contests.as_deref().map(Contests::tasks)
     }
 
-    /// Returns the priority of a task that has claimed the next permits that attempts return.
+    /// Returns the priority of a task if the next free permits of its limits are reserved for it (see
+    /// `permits/claims`).
     pub fn priority_of_claimant(&self, id: TaskId) -> Option<i32> {
         let (contests, task) = (self.contests.as_ref()?, self.slot_bound.limited.get(&id)?);
         contests.is_next(id, &task.names).then_some(task.priority)
     }
 
-    /// Returns true if the grant of a task counts as its start, so that it needs a free slot.
+    /// Returns true if the grant of a task counts as its start, so that it needs a free slot and cannot be prefetched.
     pub fn is_slot_bound(&self, task: TaskId) -> bool {
         self.slot_bound.contains(task)
     }
@@ -281,8 +285,8 @@ impl WaitingTasks {
         self.version >= Version::V8
     }
 
-    /// Returns the number of further members of a job that may start. A negative number means that this many members
-    /// must finish first.
+    /// Returns the number of further members of a job that may start. It is negative if more members are running than
+    /// the job allows.
     pub fn room_of(&self, job: JobId) -> i64 {
         self.jobs.get(&job).copied().unwrap_or(i64::MAX)
     }
@@ -332,7 +336,7 @@ impl WaitingTasks {
                 .range::<_, Requirements>(requirements..)
                 .map(|(requirements, queue)| (&**requirements, (&**requirements, queue)))
         };
-        // Jobs at their limits must not use up the visits.
+        // Only a limited number of queues is visited, so the queues of jobs that are at their limits are skipped first.
         let queues = move |requirements: Requirements| {
             queues(requirements).filter(move |(requirements, _)| self.may_start(requirements))
         };

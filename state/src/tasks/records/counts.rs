@@ -8,7 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::types::TaskId;
 use crate::{TaskStage, TaskState};
 
-/// Numbers of tasks, results and attempts. The first four and `cancelled` count the existing records; the others only grow.
+/// Numbers of tasks, results and attempts. The first four and `cancelled` count the existing records; the others only
+/// grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(in crate::tasks) struct Counts {
     pub(in crate::tasks) pending: u64,
@@ -61,10 +62,11 @@ impl Counts {
     }
 }
 
-/// The numbers of tasks that have not ended, by kind. No kind has none.
+/// The numbers of tasks that have not ended, by kind. A kind without such tasks has no entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct KindCounts(pub(super) OrdMap<Arc<str>, LiveCounts>);
 
+/// The numbers of the unfinished tasks of one kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct LiveCounts {
     pub(in crate::tasks) pending: u64,

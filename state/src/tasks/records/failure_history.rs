@@ -1,6 +1,6 @@
 //! Failures of a task's earlier attempts, which influence the choice of the next worker.
 //!
-//! They are computed from the record and the runners of the task, so every new master knows them.
+//! They are computed from the task's record and from the table of its external workers, so every new master knows them.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -66,7 +66,7 @@ impl LiveTask {
 
 impl FailureHistory {
     /// Computes the failure history from the history lines of a task. Returns `None` if nothing went wrong, which is
-    /// the usual case.
+    /// the usual case. `site_of` gets the number and the node of an attempt.
     pub(in crate::tasks) fn of(
         failures: u32,
         deaths: u32,

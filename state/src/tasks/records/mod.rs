@@ -1,5 +1,7 @@
 //! The records of all tasks, with their idempotency keys, counts, sizes and hash.
 //!
+//! To save memory, a record is usually *packed*, which means stored in encoded form (see `stored_task`).
+//!
 //! The **backlog** consists of the tasks that have not ended, and of finished tasks that are stored only for the
 //! minimum time. It grows and shrinks with the load, and has its own limit, separate from the limit of the data that
 //! clients want to keep. All records together have a share of the quota (`QuotaShares` in `bounds`).
@@ -262,8 +264,11 @@ impl Deref for Records {
 /// The sums in which a record counts.
 #[derive(Clone, Copy)]
 enum SizeAccount {
+    /// The task is unfinished, or is stored only for the minimum time.
     Backlog,
+    /// The task has finished, and is stored for a longer retention period.
     Kept,
+    /// The record is retained for replay, beyond its retention period.
     Retained,
 }
 
@@ -284,6 +289,7 @@ impl RecordSizes {
         self.change(account, |sum| *sum += weight);
     }
 
+    /// Changes the size of an unfinished task, which always counts in the backlog.
     fn resize_live(&mut self, before: u64, after: u64) {
         self.change(SizeAccount::Backlog, |sum| *sum = *sum - before + after);
     }

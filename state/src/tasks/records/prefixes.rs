@@ -27,7 +27,8 @@ pub(super) struct PrefixSizes {
     retained: RecordsByPrefix,
 }
 
-/// Some finished records, by the index of their prefix and in the order of their expiry.
+/// Some finished records with their sizes (weights), by the index of their prefix in the list of quotas, and in the
+/// order of their expiry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct RecordsByPrefix {
     weights: OrdMap<PrefixPosition, u64>,
@@ -35,6 +36,7 @@ pub(in crate::tasks) struct RecordsByPrefix {
     sums: OrdMap<usize, u64>,
 }
 
+/// The index of a record's prefix, the time at which it expires, and its task.
 type PrefixPosition = (usize, ClusterTime, TaskId);
 
 impl RecordsByPrefix {
@@ -98,7 +100,8 @@ impl PrefixSizes {
     }
 }
 
-/// The sums of one record. They are found before the record is packed, and changed afterwards.
+/// The sum and the list in which one record counts. They are looked up before the record is packed, while its fields
+/// are readable, and updated afterwards, when its packed size is known.
 #[derive(Default)]
 pub(super) struct PrefixSum<'a> {
     sum: Option<&'a mut u64>,

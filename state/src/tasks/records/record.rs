@@ -122,7 +122,8 @@ impl Record {
                 self.keep_input_start();
             }
             // The input of a successful task is never needed again. The input of a failed task is kept, because the
-            // task may be replayed. So is the input of a job's member, for a retry and a resumed upload.
+            // task may be replayed. So is the input of a job's member, for a retry, and for comparison if a client
+            // sends that member again.
             self.set_input(Bytes::new());
             self.options.clear_headers();
         }
@@ -190,7 +191,8 @@ impl Record {
         self.history[position].what = what;
         let digest = self.digest;
         self.reopen();
-        // `seal` replaces this hash in the sum of all records.
+        // `reopen` has also replaced the record's hash. The old one is put back, because `seal` must subtract it from
+        // the sum of all records.
         self.digest = digest;
     }
 
@@ -326,7 +328,8 @@ impl Record {
         }
     }
 
-    /// Returns the time at which the record expires, if the task has ended.
+    /// Returns the time at which the record expires, if the task has ended. For the end of the task itself, see
+    /// `ended`.
     pub(in crate::tasks) fn end(&self) -> Option<ClusterTime> {
         Some(
             self.ended()?
@@ -442,6 +445,7 @@ impl Record {
     pub(in crate::tasks) fn has_woken(&self) -> bool {
         let mut lines =
             self.history.iter().rev().filter(|line| !matches!(line.what, HistoryEvent::LateResultRefused(_)));
+        // A suspension writes no history line. So the line before the live attempt's grant is then another grant.
         lines.nth(1).is_some_and(|line| matches!(line.what, HistoryEvent::Assigned(_)))
     }
 

@@ -37,7 +37,8 @@ pub(in crate::tasks) enum Weights {
     /// The rules of the first versions: every unfinished task counts as unpacked.
     #[default]
     First,
-    /// The form in memory counts. The master's view of pending tasks counts beside the records.
+    /// A record counts with the size of its form in memory. A pending task also counts a fixed amount for its entry in
+    /// the master's queues.
     Current,
 }
 
@@ -145,12 +146,12 @@ struct RecordHeader<'a> {
 
 impl PackedTask {
     fn of(record: &Record) -> Self {
-        let once = record.spec().once_key.as_ref().map_or(0, String::len);
-        let once = u16::try_from(once).expect("keys are bounded") | (record.state().stage() as u16) << STAGE_SHIFT;
-        let once = if record.options.is_empty() { once } else { once | HAS_OPTIONS };
+        let key_len = record.spec().once_key.as_ref().map_or(0, String::len);
+        let bits = u16::try_from(key_len).expect("keys are bounded") | (record.state().stage() as u16) << STAGE_SHIFT;
+        let bits = if record.options.is_empty() { bits } else { bits | HAS_OPTIONS };
         let mut bytes = Vec::with_capacity(record.spec().size() + record.content_bytes() + 2 * RECORD_BYTES as usize);
         bytes.extend_from_slice(&record.digest().to_le_bytes());
-        bytes.extend_from_slice(&once.to_le_bytes());
+        bytes.extend_from_slice(&bits.to_le_bytes());
         let encoded = match &record.options {
             options if options.is_empty() => wire::encode_into(record, &mut bytes, wire::MAX_MESSAGE),
             options => wire::encode_into(&(record, options), &mut bytes, wire::MAX_MESSAGE),
@@ -179,13 +180,13 @@ impl PackedTask {
 
     fn head(&self) -> RecordHeader<'_> {
         let (digest, rest) = self.0.split_first_chunk().expect("it was packed here");
-        let (once, body) = rest.split_first_chunk().expect("it was packed here");
-        let once = u16::from_le_bytes(*once);
+        let (bits, body) = rest.split_first_chunk().expect("it was packed here");
+        let bits = u16::from_le_bytes(*bits);
         let (stage, has_options) =
-            (TaskStage::ALL[usize::from((once & !HAS_OPTIONS) >> STAGE_SHIFT)], once & HAS_OPTIONS != 0);
+            (TaskStage::ALL[usize::from((bits & !HAS_OPTIONS) >> STAGE_SHIFT)], bits & HAS_OPTIONS != 0);
         RecordHeader {
             digest: u64::from_le_bytes(*digest),
-            once_key: once & ((1 << STAGE_SHIFT) - 1),
+            once_key: bits & ((1 << STAGE_SHIFT) - 1),
             stage,
             has_options,
             body,
@@ -193,10 +194,11 @@ impl PackedTask {
     }
 }
 
-/// The position of the stage beside the length of the idempotency key, which needs fewer bits.
+/// The header has a field of 16 bits: the length of the idempotency key in the lowest 12, the stage in the next three,
+/// and then `HAS_OPTIONS`. This is the position of the stage.
 const STAGE_SHIFT: u16 = 12;
 
-/// The bit above the stage.
+/// The bit of that field that is set if the options follow the record.
 const HAS_OPTIONS: u16 = 1 << 15;
 
 /// An upper bound of what a new record has in addition to its description when it is packed, in bytes.

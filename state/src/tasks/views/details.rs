@@ -31,7 +31,7 @@ numbered! {
         2, V8 => pub failures: u32,
         /// Attempts whose worker died. From the third on, they are failures, too.
         3, V8 => pub deaths: u32,
-        /// The task that has taken up its work. That one may have no record.
+        /// The task that has taken over its work, such as its replay. That task may have no record.
         4, V8 => pub replay: Option<TaskId>,
         /// The part of its plan that is not fulfilled. Only with [`TaskPart::Row`] and [`TaskPart::View`].
         5, V8 => pub plan: Option<PlanView>,
@@ -55,7 +55,8 @@ numbered! {
         14, V8 => pub cancelled_output: Option<Bytes>,
         /// The concurrency limit of its job, if it is pending and the job has reached that limit.
         20, V8 => pub job_limit: Option<u32>,
-        /// True if a client has received its outcome and no follower needs it, so that it may be evicted.
+        /// True if a client has received its outcome and no task that depends on it needs it, so that it may be
+        /// evicted.
         25, V8 => pub is_acknowledged: bool,
         /// The number of its steps.
         26, V8 => pub steps: u32,
@@ -71,7 +72,7 @@ numbered! {
         /// At most 100 dead tasks without a replay that waited for its work, or for each other. Only with
         /// [`TaskPart::View`].
         31, V9 => pub dead_followers: Vec<TaskId>,
-        /// True if a client has saved the output of this member of a job, and no follower needs it.
+        /// True if a client has saved the output of this member of a job, and no task that depends on it needs it.
         32, V9 => pub is_delivered: bool,
         /// At most 16 further steps that end its sleep.
         33, V9 => pub also_awaited: Vec<String>,
@@ -102,8 +103,9 @@ numbered! {
 }
 
 impl TaskDetails {
-    /// Returns true if its files may be evicted. A done task is retained only because a replay needs its output, so its
-    /// files stay.
+    /// Returns true if its files may be evicted. That is the case if a client has received or saved its outcome, or if
+    /// it is only retained for replay. The exception is a retained task that is done: it is retained because the replay
+    /// of another task needs its output, so its files stay.
     #[must_use]
     pub fn output_gives_way(&self) -> bool {
         let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
@@ -138,6 +140,7 @@ impl Tasks {
         fitting_page(all, |found| found.as_ref().map_or(0, |it| it.definition.size() + it.fields_size())).collect()
     }
 
+    /// Returns true if a task or one of its ancestors is a failure hook or an undo task.
     fn is_cleanup(&self, task: TaskId) -> bool {
         self.path_to_root(task).any(|id| {
             let Some(stored) = self.records.get(&id) else { return false };
@@ -160,7 +163,8 @@ impl Tasks {
         let kept_start = definition.options.input_start.take();
         if part == TaskPart::Input {
             definition.spec.keep = self.keep_before_purge(task);
-            // A client of version 8 would copy these into its replay, because it does not know them.
+            // The options that only the state sets are cleared. A client of version 8 does not know them, and would
+            // copy them into its replay.
             definition.options = Options {
                 origin: None,
                 is_lingering: false,

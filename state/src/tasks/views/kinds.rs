@@ -18,7 +18,7 @@ use crate::{KindPause, Pauses};
 pub struct KindView {
     /// The name of the kind.
     pub kind: String,
-    /// The order of an operator, if there is one.
+    /// The pause or the drain that an operator has set, if there is one.
     pub pause: Option<KindPause>,
     /// Tasks that wait for a worker.
     pub pending: u64,
@@ -37,7 +37,7 @@ impl Tasks {
         self.records.get(&task).map(|stored| stored.record().submitted())
     }
 
-    /// Returns a page of the kinds that have tasks or an order of an operator, in the order of their names.
+    /// Returns a page of the kinds that have unfinished tasks, or are paused or draining, in the order of their names.
     pub(crate) fn kinds(&self, pauses: &Pauses, after: Option<&str>, limit: u32) -> Vec<KindView> {
         let limit = page_len(limit);
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);

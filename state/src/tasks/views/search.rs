@@ -48,8 +48,9 @@ numbered! {
         6, V9 => pub held: bool,
         /// Only tasks that were submitted with this idempotency key, and their replays.
         20, V10 => pub key: Option<String>,
-        /// Only the children, hooks, undo tasks and replays of these tasks, at most 1,000; an empty set means all. The
-        /// record of a task that undoes an attempt does not name its source.
+        /// Only the children, hooks, undo tasks and replays of these tasks, at most 1,000; an empty set means all.
+        /// These tasks are called their sources. A task that undoes an attempt, unlike one that undoes a step, is not
+        /// found, because its record does not name its source.
         21, V10 => pub sources: BTreeSet<TaskId>,
     }
 }
@@ -83,7 +84,7 @@ impl TaskFilter {
     fn search_if<'a>(
         &self,
         mut records: impl DoubleEndedIterator<Item = (TaskId, &'a StoredTask)>,
-        is_meant: impl Fn(TaskId, &StoredTask) -> bool,
+        is_wanted: impl Fn(TaskId, &StoredTask) -> bool,
         range: TaskRange,
         limit: u32,
     ) -> Answer {
@@ -93,7 +94,7 @@ impl TaskFilter {
             let record = if matches!(range, TaskRange::After(_)) { records.next() } else { records.next_back() };
             let Some((id, stored)) = record else { return Answer::Found { tasks, tenants, next: None } };
             let has_stage = self.stages.is_empty() || self.stages.contains(&stored.stage());
-            if !has_stage || !is_meant(id, stored) {
+            if !has_stage || !is_wanted(id, stored) {
                 next = Some(id);
                 continue;
             }
@@ -133,7 +134,7 @@ impl TaskSearch {
         self.names().chain(&self.key).try_for_each(|name| check_size(name.len(), MAX_KEY))
     }
 
-    /// Returns true if the search asks for the tasks of some work, by its key or by their sources.
+    /// Returns true if the search has a condition for the idempotency key or for the sources.
     pub(in crate::tasks) fn follows_work(&self) -> bool {
         self.key.is_some() || !self.sources.is_empty()
     }
@@ -175,7 +176,7 @@ impl Tasks {
         let TaskSearch { filter, prefix, job, schedule, parent, roots, held, .. } = search;
         let of_parent = parent.map(|parent| BTreeSet::from_iter(self.workflows.jobs_of(parent)));
         // Only the last three conditions decode a record.
-        let is_meant = |id: TaskId, stored: &StoredTask| {
+        let is_wanted = |id: TaskId, stored: &StoredTask| {
             job.as_deref().is_none_or(|name| self.jobs.of(id).is_some_and(|own| self.jobs.name(own) == name))
                 && of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))
                 && (!*roots || self.jobs.parent_of(id).is_none())
@@ -184,7 +185,7 @@ impl Tasks {
                 && (!search.follows_work() || search.is_of_work(&stored.record()))
                 && (prefix.is_empty() || stored.record().spec().kind.starts_with(prefix.as_str()))
         };
-        filter.search_if(self.visited(filter, bounds), is_meant, range, limit)
+        filter.search_if(self.visited(filter, bounds), is_wanted, range, limit)
     }
 
     /// Returns the task with this idempotency key, or the last task that a signal has started for it. Finds nothing if
@@ -196,8 +197,8 @@ impl Tasks {
         TaskFilter::default().search(found.into_iter(), TaskRange::Before(None), 1)
     }
 
-    /// Returns the last task of the newest work that was submitted with this idempotency key. If its record is gone,
-    /// the answer has only its id, as `next`.
+    /// Returns the newest task that was submitted with this idempotency key or, if it was replayed, its last replay. If
+    /// its record is gone, the answer has only its id, as `next`.
     pub(crate) fn find_newest_by_key(&self, key: &str) -> Answer {
         let last = self.newest_with_key(key);
         match last.and_then(|id| Some((id, self.records.get(&id)?))) {
@@ -216,10 +217,10 @@ impl Tasks {
         if filter.stages != [TaskStage::Assigned] || self.records.counts().assigned > VISITED_MAX as u64 {
             return Box::new(self.records.range(bounds).map(|(&id, stored)| (id, stored)));
         }
-        let mut held: Vec<TaskId> =
+        let mut assigned: Vec<TaskId> =
             self.queues.granted().values().flatten().copied().filter(|id| bounds.contains(id)).collect();
-        held.sort_unstable();
-        Box::new(held.into_iter().filter_map(|id| Some((id, self.records.get(&id)?))))
+        assigned.sort_unstable();
+        Box::new(assigned.into_iter().filter_map(|id| Some((id, self.records.get(&id)?))))
     }
 }
 

@@ -1,5 +1,5 @@
-//! A survey of the work that may be stuck: the kinds and labels that waiting tasks demand from workers, and the
-//! schedules that skip runs.
+//! The *survey*: a query that gives an overview of the work that may be stuck. It lists the *demands*, which are the
+//! kinds and labels that waiting tasks need from workers, and the schedules that skip runs.
 //!
 //! # Invariants
 //!
@@ -28,7 +28,7 @@ pub struct Survey {
     pub demands: Vec<Demand>,
     /// The schedules that skip runs, in the order of their names.
     pub skipping: Vec<SkippingSchedule>,
-    /// True if there were too many tasks or schedules to look at all.
+    /// True if the lists are incomplete, because there were too many tasks or schedules to visit.
     pub is_cut: bool,
 }
 
@@ -60,7 +60,9 @@ impl State {
 }
 
 impl Tasks {
+    /// Adds the waiting tasks of the kinds that begin with the prefix to `demands`.
     fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
+        // If only tasks with resources count and no queue has any, the queues need no visit.
         let may_count = !demands.by_resources || self.queues.waiting().has_resources();
         let mut add = |need: &Requirements, tasks: usize, example: TaskId| {
             // The members of a paused or waiting job need no worker.

@@ -29,21 +29,22 @@ impl State {
         let tasks = &self.tasks;
         let task =
             tasks.records.get(&id).filter(|it| it.stage() == TaskStage::Pending)?.record().for_master(&tasks.runners);
-        let is_early = task.not_before > self.time && task.not_before != ClusterTime::NEVER;
+        let is_not_due = task.not_before > self.time && task.not_before != ClusterTime::NEVER;
         let holds = [
-            tasks.hold(id).map(|hold| tasks.with_end(id, hold, self.time)),
+            tasks.hold(id).map(|hold| tasks.describe_hold(id, hold, self.time)),
             tasks.stopping.has(id).then(|| TaskHold::until(HoldCode::STOPPING, tasks.end_of([id]))),
             tasks.undo.task_of(id).map(|undo| TaskHold::until(HoldCode::UNDO, tasks.end_of([undo]))),
             self.pauses.is_paused(&task.spec.kind).then(|| TaskHold::new(HoldCode::PAUSED)),
             self.is_halted(id).then(|| TaskHold::new(HoldCode::QUOTA)),
-            is_early.then(|| TaskHold::until(HoldCode::NOT_DUE, WaitEnd::at(task.not_before))),
+            is_not_due.then(|| TaskHold::until(HoldCode::NOT_DUE, WaitEnd::at(task.not_before))),
         ];
         Some(PendingTask { task, holds: holds.into_iter().flatten().collect() })
     }
 }
 
 impl Tasks {
-    fn with_end(&self, id: TaskId, hold: Hold, now: ClusterTime) -> TaskHold {
+    /// Converts a hold into its public form, with the time or the tasks that will end it, as far as they are known.
+    fn describe_hold(&self, id: TaskId, hold: Hold, now: ClusterTime) -> TaskHold {
         match hold {
             Hold::Plan => {
                 let plan = self.plans.view(id).unwrap_or_default();
@@ -59,6 +60,7 @@ impl Tasks {
         }
     }
 
+    /// Returns the description of a wait that ends when these tasks have finished.
     fn end_of(&self, tasks: impl IntoIterator<Item = TaskId>) -> WaitEnd {
         let blocker = |id| Some(Blocker::new(id, self.records.get(&id)?.record().spec().kind.clone()));
         WaitEnd::after(tasks.into_iter().filter_map(blocker))

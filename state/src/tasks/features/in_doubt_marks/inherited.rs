@@ -30,7 +30,7 @@ impl InDoubtMarks {
 }
 
 impl Tasks {
-    /// Returns true if any task, or its replay, may still run a step.
+    /// Returns true if any task, or its replay, may still run a step. That is possible unless all tasks are done.
     pub(crate) fn may_take_steps(&self) -> bool {
         self.version >= Version::V8 && self.records.counts().done < self.records.len() as u64
     }
@@ -76,8 +76,8 @@ impl Tasks {
     /// Returns the in-doubt mark for the replay or retry of the task `ended`.
     pub(in crate::tasks) fn in_doubt_mark_of_replay(&self, ended: TaskId) -> Option<InDoubtMark> {
         let is_inherited = self.is_inherited(ended);
-        // An operator drops the undo tasks if the work should not be undone. A replay would repeat that work with new
-        // idempotency keys.
+        // An undo task of an inherited workflow may have been dropped by an operator, because the work should stay
+        // done. A replay would repeat that work with new idempotency keys, so it is held.
         if self.in_doubt.has(InDoubtMark::Replay, ended) || (is_inherited && self.workflows.has_failed_undo(ended)) {
             Some(InDoubtMark::Start)
         } else {

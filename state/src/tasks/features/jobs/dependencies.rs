@@ -26,7 +26,7 @@ enum Dependency {
 }
 
 impl Jobs {
-    /// Returns the jobs for which a new job must wait. Refuses one that is unknown or has failed.
+    /// Returns the jobs for which a new job must wait. Refuses the new job if one of them is unknown or has failed.
     pub(super) fn awaited_by(&self, new: &NewJob) -> Result<BTreeMap<JobId, String>, Refused> {
         require(new.after.len() <= NewJob::MAX_AFTER, RefusalCode::MANY_JOB_DEPENDENCIES, 0)?;
         let mut awaited = BTreeMap::new();
@@ -38,6 +38,7 @@ impl Jobs {
                 Dependency::Met => {}
                 Dependency::Failed => return Err(refused(RefusalCode::FAILED_JOB_DEPENDENCY)),
                 Dependency::Pending => {
+                    // One command notifies all dependents of a job when it finishes, so their number is bounded.
                     require(self.dependents_of(id).count() < PORTION, RefusalCode::MANY_JOB_DEPENDENCIES, 0)?;
                     awaited.insert(id, name.clone());
                 }
@@ -105,6 +106,7 @@ impl Jobs {
         failed.map(|(_, name)| name.clone())
     }
 
+    /// Returns the state of a dependency on the job `id`. With `any_end`, that job only has to finish, not to succeed.
     fn dependency(&self, id: JobId, any_end: bool) -> Dependency {
         match self.statuses.get(&id) {
             Some(status) if status.ended.is_none() => Dependency::Pending,

@@ -28,6 +28,7 @@ impl Tasks {
     pub(crate) fn maintain_jobs(&mut self, time: ClusterTime, pressure: Pressure, step: &mut Step<'_>) {
         // A member that has just ended must count as a change, or its job would seem idle.
         self.settle_jobs(step);
+        // `left` is the number of members that this command may still handle.
         for left in (1..=PORTION).rev() {
             let Some(&(_, id)) = self.jobs.due.get_min().filter(|(due, _)| *due <= time) else { break };
             let status = self.jobs.statuses[&id];
@@ -56,7 +57,8 @@ impl Tasks {
         self.jobs.review_dependencies(id);
         let mut status = self.jobs.statuses[&id];
         status.advance(step.time);
-        // A job without members must wait, too, or a job that waits for it would start early.
+        // A job without members must not finish while it waits for other jobs. Otherwise, a third job that waits for
+        // this one would start too early.
         let is_deferred =
             status.counts.total() == 0 && status.stop.is_none() && !self.jobs.records[&id].awaited.is_empty();
         let is_over = (status.is_closed || status.is_cancelled()) && status.counts.unfinished() == 0 && !is_deferred;
@@ -107,7 +109,7 @@ impl Jobs {
     /// Records that a task of a job's hook, or its replay, is done or dead (N3).
     pub(in crate::tasks) fn follow_hook(&mut self, name: &str, task: TaskId, is_dead: bool) {
         let Some(&id) = self.names.get(name) else { return };
-        // An earlier task may belong to a removed job with this name.
+        // A task that is older than the job's last hook task is ignored. It may belong to a removed job with this name.
         if self.statuses[&id].hook_task.is_some_and(|last| last <= task) {
             let has_failed = is_dead && self.records[&id].settings.on_failure.is_some();
             self.edit(id, |status| status.failed_hook = has_failed.then_some(task));
@@ -137,6 +139,7 @@ impl Jobs {
         self.edit(id, Status::resume);
     }
 
+    /// Cancels a job and frees its name. Later maintenance steps remove its members and its record.
     pub(super) fn begin_removal(&mut self, id: JobId) {
         self.stop(id, JobStop::Cancelled);
         let job = self.records[&id].clone();
@@ -148,7 +151,8 @@ impl Jobs {
 /// Returns the reason with which a stopped job cancels its members.
 fn reason_for_members(job: &Job, status: &Status) -> String {
     match status.is_cancelled() {
-        // A parent that has ended keeps its jobs until their members have stopped.
+        // A parent that has ended keeps its jobs until their members have stopped. So if the job of a workflow's step
+        // is removed while it has unfinished members, the parent must have restarted.
         true if status.is_owned && status.is_removed => PARENT_RESTARTED.into(),
         true if status.is_owned => PARENT_ENDED.into(),
         true if job.cancel_reason.is_empty() => CANCELLED.into(),

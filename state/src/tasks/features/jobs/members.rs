@@ -1,4 +1,4 @@
-//! Keeps the members of jobs in step with their tasks.
+//! Updates the members of jobs when their tasks change.
 //!
 //! A member is a numbered position in a job, and points to its current task. When that task changes its state, the
 //! member moves to another phase, and the job's counts change with it.
@@ -61,6 +61,8 @@ impl Tasks {
             }
             JobItem::Member(key, member) => self.restore_member(key, member),
         };
+        // No command is running that would clear `changed`, so it is cleared here. The task limits only need to learn
+        // how many members of each job may start.
         std::mem::take(&mut self.jobs.changed).into_iter().for_each(|id| self.share_room_with_limits(id));
         is_sound
     }
@@ -134,6 +136,7 @@ impl Jobs {
         self.by_phase.remove(&(id, before, number));
         self.by_phase.insert((id, after, number));
         let has_died = MemberPhase::DEAD.contains(&after);
+        // Only members that have run count for the job's speed.
         let has_finished = before != MemberPhase::Pending && (has_died || after == MemberPhase::Done);
         self.edit(id, |status| {
             status.count(before, |count| *count -= 1);

@@ -12,7 +12,7 @@
 //! | `records`, `sizes` | the stored rows, and the sums of their sizes |
 //! | `upload`, `retry`, `settings` | creating a job and adding members, retrying members, changing settings |
 //! | `queries` | reading jobs and members |
-//! | `members` | keeping members in step with their tasks |
+//! | `members` | updating members when their tasks change |
 //! | `life` | stopping, finishing and removing jobs |
 //! | `dependencies` | jobs that wait for other jobs |
 //! | `owned` | the jobs that hold the children of a workflow's step |
@@ -22,7 +22,7 @@
 //! * The members of a job have the numbers from 1 to their count. Each has one task, whose record has the input and
 //!   does not expire (J3 in `docs/internals/rules.md`).
 //! * Counts and indexes follow from the rows and the tasks, so a snapshot does not store them.
-//! * No step visits more than a fixed number of members.
+//! * No command visits more than a fixed number of members.
 
 mod dependencies;
 mod life;
@@ -71,13 +71,15 @@ pub(in crate::tasks) struct Jobs {
     sizes: JobSizes,
     /// The jobs of clients by name, except jobs that are being removed.
     names: OrdMap<Arc<str>, JobId>,
-    /// The jobs of workflow steps by name, likewise.
+    /// The jobs that hold the children of workflow steps, by name, except jobs that are being removed.
     owned: OrdMap<Arc<str>, JobId>,
     /// The unfinished jobs of removed steps, each with the task that owned it.
     leftovers: OrdSet<(TaskId, JobId)>,
     /// The jobs that are awaited, each with a job that waits for it.
     dependents: OrdSet<(JobId, JobId)>,
+    /// The member to which each current task belongs, and the phase of that member.
     by_task: OrdMap<TaskId, (MemberKey, MemberPhase)>,
+    /// The numbers of each job's members, by phase.
     by_phase: OrdSet<(JobId, MemberPhase, u64)>,
     /// The jobs by the time of their next maintenance step.
     due: OrdSet<(ClusterTime, JobId)>,
@@ -214,7 +216,8 @@ impl Jobs {
     }
 
     fn find(&self, job: &JobRef) -> Result<JobId, Refused> {
-        // A client's job may have taken the name before the step did. Then the id distinguishes the two jobs.
+        // A client's job and the job of a workflow's step can have the same name. The client's job is meant, unless the
+        // request has the id of the other one.
         let owned = self.owned.get(job.name.as_str()).copied();
         let named = owned.filter(|_| owned == job.id).or_else(|| self.names.get(job.name.as_str()).copied());
         let id = named.or(owned).ok_or(Refused::NotFound)?;
@@ -249,6 +252,8 @@ impl Jobs {
         self.store_status(id, Status { is_owned, ..status });
     }
 
+    /// Returns the name index for the jobs of workflow steps if `is_owned` is true, and otherwise for the jobs of
+    /// clients.
     fn names_of(&mut self, is_owned: bool) -> &mut OrdMap<Arc<str>, JobId> {
         if is_owned { &mut self.owned } else { &mut self.names }
     }
@@ -275,6 +280,8 @@ impl Jobs {
         self.store_status(id, status);
     }
 
+    /// Takes a job out of the indexes and sums that depend on its status, and returns the status. `store_status` is the
+    /// inverse.
     fn unindex(&mut self, id: JobId) -> Status {
         let status = self.statuses[&id];
         if let Some((time, _)) = status.next_maintenance(&self.records[&id]) {
@@ -307,6 +314,6 @@ impl Jobs {
     }
 }
 
-/// The number of members that one step cancels, retries, prioritizes or removes. A longer step would delay heartbeats
-/// (F28).
+/// The number of members that one command cancels, retries, prioritizes or removes. A longer command would delay
+/// heartbeats (F28).
 const PORTION: usize = 1_024;

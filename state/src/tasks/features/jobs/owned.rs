@@ -49,6 +49,7 @@ impl Jobs {
         let job = Job { owner: Some(owner), expected: Some(part.total), ..Job::new(name.to_owned(), step.time) };
         require(part.tasks.len() as u64 <= part.total, RefusalCode::JOB_TOTAL, part.total)?;
         check_size(part.tasks.len(), MAX_BATCH)?;
+        // This is a trial on a copy, with a placeholder id. It only checks that the first part is valid.
         job.clone().accept_members((JobId(0), 1), &part.tasks)?;
         let (count, weights) = (part.tasks.len() as u64, part.tasks.iter().map(JobTask::weight).sum::<u64>());
         let charge = job.charge(part.total, weights.checked_div(count).unwrap_or(0) * part.total);

@@ -81,6 +81,7 @@ impl Tasks {
 }
 
 impl Jobs {
+    /// Returns the job as users see it.
     pub(super) fn view(&self, id: JobId) -> JobView {
         self.view_from((id, 1))
     }
@@ -129,6 +130,7 @@ impl Jobs {
         fitting_page(ids, |id| self.records[id].bytes() as usize).map(|id| self.view(id)).collect()
     }
 
+    /// Returns the jobs of clients whose names begin with `prefix` and sort after `after`, in the order of their names.
     fn listed<'a>(&'a self, prefix: &'a str, after: &'a str) -> impl Iterator<Item = JobId> {
         let begin = if after < prefix { Bound::Included(prefix) } else { Bound::Excluded(after) };
         let names = self.names.range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));

@@ -48,7 +48,9 @@ numbered! {
 /// The part of a job that changes with its members. It is small, because each change hashes it again.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Status {
+    /// True if the job has all its members.
     pub(super) is_closed: bool,
+    /// True if the removal of the job has begun.
     pub(super) is_removed: bool,
     pub(super) stop: Option<JobStop>,
     pub(super) ended: Option<ClusterTime>,
@@ -56,11 +58,13 @@ pub(crate) struct Status {
     pub(super) changed: ClusterTime,
     /// True if members have run since that time.
     pub(super) is_busy: bool,
+    /// The sample of the job's speed.
     pub(super) pace: JobPace,
     /// The number of members that have failed or were lost since the last retry.
     pub(super) failures: u64,
     /// True if a member has failed or was lost since the job last finished.
     pub(super) has_new_failure: bool,
+    /// The task that the job's failure hook has submitted last.
     pub(super) hook_task: Option<TaskId>,
     /// The last dead task of the hook, until a later one is done or the hook changes.
     pub(super) failed_hook: Option<TaskId>,
@@ -101,7 +105,7 @@ pub(super) enum MemberPhase {
     Lost,
 }
 
-/// The work that `Expire` does for a job.
+/// The work that the master's command `Expire` does for a job when its time has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MaintenanceStep {
     /// Cancels a member in this phase.
@@ -124,8 +128,8 @@ pub(crate) enum JobItem {
 }
 
 impl Status {
-    /// Returns the number of further members that may start, if it is limited. A negative number means that this many
-    /// members must finish first.
+    /// Returns the number of further members that may start, if it is limited. It is negative if more members are
+    /// running than the limit allows.
     pub(super) fn room(&self, Job { settings, awaited, .. }: &Job) -> Option<i64> {
         let is_paused = settings.is_paused && !is_on(Bug::GrantsPausedJob);
         let limit = if self.stop.is_some() || is_paused || !awaited.is_empty() { 0 } else { settings.max_running? };
@@ -142,8 +146,8 @@ impl Status {
         matches!(self.stop, Some(JobStop::Cancelled | JobStop::Abandoned))
     }
 
-    /// Returns true if the job is stopped, but not all of its members are cancelled yet. A retry would save the rest
-    /// from being cancelled.
+    /// Returns true if the job is stopped, but not all of its members are cancelled yet. The job must not resume in
+    /// this state, or the remaining members would escape the cancellation.
     pub(super) fn is_cancelling(&self) -> bool {
         (self.stop.is_some() && self.counts.pending > 0) || (self.is_cancelled() && self.counts.running > 0)
     }
@@ -155,17 +159,17 @@ impl Status {
 
     /// Returns the next maintenance step and its time.
     pub(super) fn next_maintenance(&self, job: &Job) -> Option<(ClusterTime, MaintenanceStep)> {
-        let at_once = |maintenance| Some((ClusterTime(0), maintenance));
+        let immediately = |maintenance| Some((ClusterTime(0), maintenance));
         let is_open = !self.is_closed && !self.is_cancelled();
         match self.expires(&job.settings) {
             _ if self.is_cancelled() && self.counts.running > self.stopping => {
-                at_once(MaintenanceStep::Cancel(MemberPhase::Running))
+                immediately(MaintenanceStep::Cancel(MemberPhase::Running))
             }
             _ if self.stop.is_some() && self.counts.pending > 0 => {
-                at_once(MaintenanceStep::Cancel(MemberPhase::Pending))
+                immediately(MaintenanceStep::Cancel(MemberPhase::Pending))
             }
-            Some(_) if self.is_removed => at_once(MaintenanceStep::Remove),
-            _ if job.priority_cursor.is_some() => at_once(MaintenanceStep::Prioritize),
+            Some(_) if self.is_removed => immediately(MaintenanceStep::Remove),
+            _ if job.priority_cursor.is_some() => immediately(MaintenanceStep::Prioritize),
             _ if self.is_owned => None,
             Some(time) => Some((time, MaintenanceStep::Expire)),
             None if is_open && self.counts.unfinished() == 0 => {
@@ -204,7 +208,7 @@ impl Status {
 
     /// Makes a stopped or finished job active again, for a retry.
     pub(super) fn resume(&mut self) {
-        // Failures are often much faster than the work itself.
+        // The sample of the speed starts again, because members often fail much faster than they would succeed.
         if self.ended.take().is_some() {
             self.pace = JobPace::default();
         }

@@ -276,6 +276,7 @@ impl JobTask {
     #[must_use]
     pub fn weight(&self) -> u64 {
         let TaskDefinition { spec, plan, options } = &self.definition;
+        // The record of a task with a small input is stored in encoded form, which saves the fixed size of a task.
         let saved = if spec.payload.len() <= MAX_PACKED { TASK_BYTES } else { 0 };
         let plan = if *plan == TaskPlan::default() { 0 } else { plan.weight() };
         let source = self.source.as_ref().map_or(0, SourceLine::weight);

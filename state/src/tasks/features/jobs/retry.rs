@@ -49,7 +49,8 @@ impl Tasks {
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
             let mut task = self.repetition_of(old, OptionOwner::Submission, &changes);
-            // All releases must end the portion at the same member, and these options count for its size.
+            // These options are copied because they count for the size of the portion, and all releases must end the
+            // portion at the same member.
             let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
             task.options = Options { job, depth, has_steps, resumes, ..task.options };
             task.options.uploads.retain(|hash| !retry.uploads.contains(hash));
@@ -65,8 +66,9 @@ impl Tasks {
         let (portion, rest) = numbers.split_at(tasks.len());
         self.check_growth(id, portion, &tasks, &changes, allowance)?;
 
-        let goes_on = !portion.is_empty() || !status.is_closed;
-        if goes_on && (retry.after == 0 || status.ended.is_some()) {
+        let has_work = !portion.is_empty() || !status.is_closed;
+        // The first request of a retry resumes the job. A later one does so only if the job has finished in between.
+        if has_work && (retry.after == 0 || status.ended.is_some()) {
             self.jobs.resume(id);
         }
         for (&number, task) in portion.iter().zip(tasks) {
@@ -84,8 +86,8 @@ impl Tasks {
         changes: &TaskChanges,
         allowance: Allowance<'_>,
     ) -> Result<(), Refused> {
-        let named = numbers.iter().zip(tasks).filter(|(_, task)| task.options.resources.bytes() > 0);
-        let growth = named.map(|(&number, task)| {
+        let with_custom_resources = numbers.iter().zip(tasks).filter(|(_, task)| task.options.resources.bytes() > 0);
+        let growth = with_custom_resources.map(|(&number, task)| {
             let old = self.record_of_member((id, number)).options.resources().unwrap_or_default();
             task.options.resources.bytes().saturating_sub(old.bytes())
         });
@@ -141,14 +143,17 @@ impl Jobs {
         Ok(self.numbers_in_phases((id, retry.after.saturating_add(1)), &phases, PORTION + 1))
     }
 
+    /// Returns the finished members among `numbers` that the retry has not handled yet. Refuses a number that does not
+    /// exist, and a lost member unless the retry includes lost ones.
     fn ended_among(&self, id: JobId, numbers: &BTreeSet<u64>, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
         check_size(numbers.len(), PORTION)?;
         let mut ended = Vec::new();
         for &number in numbers.iter().filter(|&&number| retry.after == 0 || number > retry.after) {
             let phase = self.phase((id, number)).filter(|phase| *phase != MemberPhase::Lost || retry.with_lost);
             require(phase.is_some(), RefusalCode::JOB_RETRY, number)?;
-            let is_meant = retry.tasks.as_ref().is_none_or(|tasks| tasks.contains(&self.members[&(id, number)].task));
-            ended.extend((is_meant && phase.is_some_and(MemberPhase::is_final)).then_some(number));
+            let has_expected_task =
+                retry.tasks.as_ref().is_none_or(|tasks| tasks.contains(&self.members[&(id, number)].task));
+            ended.extend((has_expected_task && phase.is_some_and(MemberPhase::is_final)).then_some(number));
         }
         Ok(ended)
     }

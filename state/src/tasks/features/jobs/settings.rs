@@ -36,7 +36,7 @@ impl Tasks {
         let Some((priority, (first, last_old))) = job.settings.priority.zip(job.priority_cursor) else { return };
         let numbers = self.jobs.numbers_in_phases((id, first), &[MemberPhase::Pending, MemberPhase::Running], most + 1);
         let tasks = numbers.iter().take(most).map(|&number| self.jobs.members[&(id, number)].task);
-        // The hash of each input is computed again, so their sizes bound the portion, too.
+        // Changing a record hashes its input again. So the total size of the inputs limits the number of tasks, too.
         let tasks = Vec::from_iter(fitting_page(tasks, |task: &TaskId| self.records[task].record().content_bytes()));
         for &task in &tasks {
             // A newer task has this priority already, or the one that its retry has chosen.
@@ -59,6 +59,8 @@ impl Tasks {
 }
 
 impl Jobs {
+    /// Records the progress of a priority change: the first member that it has not reached, and the last task id from
+    /// before the change. `None` means that the change is complete.
     fn set_priority_cursor(&mut self, id: JobId, priority_cursor: Option<(u64, TaskId)>) {
         self.redefine(id, Job { priority_cursor, ..Job::clone(&self.records[&id]) });
     }
@@ -70,7 +72,7 @@ impl Jobs {
         if changes.contains(&JobSetting::NoDependencies) {
             job.awaited.clear();
         }
-        // A full cluster must still let a user slow a job down.
+        // Only a new hook is checked against the quota, because a full cluster must still let a user slow a job down.
         if job.settings.on_failure != old.settings.on_failure {
             self.check_room(job.bytes().saturating_sub(old.bytes()), allowance)?;
             self.edit(id, |status| status.failed_hook = None);

@@ -36,6 +36,7 @@ pub(crate) struct Allowance<'a> {
     pub(crate) pauses: &'a Pauses,
     /// The tokens, if the request can set a hook that reads tasks.
     pub(crate) tokens: Option<&'a Tokens>,
+    /// The quotas of all prefixes that have one.
     pub(crate) ceilings: Ceilings<'a>,
     /// The quota of the prefix of the job's name, and its use.
     pub(crate) of_job: Option<Ceiling<'a>>,
@@ -126,6 +127,7 @@ impl Jobs {
         if of_prefix.is_ok() && bytes <= allowance.free() {
             return Ok(());
         }
+        // A job without a name is being removed, and will free its space soon. The client is then told to try again.
         let is_removing = self.names.len() + self.owned.len() < self.records.len();
         require(!is_removing, RefusalCode::JOB_BUSY, 0)?;
         of_prefix?;
@@ -164,6 +166,8 @@ impl Tasks {
         let is_foreign = |kind: &str| allowance.of_job.is_none_or(|ceiling| !ceiling.covers(kind));
         allowance.ceilings.check(&*self, growth.filter(|&(kind, _)| is_foreign(kind)))?;
 
+        // `former` is set if the job belongs to a workflow's step that ran before. A member may then take over the
+        // result of the earlier child, and finish immediately.
         let (before, former) = (self.bytes(), self.former_job(id));
         self.jobs.redefine(id, job);
         for ((number, task), JobTask { summary, source, .. }) in (total + 1..).zip(members).zip(fresh) {
@@ -230,7 +234,7 @@ impl Job {
         options.is_child = self.owner.is_some();
         options.submitter = options.submitter.or_else(|| self.submitter.clone());
         if !options.is_child {
-            // Tenants take turns, so a large job blocks no other work (J11).
+            // The job's name is the default tenant. Tenants take turns, so a large job blocks no other work (J11).
             options.tenant.get_or_insert_with(|| self.name.clone());
         }
         options.job = Some(JobMembership { id, name: self.name.clone(), number });

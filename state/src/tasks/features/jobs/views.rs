@@ -83,7 +83,7 @@ numbered! {
     pub struct JobSettings {} and {
         /// The maximum number of members that run concurrently.
         1, V8 => pub max_running: Option<u32>,
-        /// The time for which the ended job is stored, unless it is [`JobSettings::KEEP`].
+        /// The time for which the finished job is stored. `None` means the default, [`JobSettings::KEEP`].
         2, V8 => pub keep: Option<Duration>,
         /// The number of failed or lost members at which the job stops. A retry begins the count again.
         3, V8 => pub max_failures: Option<u64>,

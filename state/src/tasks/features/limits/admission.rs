@@ -78,7 +78,8 @@ impl Tasks {
         self.permits.put_on_standby(id);
     }
 
-    /// Returns true if a task waits for a worker without its permits.
+    /// Returns true if a task is *on standby*: it was admitted, but has left its permits to other tasks while it waits
+    /// for a worker.
     pub(crate) fn is_on_standby(&self, id: TaskId) -> bool {
         self.permits.is_on_standby(id)
     }
@@ -89,7 +90,8 @@ impl Tasks {
         let lined_up = self.permits.end_standby(id);
         for &task in &lined_up {
             self.settle(task);
-            // The master may have a grant in flight. It must not pause the task because of that refusal.
+            // The master may have a grant for this task in flight, which will be refused. This change tells the master
+            // why, so that it does not pause the task because of that refusal.
             step.changes.push(ClusterChange::HeldBack(task));
         }
         if lined_up.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
@@ -100,6 +102,7 @@ impl Tasks {
         if limits.is_empty() {
             return;
         }
+        // `seat` is the task's position in the lines of its limits. Tasks of earlier cluster versions have none.
         let seat = (self.version >= Version::V4).then(|| PermitSeat::first(priority));
         self.add_limited(id, LimitedTask::new(limits, priority), seat);
     }
@@ -119,10 +122,11 @@ impl Tasks {
         task: LimitedTask,
         seat: Option<PermitSeat>,
     ) -> bool {
-        let is_planned = self.is_set_aside(id);
+        let is_held_back = self.is_set_aside(id);
+        // The stage that the limits have recorded must agree with the state of the task.
         let fits = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == PermitStage::Running,
-            (Some(TaskStage::Pending), PermitStage::Planned) => is_planned,
+            (Some(TaskStage::Pending), PermitStage::Planned) => is_held_back,
             (
                 Some(TaskStage::Pending),
                 PermitStage::Later(_)
@@ -132,8 +136,8 @@ impl Tasks {
                 | PermitStage::Parked
                 | PermitStage::Standby
                 | PermitStage::Collecting,
-            ) => !is_planned,
-            (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_planned && !task.lines().is_empty(),
+            ) => !is_held_back,
+            (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_held_back && !task.lines().is_empty(),
             (Some(TaskStage::Assigned), PermitStage::Running) => true,
             (_, PermitStage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
             _ => false,
@@ -158,6 +162,7 @@ impl Tasks {
         };
         if let Some(stored) = self.records.get(&id) {
             let record = stored.record();
+            // A task is fresh if it has a position in the lines and still waits for its first attempt.
             let (need, is_fresh) =
                 (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead);
             // Nodes of version 3 order such tasks by their kind alone, and all replicas must use the same order.

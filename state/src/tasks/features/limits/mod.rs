@@ -71,7 +71,7 @@ pub struct LimitView {
     pub taken: u64,
     /// The starts that count for the rate at present. Before version 9, the permits of waiting tasks count, too.
     pub started: u64,
-    /// The time at which these starts no longer count, if there are any.
+    /// The end of the rate's current window, after which these starts stop counting. `None` if no window is open.
     pub renewed: Option<ClusterTime>,
     /// The number of tasks that name the limit and have no permit, even if they wait for something else.
     pub waiting: u64,

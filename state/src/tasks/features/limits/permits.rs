@@ -23,7 +23,10 @@
 //! | `recall` | has its permits, but must return them before it has found a worker |
 //! | `standby` | has its permits, but finds no free worker (since cluster version 9) |
 //! | `several` | is first in one line, but waits for another limit (since cluster version 9) |
-//! | `claims` | would starve because of the last two rules |
+//! | `claims` | would starve because of `standby` or `several` |
+//!
+//! The field `seat` of a task is its stored position in the lines, and a `place` is the sort key that is derived from
+//! it.
 //!
 //! # Invariants
 //!
@@ -81,9 +84,11 @@ use crate::version::Version;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Permits {
     tasks: OrdMap<TaskId, Arc<LimitedTask>>,
+    /// The counts of each limit, by name.
     accounts: OrdMap<Arc<str>, LimitAccount>,
     /// The lines of all limits.
     lines: OrdSet<(Arc<str>, LinePosition)>,
+    /// The waiting tasks by limit and tenant, from which the turn of a tenant's next task is computed.
     turns: PermitLines,
     /// The waiting tasks that have a `one_per` key, by key.
     keyed: OrdSet<(Arc<str>, KeyPosition)>,
@@ -91,6 +96,7 @@ pub(in crate::tasks) struct Permits {
     busy: OrdMap<Arc<str>, TaskId>,
     /// The reserved keys, each with the lowest rank that may use it and the task that has reserved it.
     reserved: OrdSet<(Arc<str>, Reverse<KeyRank>, TaskId)>,
+    /// The tasks that may take their permits.
     ready: OrdSet<LinePosition>,
     /// The tasks for which only some of their limits are free, and which must therefore change lines; see `several`.
     stalled: OrdSet<LinePosition>,
@@ -128,7 +134,7 @@ impl Charged for Permits {
 }
 
 impl Permits {
-    /// Adopts the rules of a cluster version.
+    /// Switches to the rules of a cluster version, and rebuilds the indexes that depend on it.
     pub(in crate::tasks) fn begin_version(&mut self, version: Version) {
         self.version = version;
         let renewals =
@@ -251,8 +257,9 @@ impl Permits {
         let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
         self.take_permits(id, &task);
         self.stop_waiting(id, &task);
-        // A task in the foremost position keeps its claim, because it may have missed a worker. Any other task has used
-        // its claim only to collect its permits.
+        // A claim makes each limit keep a permit for the task (see `claims`). A task in the foremost position may be
+        // there because it found a worker while it had no permits, so it keeps its claim until it starts. Any other
+        // task needed its claim only to collect its permits.
         if !place.is_foremost() {
             self.set_claim(id, false);
         }
@@ -295,6 +302,7 @@ impl Permits {
         }
     }
 
+    /// Records that a task does not wait for its first attempt any more, so that it joins no lane again (see `lanes`).
     fn end_first_try(&mut self, id: TaskId) {
         if let Some(task) = self.tasks.get_mut(&id) {
             Arc::make_mut(task).first_try = None;

@@ -85,6 +85,7 @@ impl Pins {
         self.by_follower.remove(&(follower, task));
         self.by_task.remove(&(task, follower));
         self.digest.remove(fingerprint(Tag::Pin, &(follower, task)));
+        // This puts the follower back into `ended` if it has further pins.
         self.on_end(follower);
         Some(task)
     }

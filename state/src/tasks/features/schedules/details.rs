@@ -1,4 +1,4 @@
-//! The types and the code for reading schedules.
+//! Answers queries about schedules: one schedule by its name, or a page of them.
 
 use std::ops::Bound;
 
@@ -33,7 +33,8 @@ numbered! {
         5, V8 => pub skips: Option<Skips>,
         /// Its finished runs.
         6, V8 => pub runs: RunSummary,
-        /// The fingerprint of its definition. A reader that does not get the whole definition gets none.
+        /// The hash of its definition, which a caller sends back to replace exactly this definition. It is `None` for a
+        /// reader that does not get the whole definition.
         7, V9 => pub edition: Option<u64>,
     }
 }
@@ -90,6 +91,7 @@ impl Schedules {
 impl ScheduleRecord {
     fn details(&self, name: &str) -> ScheduleDetails {
         let Self { mut schedule, next, is_paused, last_tick, last_task, skipped, tally, runs, .. } = self.clone();
+        // Earlier releases stored the tenant and the trace as labels. `lifted` moves them to the options.
         schedule.task = schedule.task.lifted();
         let (skips, rest) =
             ((skipped > 0).then_some(tally.skips), ScheduleDetails::new(name.to_owned(), schedule, next));

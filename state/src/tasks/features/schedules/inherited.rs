@@ -1,5 +1,5 @@
-//! Schedules after a restore or a recovery. The lost cluster may already have run the ticks that the new cluster, its
-//! *successor*, makes up for.
+//! Schedules after a restore or a recovery. The lost cluster may already have run the missed ticks (scheduled times)
+//! that the new cluster, its *successor*, runs late.
 //!
 //! Suppose that a daily at-most-once schedule is restored on Thursday from Monday's backup. The lost cluster may have
 //! run it on Tuesday and Wednesday. So each tick before the start of the successor submits a task that is held for an
@@ -34,8 +34,10 @@ impl ScheduleRecord {
     /// ends the inheritance. `now` is the date at the cluster time `time`.
     pub(super) fn check_in_doubt(&mut self, date: UnixTime, now: UnixTime, time: ClusterTime) -> bool {
         let Some(since) = self.inherited else { return false };
+        // The wall-clock time at which the successor started.
         let start_ms = now.0.saturating_sub(time.0.saturating_sub(since.0));
-        // A clock that is far behind may have moved the schedule back to ticks that the lost cluster has run.
+        // `returned_from` is set if a clock that is far behind has moved the schedule back (see `returns`). The lost
+        // cluster may have run these ticks, too.
         let is_old = date.0 <= start_ms.saturating_add(TOLERANCE_MS) || self.tally.returned_from.is_some();
         self.inherited = is_old.then_some(since);
         is_old && self.runs_at_most_once()
@@ -51,6 +53,6 @@ impl ScheduleRecord {
     }
 }
 
-/// The number of held tasks of a kind up to which schedules make up for all dates. An old backup must not fill the
-/// cluster.
+/// The number of held tasks of a kind at which schedules stop submitting their missed ticks, so that restoring an old
+/// backup does not fill the cluster.
 const HELD_MAX: u64 = 10_000;

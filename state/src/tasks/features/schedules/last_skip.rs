@@ -14,7 +14,7 @@ use super::{ScheduleRecord, Schedules, TickSubmitter};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 
-/// The reason why a date of a schedule submitted no task.
+/// The reason why a date (a scheduled time) of a schedule submitted no task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum SkipReason {
@@ -24,7 +24,7 @@ pub enum SkipReason {
     Missed,
     /// The kind of the task accepted no new tasks.
     Draining,
-    /// The date was missed, and a lost cluster may have run its at-most-once task.
+    /// The date was missed before a restore or a recovery, so the original cluster may have run its at-most-once task.
     InDoubt,
 }
 
@@ -58,7 +58,7 @@ impl ScheduleRecord {
         }
     }
 
-    /// Returns the last skip if it still matters.
+    /// Returns the last skip if it is recent or the schedule has not run since. A paused schedule reports none.
     pub(crate) fn skipping(&self, name: &str, now: ClusterTime) -> Option<SkippingSchedule> {
         let LastSkip { at, reason, after } = self.last_skip.filter(|_| !self.is_paused)?;
         let (ago, has_run_since) = (now.since(at), self.last_task != after);

@@ -20,7 +20,7 @@ use crate::mutants::{Bug, is_on};
 use crate::types::UnixTime;
 use crate::version::Version;
 
-/// The date of the leader, and the rules by which it computes further dates.
+/// The wall-clock time of the leader, and the rules by which it computes further dates.
 #[derive(Clone, Copy)]
 pub(crate) struct LeaderClock {
     pub(crate) now: UnixTime,
@@ -54,14 +54,16 @@ impl Schedules {
 }
 
 impl LeaderClock {
-    /// Returns the tick from which a schedule has returned, if the clock has jumped forward to that time again.
+    /// Returns the next tick that a schedule had before its return, if the clock has jumped forward to that time again.
+    /// The schedule then continues from there.
     pub(super) fn date_before_return(self, record: &ScheduleRecord) -> Option<UnixTime> {
         let timing = &record.schedule.timing;
         let is_late = self.now.0.saturating_sub(record.next.0) > self.tolerance(timing).late_ms;
         record.tally.returned_from.filter(|date| is_late && !self.is_ahead(timing, *date))
     }
 
-    /// Returns the first tick in the future, if the schedule is ahead and must return. An interval keeps its rhythm.
+    /// Returns the first tick in the future, if the schedule is ahead and must return. For an interval, the new tick is
+    /// a whole number of intervals before the old one, plus the shift.
     fn tick_to_return_to(self, record: &ScheduleRecord) -> Option<UnixTime> {
         let timing = &record.schedule.timing;
         if record.is_paused || !self.is_ahead(timing, record.next) {
@@ -72,7 +74,8 @@ impl LeaderClock {
         Some(UnixTime(first_ms + (record.next.0 - first_ms) % span_ms + self.tolerance(timing).shift_ms))
     }
 
-    /// Returns true if only a clock with more than the tolerated error can have chosen this next date.
+    /// Returns true if only a clock with more than the tolerated error can have chosen this next date: even a clock
+    /// that is ahead by that error would have found an earlier tick.
     fn is_ahead(self, timing: &Timing, next: UnixTime) -> bool {
         let latest = UnixTime(self.now.0.saturating_add(self.tolerance(timing).error_ms));
         next > latest && timing.after(latest, self.cron).is_some_and(|after| after < next)

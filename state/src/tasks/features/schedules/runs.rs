@@ -36,12 +36,13 @@ numbered! {
         6, V8 => pub failed_hook: Option<TaskId>,
         /// The number of failures for which the hook was not submitted (N4).
         7, V8 => pub skipped_hooks: u64,
-        /// The last run that had no worker at the next date (N7).
+        /// The last run for which no suitable worker existed when the schedule's next tick was due (N7).
         8, V9 => pub unserved: Option<TaskId>,
     }
 }
 
-/// The answer to [`Query::ScheduleRuns`](crate::Query::ScheduleRuns).
+/// An overview of the runs of schedules, and of failed hooks. It is the answer to
+/// [`Query::ScheduleRuns`](crate::Query::ScheduleRuns).
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct RunSurvey {
@@ -49,7 +50,7 @@ pub struct RunSurvey {
     pub schedules: Vec<ScheduleRuns>,
     /// At most 1,000 jobs whose hook has failed, each with that task.
     pub failed_job_hooks: Vec<(String, TaskId)>,
-    /// True if such a schedule or job may be missing.
+    /// True if a list was truncated, so that a schedule or a job with a failure may be missing.
     pub is_cut: bool,
 }
 
@@ -132,6 +133,8 @@ impl State {
         self.schedules.insert(name.into(), record);
     }
 
+    /// Submits the failure hook of a schedule, if it has one. The hook is skipped if the cluster is far over its quota
+    /// and the previous hook has not finished.
     pub(super) fn start_hook(
         &mut self,
         record: &mut ScheduleRecord,
@@ -146,7 +149,8 @@ impl State {
             record.runs.skipped_hooks = record.runs.skipped_hooks.saturating_add(1);
             return;
         }
-        // The client that has replaced the schedule meanwhile may have no access to the earlier kind.
+        // If the schedule was replaced with another task kind since this run, the client that did so may have no access
+        // to the run's kind. The hook then gets neither the error nor access to the record.
         if notice
             .task
             .and_then(|run| self.tasks.kind_of(run))

@@ -66,8 +66,8 @@ pub struct Skips {
 pub(crate) struct Tally {
     pub(super) skips: Skips,
     pub(super) hold: Option<TickBlocker>,
-    /// The next date before the clock went back. The dates before it were decided then, so they are not made up for if
-    /// the clock jumps forward again.
+    /// The next date before the clock went back. The earlier dates have been handled already, so they do not count as
+    /// missed if the clock jumps forward again (see `returns`).
     pub(super) returned_from: Option<UnixTime>,
 }
 
@@ -100,6 +100,8 @@ impl DueDates {
         let LeaderClock { now, cron, .. } = clock;
         let (timing, is_all) = (&record.schedule.timing, record.schedule.missed == Missed::All);
         let late = UnixTime(now.0.saturating_sub(LATE_MS));
+        // Unless the schedule runs all missed dates, the late ones are only counted, in `passed`. For an interval, they
+        // are counted by division.
         let (mut next, mut passed) = (record.next, 0);
         if let (Timing::Every(span), false) = (timing, is_all) {
             next = timing.skip_to(late, next);
@@ -144,17 +146,18 @@ impl Schedules {
     /// Lists the due dates of the first of these schedules, until one budget is used up.
     fn list<'a>(&'a self, ticks: impl Iterator<Item = &'a (UnixTime, Arc<str>)>, clock: LeaderClock) -> Vec<DueDates> {
         let (mut all, mut dates, mut computed) = (Vec::<DueDates>::new(), 0, 0);
-        // Many schedules have the same expression. After an outage, each would compute the same long list.
-        let mut places = BTreeMap::new();
+        // Many schedules have the same expression. After an outage, each would compute the same long list. So this maps
+        // each timing to the index of its first list in `all`, which later schedules copy.
+        let mut list_index_by_timing = BTreeMap::new();
         for (next, name) in ticks {
             if dates >= DATES_MAX || computed >= COMPUTED_MAX {
                 break;
             }
             let record = &self.records[name];
             let first = match &record.schedule.timing {
-                Timing::Cron { expression, zone } => {
-                    *places.entry((expression, zone, next, record.schedule.missed == Missed::All)).or_insert(all.len())
-                }
+                Timing::Cron { expression, zone } => *list_index_by_timing
+                    .entry((expression, zone, next, record.schedule.missed == Missed::All))
+                    .or_insert(all.len()),
                 Timing::Every(_) => all.len(),
             };
             let (due, steps) = match all.get(first) {
@@ -182,7 +185,8 @@ impl Schedules {
         stuck
     }
 
-    /// Refuses a first date that comes from a clock that is far behind the leader's. All dates since would be missed.
+    /// Refuses an operation whose first date was computed with a clock that is far behind the leader's. Otherwise, all
+    /// dates between that date and the present would count as missed.
     pub(crate) fn check_clock(operation: &ScheduleOperation, now: Option<UnixTime>) -> Result<(), Refused> {
         let (ScheduleOperation::Define { next, .. }
         | ScheduleOperation::Replace { next, .. }
@@ -246,7 +250,9 @@ impl ScheduleRecord {
     fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) {
         let retry = Some(TickBlocker::Until(to.step.time + RETRY_AFTER));
         self.next = due.next;
+        // If the leader has found no next date, the schedule tries again later.
         self.tally.hold = retry.filter(|_| due.next == due.expected);
+        // The schedule moves back, because a wrong clock had moved it into the future.
         if due.next < due.expected {
             self.last_tick = self.last_tick.filter(|last| *last <= now);
             self.tally.returned_from = Some(due.expected);
@@ -254,6 +260,8 @@ impl ScheduleRecord {
         self.tally.returned_from.take_if(|date| *date <= due.next);
         self.skip(due.passed, SkipReason::Missed, to);
         for &date in &due.dates {
+            // A date is *missed* if it passed before the end of the cluster's last outage, and *late* if it is more
+            // than a minute old.
             let is_missed = calendar.is_missed(date);
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
             let is_last = due.dates.last() == Some(&date) && due.next > now;
@@ -308,7 +316,7 @@ impl ScheduleRecord {
     }
 }
 
-/// The budget of dates for one list. Once it is reached, no further schedule is added, because a longer step would
+/// The budget of dates for one list. Once it is reached, no further schedule is added, because a longer command would
 /// delay heartbeats (F28).
 const DATES_MAX: usize = 256;
 

@@ -7,7 +7,8 @@
 //! # Invariants
 //!
 //! * The hook reports this at most once for each run.
-//! * Only the offers of the workers count. So a run that merely waits for a slot or a permit is not reported.
+//! * Only the capabilities of the workers count (their *offers*), not their load. So a run that merely waits for a slot
+//!   or a permit is not reported.
 
 use std::sync::Arc;
 
@@ -24,11 +25,11 @@ impl State {
     pub(crate) fn review_due_runs(&mut self, all: &[DueDates], changes: &mut Vec<ClusterChange>) {
         let Some(now) = self.date() else { return };
         for due in all {
-            let has_date = |record: &Arc<ScheduleRecord>| {
+            let has_due_tick = |record: &Arc<ScheduleRecord>| {
                 (record.expects(due, now) && !due.dates.is_empty())
                     || matches!(record.tally.hold, Some(TickBlocker::Behind(_)))
             };
-            if self.schedules.records.get(due.name.as_str()).is_some_and(has_date) {
+            if self.schedules.records.get(due.name.as_str()).is_some_and(has_due_tick) {
                 self.review_run(&due.name, changes);
             }
         }
@@ -43,13 +44,14 @@ impl State {
         }
     }
 
+    /// Submits the hook of a schedule if its unfinished run has no worker, and that was not reported yet.
     fn review_run(&mut self, name: &str, changes: &mut Vec<ClusterChange>) {
         let record = &self.schedules.records[name];
         if self.version < Version::V9 || record.schedule.on_failure.is_none() || record.is_paused {
             return;
         }
-        let untold = record.running(&self.tasks).filter(|run| record.runs.unserved != Some(*run));
-        let Some(run) = untold.filter(|run| self.lacks_worker(*run)) else { return };
+        let unreported = record.running(&self.tasks).filter(|run| record.runs.unserved != Some(*run));
+        let Some(run) = unreported.filter(|run| self.lacks_worker(*run)) else { return };
         let mut record = ScheduleRecord::clone(record);
         record.runs.unserved = Some(run);
         let notice = FailureNotice { schedule: Some(name.into()), has_no_worker: true, ..self.tasks.notice_of(run) };
@@ -57,6 +59,8 @@ impl State {
         self.schedules.insert(name.into(), record);
     }
 
+    /// Returns true if a task is pending and no worker could run it. A task that sleeps or whose kind is paused does
+    /// not count.
     fn lacks_worker(&self, task: TaskId) -> bool {
         if self.tasks.stage(task) != Some(TaskStage::Pending) || self.tasks.workflows.is_asleep(task) {
             return false;

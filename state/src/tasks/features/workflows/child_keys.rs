@@ -12,7 +12,8 @@
 //! of the parent.
 //!
 //! A replay may fail before it reaches the children, and the earlier records may be removed by then. So the rounds are
-//! not stored with a task, but with its **line**: the root of a tree, and all replays that share its keys.
+//! not stored with a task, but with its **line**. A line consists of a *root*, which is a workflow without a parent,
+//! and all replays of it that share its keys.
 //!
 //! A child that a replay [continues](super::former_children) has the key of its predecessor, unless work under that key
 //! was undone. This key may come from an earlier line, whose rounds will be removed. So the new children of such a
@@ -21,8 +22,8 @@
 //! # Invariants
 //!
 //! * The hash of a place never changes between releases, because other systems remember the keys.
-//! * The rounds of a line stay while one of its tasks has a record, or its idempotency key is retired. Then they are
-//!   removed in batches.
+//! * The rounds of a line stay while one of its tasks has a record, or its idempotency key is retired (see
+//!   `retired_keys`). Then they are removed in batches.
 
 use imbl::OrdSet;
 use serde::{Deserialize, Serialize};
@@ -85,6 +86,7 @@ impl Tasks {
         let record = self.records[&owner].record();
         let (mut parent, restarts) = (key_of_parent(&record), record.options.unpack().restarts);
         let root = self.path_to_root(owner).last().and_then(|root| self.records.get(&root));
+        // A parent that has inherited its key from an earlier line moves its children to the line of the current root.
         if let Some(root) = root.map(|root| key_of_parent(&root.record())).filter(|root| root.line != parent.line) {
             parent = ChildKey { place: hash_of(&(parent.place, root.place)), round: parent.round, ..root };
         }
@@ -200,6 +202,8 @@ impl Row for Round {
 /// of the root's steps.
 fn key_of_parent(record: &Record) -> ChildKey {
     record.options.child_key().unwrap_or_else(|| {
+        // A root derives its key from the first task of its line: from that task's idempotency key, or else from its
+        // id.
         let own = (record.id(), &record.spec().once_key);
         let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
         let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));

@@ -19,7 +19,8 @@ use crate::version::Version;
 use crate::{JobTask, Options, Parent, RefusalCode, Refused, Step};
 
 impl Tasks {
-    /// Submits the children in `part` that their step does not have yet.
+    /// Submits the children in `part` that their step does not have yet. A large list of children arrives in several
+    /// parts. `target` names the workflow's step, and `step` is the context of the current command.
     pub(super) fn add_children(
         &mut self,
         target: TargetStep<'_>,
@@ -43,6 +44,8 @@ impl Tasks {
             Options { tenant, parent: Some(Parent { task: target.task, fence }), ..parent.options.unpack() };
         let tasks: Vec<JobTask> = part.tasks.iter().map(|task| as_child(task, &inherited)).collect();
         self.check_children(target.task, &tasks, part.undo.is_some())?;
+        // In a replay, the new children may take over results and steps from the children of the original task (see
+        // `former_children`), and these must fit into the quota.
         let former = stored.record.former_children;
         if former.is_some() {
             target.check_room(self.bytes_of_former(&stored.record, part))?;

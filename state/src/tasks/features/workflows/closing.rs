@@ -5,7 +5,7 @@
 //! now **closing**: it waits until the child has stopped, and then runs its undo tasks in reverse order.
 //!
 //! A child that is closing counts as stopping in its job, so the undo tasks of a tree run from its leaves to its root.
-//! Tasks that depend on a closing task wait, and so do other tasks with its key (W11).
+//! Tasks that depend on a closing task wait, and so do other tasks with its `one_per` key (W11).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,8 @@ use crate::version::Version;
 impl Tasks {
     /// Prepares the end of a task, before its state changes. It is closing from then on, if anything is left to do.
     pub(in crate::tasks) fn begin_closing(&mut self, id: TaskId, has_result: bool) {
+        // The task stops sleeping or pausing. If it is itself an undo task, its outcome is recorded in the step that it
+        // undoes.
         self.workflows.take_standing(id);
         if has_result {
             let undone = self.workflows.failed_to_undo(id);
@@ -31,6 +33,7 @@ impl Tasks {
         } else if let Some(undone) = self.undo.undone_by(id) {
             self.note_failed_undo(undone, id);
         }
+        // Leftovers are children from before a restart of the task that have not stopped yet.
         let has_leftovers = self.jobs.has_leftovers(id);
         if !self.workflows.has_steps(id) && !has_leftovers && self.jobs.parent_of(id).is_none() {
             return;
@@ -64,7 +67,8 @@ impl Tasks {
         self.follow_undo(id, step);
     }
 
-    /// Frees the record, the followers and the key of a task whose closing is over.
+    /// Ends the closing of a task: its record may expire, the tasks that depend on it may start, and its `one_per` key
+    /// is free.
     fn end_closing(&mut self, id: TaskId) {
         self.workflows.take_standing(id);
         self.follow_member(id);
@@ -90,8 +94,8 @@ impl Tasks {
     fn undo_step(&mut self, id: TaskId, step: &mut Step<'_>) -> bool {
         let Some(StepUndo { step: name, by }) = self.workflows.pop_undo(id) else { return false };
         let mut undo = Arc::unwrap_or_clone(by);
-        // With these options, the worker pauses the undo task if it cannot read the input. A failure would leave the
-        // work of the step in place (W10).
+        // A failure of the undo task would leave the work of the step in place (W10). So `undoes_step` makes the worker
+        // pause the task if it cannot read the input, and `is_patient` makes the task retry for hours.
         undo.options.undoes_step = true;
         undo.options.is_patient = self.version >= Version::V9;
         let undone = || Box::new(UndoneStep { task: id, name: name.to_string() });
@@ -125,7 +129,8 @@ impl Tasks {
         }
     }
 
-    /// Keeps the records that failed undo tasks need, when version 11 begins.
+    /// Stops the expiry of the records whose steps a failed undo task may still read. It is called when cluster version
+    /// 11 begins, which introduces that rule.
     pub(in crate::tasks) fn keep_undone_values(&mut self) {
         for (task, _) in self.workflows.failed_undos.clone().values() {
             self.settle(*task);

@@ -7,9 +7,12 @@
 //!
 //! A plain wait for a signal has one source: the signal queue with the wait's own name.
 //!
+//! A *plain signal* is a signal that is stored as a step and not in a queue. The field `of` of a wait lists its
+//! sources, and is empty for a plain wait.
+//!
 //! # Invariants
 //!
-//! * An open wait has no candidate, unless it is due or its task has ended.
+//! * An open wait has no candidate, unless it is *due*, which means that its timeout has passed, or its task has ended.
 //! * A signal wins once. A source that loses stays as it is.
 
 use std::sync::Arc;
@@ -43,7 +46,8 @@ impl Tasks {
     pub(super) fn offer_to_waits(&mut self, task: TaskId, source: &str, step: &mut Step<'_>) {
         for wait in self.workflows.listeners_of(task, source) {
             let Some(first) = self.workflows.candidate(task, source) else { break };
-            // Timers fire in their order, so a sleep that fires before a due wait has ended first.
+            // A candidate is too late if the wait's timeout has passed, unless it is a sleep. Timers fire in the order
+            // of their times, so a sleep that fires while the wait is still open was earlier than that timeout.
             let is_sleep = self.workflows.step(task, source).is_some_and(|it| it.record.kind == StepKind::Sleep);
             let is_in_time = !self.is_due(&wait, step.time) || (is_sleep && first.value.is_none());
             let is_open = is_in_time && !self.stage(task).is_none_or(TaskStage::is_final);
@@ -144,6 +148,8 @@ impl Workflows {
         both.into_iter().flatten().min_by_key(WakeEvent::rank)
     }
 
+    /// Returns the step with this name as a candidate, if it is a finished sleep, a finished step with children, or a
+    /// plain signal that no wait has taken.
     fn step_candidate(&self, task: TaskId, source: &str) -> Option<WakeEvent> {
         let record = &self.step(task, source)?.record;
         let value = if record.is_ended_source() { None } else { Some(record.untaken_signal()?.clone()) };
@@ -186,6 +192,7 @@ impl Workflows {
 }
 
 impl WakeEvent {
+    /// Returns the key by which the earliest candidate is chosen. At equal times, a step comes before a queued signal.
     fn rank(&self) -> (ClusterTime, Option<u64>) {
         (self.time, self.number)
     }

@@ -11,7 +11,8 @@
 //! # Invariants
 //!
 //! * A borrowed job belongs to the replay, so it outlasts the record of the original.
-//! * The job is returned when the step has all its children or is removed. It is then removed with the original.
+//! * The job is returned to the original task when the step has all its children or is removed. From then on, it is
+//!   removed together with the original task.
 
 use bytes::Bytes;
 
@@ -25,7 +26,8 @@ use crate::{Options, Step, TaskDefinition, TaskSpec, TaskState};
 type Former = (JobId, TaskId);
 
 impl Tasks {
-    /// Returns the children with which a replay can continue this step, if it does not keep its outcome.
+    /// Returns the children with which the replay of `dead` can continue this step, in case the replay does not keep
+    /// the step's outcome.
     pub(super) fn children_to_continue(&self, dead: TaskId, step: &StepRecord) -> Option<Former> {
         let own = || step.children.as_ref().map(|children| (children.job, dead));
         let former = step.former_children.or_else(own).filter(|_| self.version >= Version::V11 && !step.has_undo);
@@ -63,7 +65,8 @@ impl Tasks {
             return (self.record(&spec, None, Some(&options.into()), step).task, Some(result));
         }
         let inherited = self.inherit_steps(old, self.records.last_id().next(), options);
-        // The keys of a child's steps follow from its own key, and not from the first task of its lineage.
+        // The replay of a root derives the keys of its steps from the first task of its lineage (`resumes`,
+        // `key_round`). A child derives them from its `child_key` instead, so these options are cleared.
         let child_key = self.key_to_inherit(old).map(Box::new).or_else(|| inherited.child_key.clone());
         let options = Options { resumes: None, key_round: 0, child_key, ..inherited };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
@@ -88,8 +91,8 @@ impl Tasks {
             || self.jobs.tasks_of(job).any(|child| self.workflows.has_steps(child) || self.has_restarted(child))
     }
 
-    /// Adds to the `view` of a step the paths of the finished steps that a replay repeats or keeps in these children and
-    /// their descendants. If the `budget` of visited children and steps runs out, the last paths end with `*`.
+    /// Adds to the `view` of a step the paths of the finished steps that a replay repeats or keeps in these children
+    /// and their descendants. If the `budget` of visited children and steps runs out, the last paths end with `*`.
     pub(super) fn preview_children(&self, job: JobId, path: &str, budget: &mut usize, view: &mut StepRecord) {
         for child in self.jobs.unsuccessful(job) {
             let cost = 1 + self.count_steps(child) as usize;
@@ -112,6 +115,7 @@ impl Tasks {
         }
     }
 
+    /// Returns the former child with this number, if it has the same task type and input.
     fn former_child(&self, job: JobId, number: u64, spec: &TaskSpec) -> Option<TaskId> {
         self.jobs.task_of((job, number)).filter(|old| self.records[old].record().has_work_of(spec))
     }

@@ -86,16 +86,21 @@ pub(in crate::tasks) struct Workflows {
     steps: Table<Arc<StoredStep>>,
     /// The undo tasks that have not begun, by the numbers of their steps.
     undos: Table<StepUndo>,
+    /// The *standing* of each task that sleeps, is paused or is closing.
     standings: Table<SuspensionState>,
+    /// The queued signals of all tasks.
     inbox: SignalQueues,
+    /// The data of the tasks that a signal has started (see `starters`).
     starters: Table<Starter>,
+    /// The current inputs of the job members that have restarted (see `restarts`).
     round_inputs: Table<RoundInput>,
     /// The tasks that are done, and have signals that they have not received.
     undelivered: OrdSet<TaskId>,
     sizes: OrdMap<TaskId, Size>,
     /// The waits that are not decided, by the time at which they end.
     timers: OrdSet<(Moment, StepKey)>,
-    /// The names of the open races, indexed by each of their sources.
+    /// The names of the open races, which are waits for the first of several signals or steps, indexed by each of these
+    /// sources.
     listeners: OrdSet<(StepKey, Arc<str>)>,
     /// The names of the steps whose jobs have not ended.
     open_jobs: OrdMap<(TaskId, JobId), Arc<str>>,
@@ -108,6 +113,8 @@ pub(in crate::tasks) struct Workflows {
     suspensions: u64,
     /// The removed tasks whose steps or queued signals have yet to be removed.
     discarded: OrdSet<TaskId>,
+    /// The counters from which children and repeated submissions get new idempotency keys after their work was undone
+    /// (see `child_keys` and `retired_keys`).
     lines: LineageRounds,
 }
 
@@ -233,7 +240,7 @@ impl Workflows {
 
     /// Removes the inputs that are stored outside of a task's record: its starter and the input of its round.
     fn forget_inputs(&mut self, task: TaskId) {
-        // A removal copies a path of the map even if the key is missing.
+        // The maps are persistent, so even the removal of a missing key would copy nodes. So check first.
         if self.starters.contains_key(&task) {
             self.starters.remove(&task);
         }
@@ -368,7 +375,7 @@ impl Workflows {
     }
 
     fn take_standing(&mut self, task: TaskId) -> Option<SuspensionState> {
-        // A removal copies a path of the map even if the key is missing.
+        // The `?` returns early, because even the removal of a missing key would copy nodes of the persistent map.
         self.asleep -= u64::from(self.standings.get(&task)?.is_asleep());
         self.paused.remove(&task);
         self.standings.remove(&task)

@@ -28,7 +28,8 @@ use crate::version::Version;
 pub struct StepCursor {
     /// The greatest [`StepRecord::end_order`] among them.
     last_end: u32,
-    /// The hash of their records. A restart, a remedy or a restore changes it, so the worker then reads all steps.
+    /// The hash of their records. A restart, an operator's change of a step or a restore changes it, so the worker then
+    /// reads all steps.
     digest: u64,
 }
 
@@ -56,8 +57,9 @@ impl Tasks {
     }
 
     pub(crate) fn query_new_steps(&self, query: &StepQuery, known: StepCursor) -> Result<NewSteps, Refused> {
-        let (present, cursor) = self.workflows.cursors(query.task, known.last_end);
-        let is_partial = known.last_end > 0 && present == known;
+        let (recomputed, cursor) = self.workflows.cursors(query.task, known.last_end);
+        // If the steps that the worker has read still have the same hash, they are left out of the response.
+        let is_partial = known.last_end > 0 && recomputed == known;
         let is_new = |stored: &StoredStep| !is_partial || !(1..=known.last_end).contains(&stored.record.end_order);
         let page = self.page_of_steps(query, is_new, |record| self.with_small_children(record, query))?;
         Ok(NewSteps { page, is_partial, cursor })
@@ -72,6 +74,7 @@ impl Tasks {
 }
 
 impl Workflows {
+    /// Returns the greatest end order that a step of the task has, or had before it was withdrawn.
     fn last_end(&self, task: TaskId) -> u32 {
         self.steps_after(task, "").map(|it| it.record.end_order.max(it.record.withdrawn_end)).max().unwrap_or(0)
     }

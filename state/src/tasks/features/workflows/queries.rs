@@ -68,6 +68,8 @@ impl Tasks {
         self.stage(query.task).ok_or(Refused::NotFound)?;
         let is_repeated = self.repeated_by_replay(query.task);
         let (last_reached, continued) = (self.workflows.last_reached(query.task), self.continued_by_replay(query.task));
+        // For a task that has failed, the response also previews what its replay would repeat or keep. The budget
+        // bounds the number of children and steps that this preview visits.
         let budget = Cell::new(PREVIEW_BUDGET);
         let view = |stored: &Arc<StoredStep>| {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
@@ -91,6 +93,7 @@ impl Tasks {
         Ok(StepPage { steps, has_more })
     }
 
+    /// Returns a step as it appears in a response, with the fields that are computed and not stored.
     pub(super) fn view_of_step(&self, task: TaskId, stored: &StoredStep, with_value: bool) -> StepRecord {
         let mut record = StepRecord {
             until: stored.until.and_then(|until| self.plans.cluster_time(until)),

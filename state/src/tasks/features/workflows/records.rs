@@ -60,8 +60,8 @@ numbered! {
         13, V9 => pub error_detail: Option<String>,
         /// The last attempt that has [blamed](super::StepAction::Blame) it for its failure.
         14, V9 => pub blamed_by: Option<u32>,
-        /// Set if a client has signalled or skipped it before an attempt reached it: the number of steps that the task
-        /// had when the attempt did, and its rank among such steps.
+        /// Set if a client has signalled or skipped it before an attempt reached it, so that its `number` is too low.
+        /// The pair is the number of steps that the task had when an attempt reached it, and its rank among such steps.
         15, V9 => pub reached_after: Option<(u32, u32)>,
         /// The signals and steps that compete in its [race](super::StepAction::First).
         16, V9 => pub of: Vec<String>,
@@ -69,7 +69,8 @@ numbered! {
         17, V9 => pub winner: Option<String>,
         /// The wait that this signal has won.
         18, V9 => pub taken_by: Option<String>,
-        /// The last attempt that could not read its signal, provided that no later step depended on that signal.
+        /// The last attempt that could not decode the value of its signal, provided that no later step depended on that
+        /// signal.
         19, V9 => pub unread_by: Option<u32>,
         /// The number of the tries of its code that have failed and were [retried](super::StepAction::Retry).
         20, V9 => pub tries: u32,
@@ -77,7 +78,7 @@ numbered! {
         21, V9 => pub last_error: Option<String>,
         /// The [`key_hash`] of each key that its effects have set or removed.
         22, V9 => pub written: Vec<u64>,
-        /// True if its next try must wait. Only in responses.
+        /// True if a try of its code has failed, and the delay before the next try is not over. Only in responses.
         23, V9 => pub is_resting: bool,
         /// Its child, if it has ended and has one small child. Only in responses with values.
         24, V9 => pub only_child: Option<Box<MemberView>>,
@@ -88,7 +89,8 @@ numbered! {
         /// Its position in the order in which the steps of the task have ended, counted from 1. Zero unless an attempt
         /// has reached it and it has ended, and for a step that ended before cluster version 10.
         27, V10 => pub end_order: u32,
-        /// All its children with their inputs, if it has ended and they are small. Only in [`NewSteps`](super::NewSteps).
+        /// All its children with their inputs, if it has ended and they are small. Only in
+        /// [`NewSteps`](super::NewSteps).
         28, V10 => pub small_children: Vec<MemberView>,
         /// True if it has finished and was not undone, but a replay runs it again because an earlier step was undone.
         /// Only in the response to a query about a task that has ended.
@@ -97,19 +99,20 @@ numbered! {
         /// keeps it, too.
         30, V10 => pub is_patch: bool,
         /// If it has taken a signal: the position of the last step that any attempt had reached while no code had seen
-        /// that signal.
+        /// that signal. It helps to decide whether the signal may return to its queue (see `withdrawals`).
         31, V11 => pub unreceived_at: Option<StepPosition>,
         /// The [`Self::end_order`] that it had when it was last [withdrawn](super::StepAction::Withdraw).
         32, V11 => pub withdrawn_end: u32,
-        /// True if it is a wait for a signal that is open, or whose signal can return. Only in responses.
+        /// True if it is a wait for a signal that can be withdrawn: it is open, or its signal can return to the queue.
+        /// Only in responses.
         33, V11 => pub can_withdraw: bool,
         /// True if an attempt that does not reach it should withdraw it. Only in the response to a query.
         34, V11 => pub is_unreceived: bool,
         /// In a replay, until all its children are submitted: the job with the former children that they continue, and
         /// the parent of those former children.
         35, V11 => pub former_children: Option<(JobId, TaskId)>,
-        /// The paths of finished steps of its descendants that a replay runs again although it continues this step, such
-        /// as `seller/payout`. A path that ends with `*` stands for further ones. Only in the response to a query.
+        /// The paths of finished steps of its descendants that a replay runs again although it continues this step,
+        /// such as `seller/payout`. A path that ends with `*` stands for further ones. Only in the response to a query.
         36, V11 => pub repeated_in_children: Vec<String>,
         /// The paths of the finished steps that a replay keeps in the descendants that it continues, in the same form.
         37, V11 => pub kept_in_children: Vec<String>,
@@ -205,7 +208,7 @@ pub(crate) enum SuspensionState {
     Closing,
     /// It is pending until one of these steps is ready.
     AsleepAny(Arc<[Arc<str>]>),
-    /// It pauses until a client sends a remedy.
+    /// It is paused, and gets no further attempt until a client resumes it with a `Remedy`.
     Halted { kind: Arc<str>, pause: Arc<StepPause> },
 }
 
@@ -244,7 +247,8 @@ impl StepRecord {
     #[doc(hidden)]
     pub fn size(&self) -> usize {
         let job = self.children.as_ref().map_or(0, |children| children.name.len());
-        // The winner is one of the sources, and the taker has this step as a source. So a decision adds only its value.
+        // Each source also pays in advance for the names that the end of the race stores: `winner` in this step, and
+        // `taken_by` in the source. So the end of a race adds only its value to the size.
         let sources: usize = self.of.iter().map(|name| SOURCE_BYTES + 3 * name.len() + self.name.len()).sum();
         let code = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
         let child = if self.only_child.is_some() || !self.small_children.is_empty() { self.fields_size() } else { 0 };
@@ -259,7 +263,8 @@ impl StepRecord {
         (self.began.is_none() && self.taken_by.is_none()).then_some(value)
     }
 
-    /// Returns true if it is a sleep or has children, and has begun and ended.
+    /// Returns true if it can win a race without being a signal: it is a sleep or has children, and has begun and
+    /// ended.
     pub(super) fn is_ended_source(&self) -> bool {
         matches!(self.kind, StepKind::Sleep | StepKind::Children) && self.began.is_some() && self.outcome.is_some()
     }
@@ -299,6 +304,7 @@ impl StoredStep {
         self.record.outcome.is_some() || (self.record.tries > 0 && self.until.is_none())
     }
 
+    /// Returns true if a try of its code has failed, and the step waits for its retry delay.
     pub(super) fn is_resting(&self) -> bool {
         self.record.kind == StepKind::Run && self.timer().is_some()
     }

@@ -29,6 +29,7 @@ impl State {
         self.tasks.stage(task).ok_or(Refused::NotFound)?;
         require(self.tasks.workflows.pause_of(task).is_some(), RefusalCode::NOT_PAUSED, 0)?;
         let pauses = &Pauses::default();
+        // The name is empty, because only some remedies concern a step.
         let target = TargetStep { task, name: "", allowance: self.allowance_for_steps(task, Growth::Accepted, pauses) };
         let (tasks, step) = (&mut self.tasks, &mut Step { time: self.time, revision: &mut self.revision, changes });
         match remedy {
@@ -38,7 +39,8 @@ impl State {
             Remedy::Input(input) => {
                 tasks.check_input(target, input)?;
                 tasks.replace_input(task, input.clone(), None);
-                // The pause may have begun before the upgrade of the cluster.
+                // The record must show that the task was paused. A pause that began before an upgrade of the cluster
+                // may not have recorded that.
                 tasks.note_pause(task);
             }
             Remedy::Restart(input) => {
@@ -46,7 +48,7 @@ impl State {
                 tasks.check_input(target, &input)?;
                 tasks.begin_round(task, &Restart::new(input), tasks.has_begun(task));
             }
-            // The next `Expire` fails the task (D10).
+            // A task whose deadline has passed gets no result. The next `Expire` fails it (D10).
             Remedy::Finish(_) if tasks.plans.is_overdue(task, step.time) => return Err(Refused::Ended),
             Remedy::Finish(output) => {
                 check_size(output.len(), MAX_VALUE).and(target.check_room(output.len()))?;
@@ -64,6 +66,7 @@ impl Tasks {
     pub(super) fn end_pause(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.workflows.take_standing(id);
         let not_before = self.records[&id].record().not_before();
+        // `NEVER` means that the task still waits, here for the undo tasks of its last attempt.
         if not_before == ClusterTime::NEVER {
             self.undo.set_next_attempt(id, step.time);
         } else if not_before > step.time {
@@ -106,7 +109,8 @@ impl Tasks {
 }
 
 impl Workflows {
-    /// Stores a step with this value, whatever its outcome was. The plain signal that it has taken gets the value, too.
+    /// Stores a step with this value, whatever its outcome was. If the step is a race that has taken a signal which is
+    /// stored as another step, that step gets the value, too.
     pub(super) fn overwrite(
         &mut self,
         target: TargetStep<'_>,

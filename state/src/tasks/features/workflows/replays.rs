@@ -8,7 +8,8 @@
 //! continued from there to another step, unless the last attempt has blamed that step for its failure.
 //!
 //! Later steps may depend on the value of a step that was undone. So a replay repeats the first undone step and all
-//! later ones, except for the finished steps that the operator keeps, and the patches that led to them.
+//! later ones, except for the finished steps that the operator keeps, and the patches that led to them. A *patch* is a
+//! step that only records which version of the code the task runs.
 //!
 //! A step whose children lack a result is continued: see [`super::former_children`].
 
@@ -27,7 +28,8 @@ use crate::types::{JobId, TaskId};
 use crate::version::Version;
 use crate::{Options, RefusalCode, Refused, TaskSpec, TaskStage};
 
-/// The first task of a line of replays. The keys of their steps are made from it, so they stay the same.
+/// The first task of a line of replays. The idempotency keys of their steps are derived from it, so these keys stay the
+/// same in every replay.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Resumed {
     /// Its id.
@@ -37,7 +39,7 @@ pub struct Resumed {
 }
 
 impl Resumed {
-    /// Returns the first task of the line of this one.
+    /// Returns the first task of the line to which this record belongs.
     pub(super) fn of(record: &Record) -> Self {
         let own = || Self { task: record.id(), once_key: record.spec().once_key.clone() };
         record.options.resumes().map_or_else(own, Self::clone)
@@ -123,6 +125,7 @@ impl Tasks {
         let is_first = |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (is_undone && step.has_undo);
         let steps = self.kept_steps(&record, is_first, &also_kept);
         let (has_steps, attempts) = (!steps.is_empty() || restarts > 0, record.attempts);
+        // The inherited steps are numbered from 1 again, so the positions that they refer to are converted, too.
         let positions = Vec::from_iter(steps.iter().map(|stored| stored.record.position()));
         let renumbered = |last| (positions.partition_point(|position| *position <= last) as u32, None);
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
@@ -132,6 +135,8 @@ impl Tasks {
             }
             let (unreceived_at, until) =
                 (record.unreceived_at.map(renumbered), until.filter(|_| record.began.is_some()));
+            // The replay counts its attempts from 1 again. If no attempt of the original could see the signal, the
+            // first attempt of the replay is its first reader.
             let first_reader = u32::from(record.first_reader > attempts);
             let record =
                 StepRecord { number, attempt: 0, blamed_by: None, reached_after: None, first_reader, ..record };
@@ -142,7 +147,8 @@ impl Tasks {
         Options { has_steps, resumes, key_round, restarts, ..options }
     }
 
-    /// Gives a replay the queue of its original, with the signals of the waits that it has not taken over.
+    /// Gives a replay the signal queue of its original. The signals that were taken by waits that the replay has not
+    /// inherited return to the queue.
     fn pass_queue(&mut self, from: TaskId, to: TaskId) {
         let steps = self.workflows.steps_after(from, "").map(|stored| &stored.record);
         let repeated = steps.filter(|step| self.workflows.step(to, &step.name).is_none());
@@ -179,6 +185,8 @@ impl Tasks {
             steps.extend(later.into_iter().filter(|it| stays(&it.record)));
         }
         let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
+        // A *decision* is a step after whose outcome the task continued, and which the last attempt has not blamed for
+        // its failure.
         let is_decision = |step: &StepRecord| {
             // A step without an attempt was inherited, so an earlier task continued after it.
             let is_built_on = built_on.contains(&step.number) || step.attempt == 0;
@@ -211,17 +219,17 @@ impl Tasks {
     /// Returns the numbers of the steps after whose end the task may have continued with another step. `steps` is
     /// sorted by position.
     fn followed_steps(&self, steps: &[StoredStep]) -> BTreeSet<u32> {
-        let (mut numbers, mut last_begin, mut last_value) = (BTreeSet::new(), None, 0);
+        let (mut numbers, mut last_begin, mut last_value_order) = (BTreeSet::new(), None, 0);
         for StoredStep { record: step, .. } in steps.iter().rev() {
             // The start time of a step that was first stored at its end is only an estimate. So a step also counts as
             // followed if a later step has returned a value after it.
-            let is_followed = step.ended <= last_begin || step.end_order < last_value;
+            let is_followed = step.ended <= last_begin || step.end_order < last_value_order;
             if step.began.is_none() || (last_begin.is_some() && (is_followed || self.version < Version::V10)) {
                 numbers.insert(step.number);
             }
             last_begin = last_begin.max(step.began);
             if step.kind == StepKind::Run && matches!(step.outcome, Some(StepOutcome::Value(_))) {
-                last_value = last_value.max(step.end_order);
+                last_value_order = last_value_order.max(step.end_order);
             }
         }
         numbers
@@ -238,11 +246,11 @@ impl StepRecord {
 impl Workflows {
     /// Returns true if a step has finished work or has received a signal, and nothing undoes that.
     pub(super) fn has_lasting_work(&self, task: TaskId, step: &StepRecord) -> bool {
-        let has_worked = match step.outcome {
+        let has_finished_work = match step.outcome {
             Some(StepOutcome::Value(_)) => step.kind == StepKind::Run && !step.is_patch,
             Some(StepOutcome::Joined { failed }) => failed == 0,
             _ => false,
         };
-        !step.has_undo && (has_worked || self.has_signal(task, step))
+        !step.has_undo && (has_finished_work || self.has_signal(task, step))
     }
 }

@@ -88,13 +88,14 @@ pub enum StepAction {
         /// The time for which the code has run.
         took: Duration,
     },
-    /// Records that the step is to blame if the attempt fails: its code is about to run, or the handler has returned its
-    /// stored error. A replay runs it again, and keeps the outcomes before it. A new outcome ends the blame.
+    /// Records that the step is to blame if the attempt fails: its code is about to run, or the handler has returned
+    /// its stored error. A replay runs it again, and keeps the outcomes before it. A new outcome ends the blame.
     Blame {
         /// The fencing token of the attempt.
         fence: Fence,
     },
-    /// Begins the wait for the first of several signals, sleeps and steps with children. It has the kind of a signal.
+    /// Begins the wait for the first of several signals, sleeps and steps with children. The step has the kind
+    /// `Signal`.
     First {
         /// The fencing token of the attempt.
         fence: Fence,
@@ -114,14 +115,16 @@ pub enum StepAction {
     Retry {
         /// The fencing token of the attempt.
         fence: Fence,
-        /// The number of the failed try, counted from 1. Only the next one counts.
+        /// The number of the failed try, counted from 1. The action changes nothing unless this is one more than the
+        /// stored number.
         tries: u32,
-        /// The error. It is cut to one line of a history.
+        /// The error. It is cut to the length of a line in the task's history.
         message: String,
         /// The delay before the next try.
         pause: Duration,
     },
-    /// Stores the decision whether the task runs the code of a deployment. See [`StepRecord::is_patch`].
+    /// Stores whether the task takes the new or the old branch of code that a deployment has changed. See
+    /// [`StepRecord::is_patch`].
     Patch {
         /// The fencing token of the attempt.
         fence: Fence,
@@ -183,7 +186,7 @@ pub enum Suspension {
     Restart(Box<Restart>),
 }
 
-/// The beginning of the next round of a task.
+/// The beginning of the next *round* of a task: after a restart, it runs from the top, without its earlier steps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Restart {
@@ -314,7 +317,7 @@ impl StepQuery {
 }
 
 impl Suspension {
-    /// Returns the wait for the first of these steps, in the oldest variant that holds them.
+    /// Returns the wait for the first of these steps. For a single step it uses `Wait`, which older clusters know.
     #[must_use]
     pub fn any(names: Vec<String>) -> Self {
         <[String; 1]>::try_from(names).map_or_else(Self::Any, |[name]| Self::Wait(name))

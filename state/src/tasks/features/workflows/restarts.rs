@@ -68,8 +68,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Begins the next round of a task. If it is the run of a schedule and `has_begun`, it keeps the schedule's key
-    /// reserved (W13).
+    /// Begins the next round of a task. If it is the run of a schedule and `has_begun` is true, because it has reached
+    /// a step, it keeps the schedule's `one_per` key reserved, so that no other run starts (W13).
     pub(super) fn begin_round(&mut self, id: TaskId, restart: &Restart, has_begun: bool) {
         self.clear_steps(id);
         if !self.has_undo_records(id) {
@@ -115,8 +115,9 @@ impl Tasks {
         }
     }
 
-    /// Refuses another input for a command, because only an operator may choose a command, and any submitter may send a
-    /// remedy. Before version 10, also refuses one for a member of a job.
+    /// Refuses another input for a task that runs a shell command (the kind `EXEC`). Its input is the command, which
+    /// only an operator may choose, whereas any submitter may change the input of a paused task. Before version 10,
+    /// also refuses one for a member of a job.
     pub(super) fn check_new_input(&self, id: TaskId, input: &Bytes) -> Result<(), Refused> {
         let (record, is_same) = (self.records[&id].record(), self.round_input(id).input == *input);
         let may_change = self.version >= Version::V10 || record.options.job().is_none();

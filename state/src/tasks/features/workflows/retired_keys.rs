@@ -4,9 +4,10 @@
 //! has expired, a client may submit `order-7` again. But the payment service remembers the keys of the steps for much
 //! longer, and would ignore a new charge with the key of the refunded one.
 //!
-//! So the state **retires** such a key: it remembers the key's [line](super::child_keys), and the next task with the
-//! key joins that line. This task gets the old keys for all work that still stands, and new keys for all work that was
-//! undone.
+//! So the state **retires** such a key: it remembers the key's [line](super::child_keys), which is the first task with
+//! that key and its replays, and the next task with the key joins that line. This task gets the old keys for all work
+//! that still stands, and new keys for all work that was undone. The keys differ by their *round*, a counter that grows
+//! each time the work is undone.
 //!
 //! # Invariants
 //!
@@ -44,6 +45,7 @@ pub(crate) struct RetiredKey {
     line: TaskId,
     /// The [`Options::key_round`] of the next task with the key.
     round: u32,
+    /// The time at which the key is forgotten, unless its line still has a record.
     until: ClusterTime,
 }
 
@@ -84,7 +86,8 @@ impl Tasks {
         }
     }
 
-    /// Retires the idempotency key of a root from this time on, if work in its line is undone. It is safe to repeat.
+    /// Retires the idempotency key of a root (a workflow without a parent) from this time on, if work in its line is
+    /// undone. It is safe to repeat.
     pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
         let has_line = root.options.has_steps() || root.options.resumes().is_some();
         if !has_line || self.version < Version::V9 {

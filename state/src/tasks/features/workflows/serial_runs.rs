@@ -1,8 +1,8 @@
 //! The runs of a schedule that forbids overlaps (W13 in `docs/internals/rules.md`).
 //!
-//! Such runs exclude each other with a key, which a task normally holds only during an attempt. Suppose that an hourly
-//! run sleeps for two hours. It has no attempt meanwhile, but the next run must not start. So once a run has stored a
-//! step, it keeps the key reserved between its attempts.
+//! Such runs exclude each other with a `one_per` key (of all tasks with the same key, one runs at a time), which a task
+//! normally holds only during an attempt. Suppose that an hourly run sleeps for two hours. It has no attempt meanwhile,
+//! but the next run must not start. So once a run has stored a step, it keeps the key reserved between its attempts.
 //!
 //! # Invariants
 //!
@@ -24,7 +24,8 @@ impl Tasks {
         }
     }
 
-    /// Returns true if a task is a run that reserves this key, or a descendant, for which that run may wait.
+    /// Returns true if a task is a run that reserves this key, or a descendant of such a run. A descendant may use the
+    /// key, because the run may be waiting for it.
     pub(in crate::tasks) fn belongs_to_begun_run(&self, id: TaskId, key: &str) -> bool {
         let schedule = key.strip_suffix(OVERLAP).filter(|_| !is_on(Bug::RunsBesideSleepingRun));
         schedule.is_some_and(|name| self.path_to_root(id).last().is_some_and(|root| self.is_begun_run(root, name)))

@@ -8,7 +8,8 @@
 //! # Invariants
 //!
 //! * A taken signal stays without its value, so that a duplicate of it is recognised.
-//! * A row gets the next number of its task when it arrives, and again when it is taken. Its first number stays free.
+//! * The rows of a task are numbered. A signal gets the next number when it arrives, and moves to a new number when it
+//!   is taken. Its first number stays free, so that the signal can return to its old position.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -135,7 +136,8 @@ impl SignalQueues {
 
     /// Returns a taken signal to the position with this number.
     pub(super) fn put_back(&mut self, task: TaskId, first: u64, value: &Bytes) {
-        // A round has no more waits than the number of ids that the queue remembers, so the row exists.
+        // Between two restarts, a task has no more waits than the number of ids that the queue remembers. So the row
+        // exists.
         let found = self.numbers(task).rfind(|number| self.rows[&(task, *number)].queued_as == Some(first));
         if let Some(number) = found {
             let signal = self.remove(task, number);

@@ -55,11 +55,13 @@ pub struct SignalWithStart {
     pub value: Bytes,
 }
 
-/// The definition of the task to start if the owner of this starter finishes with queued signals.
+/// The definition of the task to start if the task that has this starter, its *owner*, finishes with queued signals.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Starter {
     next: Arc<TaskDefinition>,
-    /// The next number of the owner's queue when the state started the owner, or zero.
+    /// The next number of the owner's signal queue at the time when the state started the owner. That number grows when
+    /// a signal arrives or is taken, so a comparison shows whether either has happened. It is zero if a later request
+    /// has replaced the starter, or if the owner is a replay.
     first_number: u64,
 }
 
@@ -88,7 +90,8 @@ impl State {
         let starter = Starter::new(request.task.clone().lifted());
         let newest = self.tasks.newest_with_key(key).and_then(|task| Some((task, self.tasks.stage(task)?)));
         let is_of_kind = |task| self.tasks.is_of_kind(task, &request.task.spec.kind);
-        // A misspelt task type must not block the key for as long as the record is kept.
+        // A cancelled task of another task type is ignored. Otherwise, one request with a misspelt task type would
+        // block the key for as long as its record is kept.
         let newest = newest.filter(|&(task, stage)| stage != TaskStage::Cancelled || is_of_kind(task));
         if let Some((task, stage)) = newest {
             require(is_of_kind(task), RefusalCode::KEY_OF_OTHER_KIND, task.0)?;
@@ -133,8 +136,8 @@ impl Tasks {
         self.review_undelivered(done);
     }
 
-    /// Returns the unfinished task that has the key of an ended task without being its replay, provided that one of the
-    /// two has a starter.
+    /// Returns the *rival* of an ended task: the unfinished task that has its key without being its replay, provided
+    /// that one of the two has a starter.
     pub(in crate::tasks) fn rival_of(&self, ended: TaskId) -> Option<TaskId> {
         let starters = Some(&self.workflows.starters).filter(|starters| !starters.is_empty())?;
         let newest = self.newest_with_key(self.records.get(&ended)?.record().key_of_work()?)?;
@@ -150,6 +153,7 @@ impl Tasks {
 
     /// Returns the newest task of this key, if a signal has started it.
     pub(in crate::tasks) fn last_started(&self, key: &str) -> Option<TaskId> {
+        // `start` makes each task its own origin, whereas the origin of a replay is an earlier task.
         let is_own_origin = |task: &TaskId| {
             let origin = self.records.get(task).and_then(|stored| stored.record().options().origin);
             origin.is_some_and(|origin| origin.task == *task)
@@ -168,6 +172,7 @@ impl Tasks {
         self.stage(task).is_some_and(|stage| !stage.is_final())
     }
 
+    /// Queues the signal in an unfinished task, and replaces that task's starter.
     fn send_with_starter(
         &mut self,
         target: TargetStep<'_>,

@@ -4,6 +4,9 @@
 //! The steps of accepted tasks may exceed the quota by a margin, as their results may. Otherwise parents could fill the
 //! cluster, and leave no capacity for the children that they need in order to finish. The children of a root task may
 //! use only half of that margin, so that the rest remains for the trees that have already begun.
+//!
+//! In this file, the parameter `step` is the context of the current command (its time, its revision and its changes).
+//! The step of the workflow is `target` or `stored`.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -67,11 +70,13 @@ impl State {
             if let StepAction::Signal(value) = action { self.tasks.receiver_of_plain(task, name, value) } else { task };
         let begins_tree = matches!(action, StepAction::Children { .. }) && self.tasks.jobs.parent_of(task).is_none();
         let growth = if begins_tree { Growth::NewTree } else { Growth::Accepted };
-        // A draining task type waits for its parents to finish, so it accepts their children.
+        // No drain applies to children. A drain waits for the existing tasks to finish, and a parent cannot finish
+        // without its children.
         let pauses = &Pauses::default();
         let target = TargetStep { task, name, allowance: self.allowance_for_steps(task, growth, pauses) };
         let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
-        // A queued signal has no step. If the action replaces an unread one, the response has the wait that took it.
+        // The action may replace a queued signal that the handler could not read (see `unread`). Such a signal has no
+        // step of its own, so the response then has the wait that took it.
         let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
         let (tasks, mut metadata, mut step) = self.for_effects(changes);
         let step = &mut step;
@@ -120,6 +125,8 @@ impl State {
         Ok(Answer::Step(Box::new(StepRecord { is_draining, ..view })))
     }
 
+    /// Returns the quota that the steps of a task may use. `Growth::NewTree` stands for the children of a task without
+    /// a parent, which get only half of the margin.
     pub(super) fn allowance_for_steps<'a>(&self, task: TaskId, growth: Growth, pauses: &'a Pauses) -> Allowance<'a> {
         let quota = Quota(if growth == Growth::NewTree { self.quota.0 / 2 * 3 } else { self.quota.with_results() });
         let taken = self.tasks.bytes();
@@ -193,7 +200,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Records the step that is to blame if the live attempt fails.
+    /// Records the step that is to blame if the live attempt fails. A replay runs that step again.
     fn blame(&mut self, target: TargetStep<'_>, fence: Fence, now: ClusterTime) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         let reached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_some());
@@ -208,7 +215,7 @@ impl Tasks {
         Ok(())
     }
 
-    /// Returns a copy of the step that an attempt has now reached, or a new step. A signal or skip that a client has
+    /// Returns a copy of the step that an attempt has just reached, or a new step. A signal or skip that a client has
     /// sent earlier is discarded if the step with its name turns out to be of another kind.
     pub(super) fn reach_step(&self, target: TargetStep<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
         let early = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());

@@ -44,6 +44,7 @@ impl Tasks {
             },
         };
         self.workflows.suspensions += 1;
+        // Ending the attempt clears its progress, so it is saved here and restored afterwards.
         let progress = self.progress_of(&[id]).pop().filter(|_| self.version >= Version::V9);
         self.wait(id, grant, not_before, ProcessStatus::Over, step);
         if let Some((_, progress)) = progress {
@@ -62,14 +63,16 @@ impl Tasks {
 
     /// Lets a task sleep until one of these steps is ready. Returns the earliest time of its next attempt.
     fn begin_sleep(&mut self, id: TaskId, names: &[String], now: ClusterTime) -> ClusterTime {
-        // The attempt still waits for these steps, whatever its other branches have done since they ended.
+        // The attempt is suspended at these waits, so its code has not seen any signal that they have taken, even if
+        // its other branches have continued meanwhile (see `withdrawals`).
         names.iter().for_each(|name| self.note_unreceived(id, name, true));
         let steps = Vec::from_iter(names.iter().filter_map(|name| self.workflows.step(id, name)));
         if steps.iter().any(|stored| stored.is_ready()) && !is_on(Bug::SleepsPastTheEnd) {
             return now;
         }
         if !steps.iter().any(|stored| self.becomes_ready(stored)) || self.undo.has_records(id) {
-            // The worker has broken the protocol. The task must neither sleep for ever nor spin.
+            // The worker has broken the protocol: none of these steps can become ready, or the attempt has undo
+            // records. The task runs again after a delay, so that it neither sleeps for ever nor spins.
             return now + STEP_PAUSE;
         }
         let names: Arc<[Arc<str>]> = steps.iter().map(|stored| stored.record.name.as_str().into()).collect();
@@ -82,8 +85,8 @@ impl Tasks {
         now
     }
 
-    /// Pauses a task, unless the cause is an unreadable signal whose wait has timed out (W21). Returns the earliest
-    /// time of the next attempt.
+    /// Pauses a task, unless the cause is an unreadable signal whose wait has timed out (W21). With `needs_remedy`, the
+    /// task stays paused until a client resumes it. Returns the earliest time of the next attempt.
     fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, needs_remedy: bool, now: ClusterTime) -> ClusterTime {
         let id = attempt.task;
         let timeout = self.note_unread(id, &pause.step, attempt.number).unwrap_or(ClusterTime::NEVER);

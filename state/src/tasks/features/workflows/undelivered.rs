@@ -28,7 +28,8 @@ pub struct UndeliveredSignals {
 }
 
 impl Tasks {
-    /// Updates the index for a task that is done.
+    /// Adds a done task to the index `undelivered` if it has a signal that it has not received, and removes it
+    /// otherwise.
     pub(super) fn review_undelivered(&mut self, done: TaskId) {
         let workflows = &mut self.workflows;
         if workflows.has_rows(done) && workflows.undelivered_signal(done).is_some() {
@@ -57,7 +58,8 @@ impl Tasks {
 }
 
 impl Workflows {
-    /// Returns the name of a queued or plain signal that no wait of a task has taken.
+    /// Returns the name of a signal that no wait of a task has taken. It is either in a queue, or *plain*, which means
+    /// stored as a step.
     fn undelivered_signal(&self, task: TaskId) -> Option<&str> {
         let plain = || self.steps_after(task, "").find(|stored| stored.record.untaken_signal().is_some());
         self.inbox.first_name(task).or_else(|| Some(&plain()?.record.name))

@@ -32,7 +32,8 @@ impl Tasks {
         self.plans.cluster_time(wait.until?)
     }
 
-    /// Returns the wait at whose unread signal a task pauses, if the wait or its winner has this name.
+    /// Returns the wait at whose unread signal a task is paused. `name` must be the name of that wait or, if it was a
+    /// race between several signals, of the signal that has won.
     pub(super) fn unread_wait(&self, task: TaskId, name: &str) -> Option<StoredStep> {
         let wait = self.workflows.step(task, &self.workflows.pause_of(task)?.step)?;
         let is_named = wait.record.name == name || wait.record.winner.as_deref() == Some(name);
@@ -67,8 +68,9 @@ impl Workflows {
 
     /// Returns true if an earlier attempt may have used the value of a wait to continue with another step.
     fn was_used_earlier(&self, task: TaskId, wait: &StepRecord, attempt: u32) -> bool {
-        let read = (wait.began.max(wait.ended), wait.position());
-        let follows = |step: &StepRecord| step.attempt < attempt && (step.began, step.position()) > read;
+        let readable_at = (wait.began.max(wait.ended), wait.position());
+        let follows = |step: &StepRecord| step.attempt < attempt && (step.began, step.position()) > readable_at;
+        // If the previous attempt could not read the signal either, the check has been made already.
         wait.unread_by != Some(attempt - 1) && self.steps_after(task, "").any(|stored| follows(&stored.record))
     }
 }

@@ -1,4 +1,9 @@
 //! Sleeps and signals, and the timers that end them (W3 and W5 in `docs/internals/rules.md`).
+//!
+//! A wait is a step that a timer or a client ends. An attempt begins it with `begin_wait`. A client can end it early
+//! with `signal` or `skip`, even before the attempt has reached it. Such a signal is *plain*: it is stored in the step
+//! with its name, unlike a queued signal (see `signal_queues`). A *race* is a wait for the first of several signals or
+//! steps (see `first`).
 
 use std::sync::Arc;
 
@@ -18,7 +23,8 @@ use crate::version::Version;
 use crate::{Delivery, RefusalCode, Refused, Step, TaskStage, When, earliest};
 
 impl Tasks {
-    /// Begins a sleep, or a wait for a signal or for the first `of` some sources. The first request fixes its end.
+    /// Begins a sleep, a wait for a signal, or a race between the sources in `of`. The first request fixes the time at
+    /// which the wait ends, and repeated requests do not move it.
     pub(super) fn begin_wait(
         &mut self,
         target: TargetStep<'_>,
@@ -29,13 +35,14 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         self.check_may_wait(target.task)?;
-        // A client that skips a wait before it has begun does not know its kind.
+        // A client that skips a wait before it has begun does not know its kind, so the skip was stored as a sleep.
         let skipped = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
         let is_skipped = skipped.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
         let mut stored = self.reach_step(target, if is_skipped { StepKind::Sleep } else { kind })?;
         if stored.record.began.is_some() && !(stored.timer().is_some() && is_on(Bug::WaitsMoveTheirTime)) {
             return self.change_sources(target, stored, of, step.time);
         }
+        // A wait that was withdrawn earlier keeps its original timeout (see `withdrawals`).
         let withdrawn = stored.until.filter(|_| stored.record.began.is_none());
         let until = withdrawn.unwrap_or_else(|| Moment::of(until, step.time));
         let end = self.plans.cluster_time(until);
@@ -71,13 +78,15 @@ impl Tasks {
         if self.stage(id).ok_or(Refused::NotFound)?.is_final() { Err(Refused::Ended) } else { self.check_may_wait(id) }
     }
 
-    /// Returns the task that gets a plain signal: the last replay of the named one, unless the signal is a repetition.
+    /// Returns the task that gets a plain signal: the last replay of `task`, unless `task` has this signal already.
     pub(super) fn receiver_of_plain(&self, task: TaskId, name: &str, value: &Bytes) -> TaskId {
         let is_same = |step: &StepRecord| matches!(&step.outcome, Some(StepOutcome::Value(known)) if known == value);
         let is_known = self.workflows.step(task, name).is_some_and(|stored| is_same(&stored.record));
         if is_known || self.version < Version::V11 { task } else { self.receiver_for(task) }
     }
 
+    /// Stores a client's plain signal, which ends the wait with its name. A repetition with the same value changes
+    /// nothing.
     pub(super) fn signal(&mut self, target: TargetStep<'_>, value: &Bytes, step: &mut Step<'_>) -> Result<(), Refused> {
         self.stage(target.task).ok_or(Refused::NotFound)?;
         if let Some(wait) = self.unread_wait(target.task, target.name) {
@@ -101,6 +110,7 @@ impl Tasks {
         Ok(())
     }
 
+    /// Ends a sleep or a retry delay early, or lets a wait for a signal time out.
     pub(super) fn skip(&mut self, target: TargetStep<'_>, step: &mut Step<'_>) -> Result<(), Refused> {
         let stage = self.stage(target.task).ok_or(Refused::NotFound)?;
         if let Some(wait) = self.unread_wait(target.task, target.name) {
@@ -138,6 +148,7 @@ impl Tasks {
         if let Some(value) = stored.record.untaken_signal()
             && self.has_wait_for_signal(target.task, target.name, step.time)
         {
+            // A race will take the signal and store a copy of its value, so the value counts twice.
             self.workflows.check_values(target.task, 2 * value.len())?;
         }
         self.workflows.put(target.task, stored);
@@ -163,7 +174,8 @@ impl Tasks {
             } else {
                 let has_races = self.version >= Version::V9;
                 self.workflows.edit(task, &name, |StoredStep { record, .. }| {
-                    // A race compares the ends of sleeps, so they must not depend on the delay of this entry (W17).
+                    // A race compares the ends of sleeps. So a sleep ends at its due time, and not at the time of this
+                    // entry, which may be delayed (W17).
                     let began = record.began.filter(|_| has_races && record.kind == StepKind::Sleep);
                     record.end(StepOutcome::Elapsed, began.map_or(step.time, |began| due.max(began)));
                 });
@@ -181,6 +193,7 @@ impl Tasks {
         }
     }
 
+    /// Returns true if a wait is open and its timer has run out.
     pub(super) fn is_due(&self, stored: &StoredStep, now: ClusterTime) -> bool {
         stored.timer().and_then(|until| self.plans.cluster_time(until)).is_some_and(|end| end <= now)
     }

@@ -38,6 +38,8 @@ impl Tasks {
         let stored = self.workflows.step(task, name).ok_or(Refused::NotFound)?.clone();
         let (wait, workflows) = (&stored.record, &mut self.workflows);
         let source = wait.winner.as_deref().unwrap_or(name);
+        // A worker of release 0.10.0 queues the signal of a cancelled wait again itself, under the id `requeued_as`.
+        // The signal must then not return a second time.
         let is_unseen = if is_cancelled {
             !requeued_as.is_some_and(|id| workflows.inbox.knows_id(task, source, id))
         } else {
@@ -51,7 +53,8 @@ impl Tasks {
         match (&wait.outcome, wait.queued_as, &wait.winner) {
             (Some(StepOutcome::Value(value)), Some(number), _) => workflows.inbox.put_back(task, number, value),
             (Some(_), _, Some(signal)) => workflows.edit(task, signal, |signal| signal.record.taken_by = None),
-            // The step stays as the plain signal, which a race may have taken before the wait began.
+            // The wait is open, or its signal is stored in this step itself. The step keeps that signal, and the name
+            // of any race that has taken it before the wait began.
             _ => {
                 (record.outcome, record.ended) = (wait.outcome.clone(), wait.ended);
                 record.taken_by.clone_from(&wait.taken_by);
@@ -102,7 +105,8 @@ impl Workflows {
 }
 
 impl StepRecord {
-    /// Returns true if this wait is open, or if no further step and no attempt before this one can have used its signal.
+    /// Returns true if this wait is open, or if no further step and no attempt before this one can have used its
+    /// signal.
     pub(super) fn is_unreceived_at(&self, last_reached: Option<StepPosition>, attempt: u32) -> bool {
         self.outcome.is_none() || (last_reached <= self.unreceived_at && attempt <= self.first_reader)
     }

@@ -43,6 +43,7 @@ impl WaitingTasks {
     /// Returns the first blocked task for each set of requirements that includes resources.
     pub fn blocked(&self) -> impl Iterator<Item = (QueuePosition, Requirements)> {
         let BlockedTasks { tasks, records } = &self.blocked;
+        // Each search jumps over the remaining tasks with the same requirements.
         let firsts = std::iter::successors(tasks.get_min(), move |(requirements, _)| {
             tasks.get_next(&(requirements.clone(), TaskId(u64::MAX)))
         });

@@ -19,6 +19,7 @@ pub type QueuePosition = (Reverse<i32>, TaskId);
 #[non_exhaustive]
 pub struct TaskQueue {
     places: OrdSet<QueuePosition>,
+    /// The first task.
     head: Option<QueuePosition>,
     /// The first task of each priority below the head's priority. Most queues have none, and allocate nothing for them.
     lower: OrdMap<Reverse<i32>, TaskId>,
@@ -41,7 +42,7 @@ impl TaskQueue {
         lower.into_iter().flatten().map(|(&priority, &task)| (priority, task)).chain(self.head)
     }
 
-    /// Returns the time limit of the last task up to this place.
+    /// Returns the time limit of the task at this place or, if there is none, of the task before it.
     #[doc(hidden)]
     pub fn time_limit(&self, place: QueuePosition) -> Option<Duration> {
         if self.limits.is_empty() { None } else { *self.limits.get_prev(&place)?.1 }
@@ -58,6 +59,7 @@ impl TaskQueue {
     /// Adds a task. Returns true if it is new.
     pub(super) fn insert(&mut self, place @ (priority, task): QueuePosition, limit: Option<Duration>) -> bool {
         if self.time_limit(place) != limit {
+            // `limits` stores only the changes. The following task must keep its limit, so it may need its own entry.
             let next = self.places.get_next(&place).map(|&next| (next, self.time_limit(next)));
             [(place, limit)].into_iter().chain(next).for_each(|(at, limit)| self.set_time_limit(at, limit));
         }

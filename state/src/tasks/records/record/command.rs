@@ -38,7 +38,8 @@ impl JsonNesting {
     }
 }
 
-/// The part of an input that is searched, in bytes. A list does that for each row, and must not delay heartbeats (F28).
+/// The part of an input that is searched, in bytes. It is small, because a query for a list of tasks searches the input
+/// of each task, and must not delay heartbeats (F28).
 const SEARCHED_MAX: usize = 4_096;
 
 #[cfg(test)]

@@ -50,7 +50,7 @@ impl State {
         })
     }
 
-    /// Returns the position after the last end.
+    /// Returns the position in the task history after the last task that has finished.
     #[must_use]
     pub fn history_mark(&self) -> Mark {
         Mark { serial: self.tasks.last_serial(), date: self.date() }
@@ -85,6 +85,7 @@ impl Tasks {
         let (serial, options) = (self.last_serial() + 1, &record.options);
         let (kind, input) = (record.spec.kind.clone(), record.spec.payload.clone());
         let is_attached = || options.session_for(record.spec.once_key.as_deref()).is_some();
+        // The history shows only the keys that a user has chosen, and not those that Tenure has generated.
         let is_chosen = |key: &&str| !is_attached() && !is_drawn_key(key, &kind);
         let key = record.key_of_work().filter(is_chosen).filter(|_| self.version >= Version::V9).map(str::to_owned);
         let node = record.history.iter().rev().find_map(|line| match line.what {
@@ -107,8 +108,9 @@ impl Tasks {
         Collected { ending: EndedTask { task, output }, submitted: record.submitted, grant: record.grant() }
     }
 
-    /// Returns the serial number of the last end. Each id is used once, by a task or an upload, and a task is pending
-    /// or assigned until it ends. So the number needs no counter, and snapshots of all releases have it.
+    /// Returns the serial number of the last task that has finished, which is the number of all tasks that have ever
+    /// finished. Each id is used once, by a task or an upload, and a task is pending or assigned until it ends. So the
+    /// number needs no counter, and snapshots of all releases have it.
     fn last_serial(&self) -> u64 {
         let counts = self.records.counts();
         self.records.last_id().0.saturating_sub(self.uploads.ids_taken() + counts.pending + counts.assigned)

@@ -52,7 +52,10 @@ pub enum DeadlockCause {
 /// The result of a search for one prefix.
 pub(crate) struct Deadlocks {
     pub(crate) cycles: Vec<Deadlock>,
+    /// A task of the prefix, with its kind, that is stuck behind a cycle of other prefixes. It is set only if `cycles`
+    /// is empty.
     pub(crate) blocked: Option<(TaskId, String)>,
+    /// True if the search has left something out.
     pub(crate) is_cut: bool,
 }
 
@@ -61,7 +64,8 @@ pub(crate) struct Deadlocks {
 pub(in crate::tasks) enum Vertex<'a> {
     Task(TaskId),
     Limit(&'a str),
-    /// A limit that keeps one permit for this task, as the tasks behind that one see it.
+    /// A limit that reserves one permit for this task. The tasks behind that task in the line wait for this vertex, for
+    /// which the reserved permit counts as taken.
     Claimed(&'a str, TaskId),
     Key(&'a str),
     Job(JobId),
@@ -111,7 +115,8 @@ impl Tasks {
 
     /// Returns the reduced graph of the waiting attempts, and of the vertices in `open`.
     fn stuck_graph<'a>(&'a self, mut open: Vec<Vertex<'a>>) -> Graph<'a> {
-        // Only a holder that waits can be stuck.
+        // For each limit and job, the running tasks that occupy it and wait for another task. The other running tasks
+        // finish eventually, so they cause no deadlock.
         let mut holders = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
         for task in self.reports.waiters().take(EDGES_MAX) {
             let held = self.permits.names_of(task).map(Vertex::Limit).chain(self.jobs.of(task).map(Vertex::Job));
@@ -127,13 +132,14 @@ impl Tasks {
                 let all = holders.get(&held).into_iter().flatten().copied().chain(claimant.map(Vertex::Task));
                 (Vec::from_iter(all), most.map_or(usize::MAX, |most| most as usize))
             };
-            let at_once = |name: &str| self.permits.limit(name).and_then(|limit| limit.at_once);
-            // The vertex is stuck if `needed` of the others are.
+            let concurrency_of = |name: &str| self.permits.limit(name).and_then(|limit| limit.at_once);
+            // The vertex is stuck if at least `needed` of the vertices in `to` are stuck. One is enough for a task,
+            // whereas a limit or a job is stuck only if stuck tasks use up all its capacity.
             let (to, needed) = match vertex {
                 Vertex::Task(task) => (self.obstacles(task), 1),
                 Vertex::Key(key) => (self.permits.turn_of_key(key).map(Vertex::Task).into_iter().collect(), 1),
-                Vertex::Limit(name) => held_by(vertex, None, at_once(name)),
-                Vertex::Claimed(name, task) => held_by(Vertex::Limit(name), Some(task), at_once(name)),
+                Vertex::Limit(name) => held_by(vertex, None, concurrency_of(name)),
+                Vertex::Claimed(name, task) => held_by(Vertex::Limit(name), Some(task), concurrency_of(name)),
                 Vertex::Job(job) => held_by(vertex, None, self.jobs.max_running(job)),
             };
             if let Some(spare) = to.len().checked_sub(needed) {
@@ -150,6 +156,7 @@ impl Tasks {
     /// Returns the things for which a task waits. It needs each of them.
     pub(super) fn obstacles(&self, task: TaskId) -> Vec<Vertex<'_>> {
         let earlier = self.plan_of(task).into_iter().flat_map(|plan| plan.after);
+        // A dependency that is closing ends only after its undo task, so the task really waits for that one.
         let earlier = earlier.map(|id| self.undo.task_of(id).filter(|_| self.workflows.is_closing(id)).unwrap_or(id));
         let tasks = self
             .reports
@@ -163,6 +170,8 @@ impl Tasks {
         tasks.chain(self.permits.obstacles(task)).chain(job).collect()
     }
 
+    /// Describes a cycle by one of its running tasks whose kind begins with the prefix. Returns `None` if it has no
+    /// such task.
     fn deadlock_of(&self, cycle: &[Vertex<'_>], prefix: &str) -> Option<Deadlock> {
         let cause = cycle.iter().find_map(|vertex| match *vertex {
             Vertex::Task(_) => None,

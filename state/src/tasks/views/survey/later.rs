@@ -1,4 +1,5 @@
-//! The labels and resources that tasks will need when they are due.
+//! The *later demands*: the labels and resources that tasks will need from workers once they may start. These tasks are
+//! still held back, for example by a start time or by a dependency.
 
 use serde::{Deserialize, Serialize};
 
@@ -13,11 +14,11 @@ use crate::tasks::Tasks;
 pub struct LaterDemands {
     /// The demands, in the order of their kinds.
     pub demands: Vec<LaterDemand>,
-    /// True if there were too many to look at all.
+    /// True if the list is incomplete, because there were too many.
     pub is_cut: bool,
 }
 
-/// Tasks that are held back before their first attempt, and that need the same of a worker.
+/// Tasks that are held back before their first attempt, and that have the same kind, labels and resources.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct LaterDemand {
@@ -38,7 +39,8 @@ impl Tasks {
         let mut needs = self.queues.waiting().held_back(prefix);
         for (need, tasks) in needs.by_ref().take(VISITED_MAX) {
             let (kind, labels, resources) = (&need.kind, &need.labels, &need.resources);
-            // The needs of different tenants and jobs are side by side.
+            // Requirements that differ only in other fields, such as the tenant or the job, are adjacent in the sort
+            // order. So it is enough to compare with the last demand.
             match demands.last_mut().filter(|it| (&it.kind, &it.labels, &it.resources) == (kind, labels, resources)) {
                 Some(same) => same.tasks += tasks,
                 None if bytes > MAX_PAGE_BYTES as u64 => return LaterDemands { demands, is_cut: true },

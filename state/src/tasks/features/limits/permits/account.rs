@@ -40,6 +40,7 @@ impl LimitAccount {
         at_once.is_none_or(|most| taken + tasks <= u64::from(most)) && self.has_starts_for(tasks)
     }
 
+    /// Returns true if the rate allows no further start in the current window.
     pub(super) fn is_used_up(&self) -> bool {
         !self.has_starts_for(1)
     }
@@ -55,11 +56,13 @@ impl LimitAccount {
 
     /// Returns the end of the window, if tasks may be waiting for it.
     pub(super) fn awaited_window_end(&self, version: Version) -> Option<ClusterTime> {
-        // From version 9 on, the last start may be reserved for a task that collects its permits (see `several`).
+        // From version 9 on, the last start may be reserved for a task that collects its permits (see `several`). So
+        // other tasks may already be waiting when one start is left.
         let is_awaited = !self.has_starts_for(if version < Version::V9 { 1 } else { 2 });
         self.window.filter(|_| is_awaited && !is_on(Bug::WindowNeverEnds)).map(|window| window.end)
     }
 
+    /// Counts the start of an admitted task's attempt, and begins a new window if none is open.
     pub(super) fn start(&mut self, now: ClusterTime) {
         self.queued -= 1;
         let Some(rate) = self.limit.and_then(|limit| limit.rate) else { return };
@@ -69,6 +72,7 @@ impl LimitAccount {
         }
     }
 
+    /// Sets or removes the limit. The current window is dropped if the period of the rate changes.
     pub(super) fn set(&mut self, limit: Option<Limit>) {
         let per = |limit: Option<Limit>| limit.and_then(|limit| limit.rate).map(|rate| rate.per);
         if per(limit) != per(self.limit) {
@@ -85,10 +89,10 @@ impl LimitAccount {
     pub(super) fn view(&self, name: &str, now: ClusterTime, version: Version) -> LimitView {
         // From version 9 on, other tasks can take the permit of an admitted task. So a permit is shown as taken only
         // after the grant.
-        let queued = if version < Version::V9 { self.queued } else { 0 };
-        let taken = self.taken - self.queued + queued;
+        let shown_queued = if version < Version::V9 { self.queued } else { 0 };
+        let taken = self.taken - self.queued + shown_queued;
         let window = self.window.filter(|window| now < window.end);
-        let started = self.limit.and_then(|limit| limit.rate).map_or(0, |_| queued);
+        let started = self.limit.and_then(|limit| limit.rate).map_or(0, |_| shown_queued);
         LimitView {
             name: name.to_owned(),
             limit: self.limit,

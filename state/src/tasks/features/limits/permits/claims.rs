@@ -5,8 +5,9 @@
 //! busy, and whenever the worker is free, other tasks have all permits. The task would starve. So it *claims* its
 //! limits, and each of them then keeps a permit for it.
 //!
-//! A task claims its limits when `standby` refuses its grant, or when it has tried to collect the permits of `several`
-//! limits and has not got all of them. These claims are unrelated to the claims on locks.
+//! A task claims its limits in two cases: when it has found a worker, but its grant is refused because other tasks have
+//! taken its permits meanwhile (see `standby`), and when it has tried to collect the permits of several limits and has
+//! not got all of them (see `several`). These claims are unrelated to the claims on locks.
 //!
 //! # Invariants
 //!
@@ -59,6 +60,7 @@ impl Permits {
     }
 
     pub(super) fn has_claim(&self, id: TaskId, task: &LimitedTask) -> bool {
+        // A task has the claims of all its limits or of none, so the first limit decides.
         task.names.first().is_some_and(|name| self.claims.get(name) == Some(&id))
     }
 

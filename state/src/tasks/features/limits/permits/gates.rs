@@ -11,8 +11,8 @@
 //! # Invariants
 //!
 //! * Every index is derived from the tasks, and from the number of members that each job may still start.
-//! * A parked member returns only while no other task is ready to take its permits. So one free place in a job does not
-//!   bring all its groups back.
+//! * A parked member returns only while no other task is ready to take its permits. So room for one more member in a
+//!   job does not bring all its groups back.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -30,9 +30,10 @@ use crate::types::{JobId, TaskId};
 pub(super) struct Gates {
     /// The number of further members that may start, for the jobs that limit it.
     room: OrdMap<JobId, i64>,
-    /// The waiting members that are first in their `lanes`, by group.
+    /// The waiting members that have passed the previous filter, the module `lanes`, by group.
     groups: OrdSet<(GateKey, LinePosition)>,
-    /// The members that are admitted or on standby. No set is empty.
+    /// The members that have been admitted and wait for a worker, with or without their permits (see `standby`). No set
+    /// is empty.
     admitted: OrdMap<JobId, OrdSet<LinePosition>>,
     parked: OrdSet<(JobId, LinePosition)>,
     /// The jobs that have more admitted members than they may start.
@@ -41,7 +42,7 @@ pub(super) struct Gates {
     open: OrdSet<JobId>,
 }
 
-/// A job, the names of limits, and a priority.
+/// The key of a group: a job, the names of limits, and a priority.
 type GateKey = (JobId, Vec<Arc<str>>, Reverse<i32>);
 
 impl Gates {

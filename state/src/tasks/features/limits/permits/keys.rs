@@ -3,9 +3,11 @@
 //! Suppose that 100 tasks have the key `customer-7`, and also name the limit `api`. Only the first of them is in the
 //! line of `api`, and none is while one of them runs. So a busy key does not block other tasks.
 //!
-//! A task may *reserve* its key for the tasks of a given [`KeyRank`] and above. A closing task reserves it for undo
-//! tasks (W11 in `docs/internals/rules.md`), and the run of a schedule reserves it for itself (W13). Higher ranks sort
-//! first, so a task that a reservation excludes never blocks a task that the reservation allows.
+//! The tasks with one key have ranks ([`KeyRank`]): ordinary tasks are lowest, then comes the run of a schedule that
+//! has begun its steps, and undo tasks are highest. A task may *reserve* its key for the tasks of a given rank and
+//! above. A closing task reserves it for undo tasks (W11 in `docs/internals/rules.md`), and the run of a schedule
+//! reserves it for itself (W13). Higher ranks sort first, so a task that a reservation excludes never blocks a task
+//! that the reservation allows.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -78,6 +80,7 @@ impl Permits {
     /// Returns the task whose reservation keeps `task` from using its key, if there is one.
     pub(super) fn reserved_by(&self, task: &LimitedTask) -> Option<TaskId> {
         let key = task.one_per.as_ref()?;
+        // The highest rank sorts first, so this finds the strictest reservation of the key.
         let (found, Reverse(rank), id) =
             self.reserved.get_next(&(key.clone(), Reverse(KeyRank::Undoing), TaskId(0)))?;
         (found == key && task.rank < *rank).then_some(*id)

@@ -1,11 +1,12 @@
 //! Lanes: groups of tasks that wait for their first attempt, name the same limits, and can use the same workers.
 //!
 //! Suppose that 10,000 GPU tasks and one CPU task wait for the limit `api`, and all GPUs are busy. The first GPU task
-//! gets a permit, finds no worker, and is put on `standby`. The other GPU tasks would fare no better, so their lane is
+//! gets a permit, finds no worker, and is put on `standby`, which means that it returns the permit while it waits. The
+//! other GPU tasks would fare no better, so their lane is
 //! *closed*, and the CPU task is next.
 //!
-//! Only the first task of a lane is in the lines of the limits, and none is while the lane is closed. So one step
-//! removes any number of tasks without a worker from the lines, and one step brings them back.
+//! Only the first task of a lane, its *head*, is in the lines of the limits, and none is while the lane is closed. So
+//! one step removes any number of tasks without a worker from the lines, and one step brings them back.
 //!
 //! # Invariants
 //!
@@ -59,7 +60,7 @@ pub(super) struct FirstTry {
 
 impl LimitedTask {
     /// Returns the task's lane. A task has none after an attempt, because it may then avoid certain workers. It also
-    /// has none in the foremost position.
+    /// has none in the foremost position, which a task gets when it is moved ahead of all tasks of its priority.
     pub(super) fn lane(&self, place: LinePosition) -> Option<Arc<PermitLane>> {
         let Self { job, priority, .. } = *self;
         let first_try = self.first_try.filter(|_| !self.names.is_empty() && !place.is_foremost())?;
@@ -127,6 +128,8 @@ impl Permits {
         }
     }
 
+    /// Passes a task on towards the lines of its limits (through `gates`) or withdraws it, and updates the index
+    /// `heads`.
     fn set_head(&mut self, place: LinePosition, is_head: bool) {
         self.set_at_gate(place, is_head);
         let Some(task) = self.tasks.get(&place.task).cloned() else { return };

@@ -38,7 +38,8 @@ pub(crate) struct LimitedTask {
     /// does not pass `gates`.
     #[serde(skip)]
     pub(super) job: Option<JobId>,
-    /// From its record, while the task waits for its first attempt.
+    /// The further facts by which the master chooses a worker, from its record. `None` unless the task waits for its
+    /// first attempt.
     #[serde(skip)]
     pub(super) first_try: Option<FirstTry>,
     /// Its rank, from its record, its steps and its ancestors.
@@ -107,7 +108,8 @@ impl LimitedTask {
         }
     }
 
-    /// Fills in the fields that come from the task's record.
+    /// Fills in the fields that come from the task's record. `is_fresh` is true if the task waits for its first
+    /// attempt.
     pub(in crate::tasks) fn describe(&mut self, need: Requirements, spec: &TaskSpec, is_fresh: bool) {
         let time_limit = need.time_limit(spec);
         let Requirements { kind, labels, resources, submitter, tenant, job, depth, is_last_try, .. } = need;

@@ -12,6 +12,8 @@ use super::permit_lines::LinePosition;
 use super::{PermitStage, Permits, recall};
 
 impl Permits {
+    /// Puts a task into the lines of its limits, unless it is parked because its job is full. The tasks that it
+    /// displaces from a front are checked again.
     pub(super) fn join_lines(&mut self, place: LinePosition) {
         let Some(task) = self.tasks.get(&place.task).filter(|task| task.stage != PermitStage::Parked).cloned() else {
             return;
@@ -25,6 +27,7 @@ impl Permits {
         self.review(place);
     }
 
+    /// Takes a task out of all its lines, and checks the tasks that are then at their fronts.
     pub(super) fn leave_lines(&mut self, place: LinePosition) {
         self.ready.remove(&place);
         self.stalled.remove(&place);
@@ -35,6 +38,8 @@ impl Permits {
         task.names.iter().for_each(|name| self.review_first(name));
     }
 
+    /// Checks whether the tasks at the front of a limit's line may take their permits, or should take them from an
+    /// admitted task with a lower priority.
     pub(super) fn review_first(&mut self, name: &Arc<str>) {
         for place in self.front(name).into_iter().flatten() {
             self.review(place);
@@ -47,6 +52,8 @@ impl Permits {
         let Some(task) = self.tasks.get(&place.task) else { return };
         let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
         let is_ready = free == task.names.len();
+        // A task is stalled if only some of its limits are free for it, and must then change lines. The exception is a
+        // collector with a claim, for which the limits keep their permits (see `claims`).
         let may_stay = task.stage == PermitStage::Collecting && self.has_claim(place.task, task);
         recall::set_membership(&mut self.ready, &place, is_ready);
         recall::set_membership(&mut self.stalled, &place, free > 0 && !is_ready && !may_stay);

@@ -79,7 +79,8 @@ impl Needs {
             None => self.offers.remove(&node),
         };
         let meets = |offer: Option<&WorkerOffer>, need: &Requirements| offer.is_some_and(|offer| can_run(offer, need));
-        // Only a blocked need can gain its first worker, and only an unblocked need can lose its last.
+        // A blocked need can change only if the new offer meets it and the old one did not. An unblocked need can
+        // change only if the old offer met it and the new one does not.
         self.review(|need, is_blocked| meets(offer, need) == is_blocked && meets(old.as_deref(), need) != is_blocked)
     }
 

@@ -18,6 +18,8 @@ impl Permits {
             if self.version < Version::V9 {
                 return Some(Vertex::Task(head.task));
             }
+            // From version 9 on, a first task that cannot start leaves the line. It blocks this task only if it is
+            // collecting the permits of several limits and has claimed this one (see `several`).
             let stays = self.is_collector(head) && self.claims.get(name) == Some(&head.task);
             stays.then_some(Vertex::Claimed(name, head.task))
         });
@@ -33,6 +35,7 @@ impl Permits {
     pub(in crate::tasks) fn turn_of_key(&self, key: &str) -> Option<TaskId> {
         self.busy.get(key).copied().or_else(|| {
             let (_, next) = first_of_key(&self.keyed, &key.into())?;
+            // The run of a schedule may have reserved the key. It then comes before the first waiting task.
             let run = self.reserved_by(&self.tasks[&next]).filter(|id| self.tasks[id].rank == KeyRank::Begun);
             Some(run.unwrap_or(next))
         })

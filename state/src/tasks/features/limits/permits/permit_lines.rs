@@ -66,8 +66,8 @@ impl LinePosition {
         Self { priority: Reverse(priority), turn: u64::MAX, task: TaskId(u64::MAX) }
     }
 
-    /// Returns true if the position comes before all turns. A task gets it when it moves up for its age, or has missed
-    /// a worker.
+    /// Returns true if the position comes before all turns. A task gets this position when it moves up for its age, or
+    /// when it had found a worker but no permits (see `standby`).
     pub(super) fn is_foremost(self) -> bool {
         self.turn == 0
     }
@@ -89,11 +89,14 @@ impl Permits {
         if self.has_claim(id, task) {
             return Some(PermitSeat::first(priority));
         }
-        // From version 9 on, this gives no task the foremost position, and ignores the tasks in that position.
+        // Turn 0 is the foremost position. From version 9 on, the search begins at turn 1, so it ignores the tasks in
+        // that position and puts no task there.
         let begin = LinePosition { turn: u64::from(self.version >= Version::V9), ..LinePosition::before(priority) };
-        // A task on standby represents its lane, which is in no line.
+        // The tasks on standby count as fronts, too, because the similar tasks that wait behind them are in no line
+        // (see `lanes`).
         let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
+        // The last task of the same tenant and priority at each limit.
         let lasts = task.names.iter().filter_map(|name| {
             let end = (name.clone(), task.tenant.clone(), LinePosition::after(priority));
             let (limit, tenant, last) = self.turns.get_prev(&end)?;

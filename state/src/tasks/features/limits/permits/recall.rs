@@ -2,9 +2,10 @@
 //!
 //! There are three reasons:
 //!
-//! * The task cannot start, because its kind is paused or no worker can run it: its need is **blocked** (see `needs`).
-//!   It would keep its permits from other tasks for as long as that lasts. Such a task also leaves the lines when its
-//!   turn comes. In both cases, it joins them again when the need is unblocked.
+//! * The task cannot start, because its kind is paused or no worker can run it: its *need*, which is its kind, labels
+//!   and resources, is **blocked** (see `needs`). It would keep its permits from other tasks for as long as that lasts.
+//!   Such a task also leaves the lines when its turn comes. In both cases, it joins them again when the need is
+//!   unblocked.
 //! * A task with a higher **priority** is first in line for one of the permits. It would have to wait until the
 //!   admitted task has found a worker, which can take long, because that task has a low priority. The admitted task
 //!   joins the lines again.
@@ -78,7 +79,7 @@ impl Permits {
         later.map(|(need, task)| (&**need, *task)).take_while(move |(need, _)| need.kind.starts_with(prefix))
     }
 
-    /// Returns a cheap copy of all these tasks.
+    /// Returns a cheap copy of all tasks that are in no line because their need is blocked.
     pub(in crate::tasks) fn all_blocked(&self) -> OrdSet<(Arc<Requirements>, TaskId)> {
         self.recalls.paused.clone()
     }
@@ -166,6 +167,7 @@ impl Permits {
     pub(super) fn review_line_priority(&mut self, name: &Arc<str>) {
         let has_room = self.accounts.get(name).is_none_or(LimitAccount::has_room);
         let last = if has_room { None } else { last(&self.recalls.by_limit, name) };
+        // Priorities are wrapped in `Reverse`, so the smaller value is the higher priority.
         let is_overtaken =
             last.is_some_and(|last| first(&self.lines, name).is_some_and(|next| next.priority < last.priority));
         set_membership(&mut self.recalls.overtaken, name, is_overtaken);

@@ -36,6 +36,8 @@ impl Permits {
         let task = &self.tasks[&place.task];
         let used_up = task.names.iter().position(|name| self.accounts[name].is_used_up());
         let has_rate = |number: u8| self.limit(&task.names[usize::from(number)]).is_some_and(|it| it.rate.is_some());
+        // The index of the limit behind which the task waits next, or `None` if it collects its permits. A task whose
+        // turn has come behind a limit collects, unless that limit has no rate and the rate of another one is used up.
         let lacking = match task.stage {
             PermitStage::Behind(number) => used_up.filter(|_| !has_rate(number)),
             _ => used_up.or_else(|| task.names.iter().position(|name| !self.is_free_for(name, place))),

@@ -9,9 +9,9 @@
 //!    **standby**: it keeps its key, its position in the master's queue and its reserved resources, but no permit.
 //! 3. When the master grants such a task, it takes free permits, or the permits of admitted tasks whose turn came
 //!    later.
-//! 4. If there are none, the grant is refused, and the task goes to the front of its lines. If it gets their `claims`,
-//!    it is not passed over again. The master reserves the resources for it, so that it can use its next permits
-//!    immediately.
+//! 4. If there are none, the grant is refused, and the task goes to the front of its lines. It also tries to *claim*
+//!    its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over again.
+//!    The master reserves the resources for it, so that it can use its next permits immediately.
 //!
 //! # Invariants
 //!
@@ -33,6 +33,7 @@ use crate::version::Version;
 /// The tasks on standby, and the facts that decide about further ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Standby {
+    /// The tasks on standby, by limit.
     pub(super) by_limit: OrdSet<(Arc<str>, LinePosition)>,
     contested: OrdSet<Arc<str>>,
 }
@@ -40,10 +41,12 @@ pub(super) struct Standby {
 /// The master's view of the contested and the claimed limits.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub(in crate::tasks) struct Contests {
+    /// The contested limits.
     limits: OrdSet<Arc<str>>,
     admitted: OrdSet<(Arc<str>, LinePosition)>,
     claims: LimitClaims,
     lines: OrdSet<(Arc<str>, LinePosition)>,
+    /// The limits whose rate is used up or nearly so, by the end of their window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
 }
 
@@ -134,8 +137,9 @@ impl Permits {
         set_membership(&mut self.standby.contested, name, is_contested);
     }
 
-    /// Returns true if a task in line may find a worker although an admitted task finds none. It is enough to look at
-    /// the first and the last admitted task, because the others take their places as they start.
+    /// Returns true if the tasks of a limit belong to different lanes, so that a task in line may find a worker
+    /// although an admitted task finds none. It is enough to look at the first and the last admitted task, because the
+    /// others take their places as they start.
     fn has_rivals(&self, name: &Arc<str>) -> bool {
         let Some((admitted, _)) = self.unclaimed(name).next().zip(first(&self.lines, name)) else { return false };
         let lane = self.lane_of(admitted);

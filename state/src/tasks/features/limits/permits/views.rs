@@ -28,8 +28,8 @@ impl Permits {
         })
     }
 
-    /// Returns the limits for which a task waits in line. Returns `None` for a task in a closed lane, which waits for a
-    /// worker instead.
+    /// Returns the limits for which a task waits in line. Returns `None` if the task really waits for a worker: its key
+    /// is free, and a similar task has found no worker, which closes their lane (see `lanes`).
     pub(in crate::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
         let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
         let running =
