@@ -1,4 +1,4 @@
-//! The thread on which all actors of a process run.
+//! The thread on which all actors of a process run, also called the control thread.
 //!
 //! They share one thread, so that a message between two actors wakes no other thread. The links run there too, but no
 //! code of the application does. So a blocking handler cannot delay a lease or a heartbeat.
@@ -12,14 +12,18 @@ use tokio::sync::oneshot;
 
 /// The running thread. Dropping it stops the thread and waits for its end.
 pub(crate) struct ActorThread {
+    /// Dropping this sender tells the thread to stop.
     stop: Option<oneshot::Sender<()>>,
+    /// Completes when the thread has shut down its runtime.
     ended: Option<oneshot::Receiver<()>>,
     runtime: Handle,
     thread: Option<JoinHandle<()>>,
 }
 
 impl ActorThread {
-    /// Starts the thread, runs `begin` on it, and keeps the result until the thread is stopped. Then `end` cleans up.
+    /// Starts the thread and runs `begin` on it. The value that `begin` builds stays on the thread, and the caller gets
+    /// only the part of it that other threads may use. When the thread is stopped, it passes the value to `end` for
+    /// cleanup.
     ///
     /// # Errors
     ///
@@ -32,8 +36,8 @@ impl ActorThread {
         End: AsyncFnOnce(T) + Send + 'static,
     {
         let (stop, stopped) = oneshot::channel();
-        let (ready, built) = oneshot::channel();
-        let (bye, ended) = oneshot::channel();
+        let (ready, start_result) = oneshot::channel();
+        let (end_sender, ended) = oneshot::channel();
         let thread = thread::Builder::new().name("tenure-control".into()).stack_size(STACK_BYTES).spawn(move || {
             let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime,
@@ -52,9 +56,9 @@ impl ActorThread {
             });
             // A DNS lookup may still be waiting for the name server, and cannot be cancelled.
             runtime.shutdown_background();
-            drop(bye);
+            drop(end_sender);
         })?;
-        match built.await {
+        match start_result.await {
             Ok(Ok((outside, runtime))) => {
                 Ok((Self { stop: Some(stop), ended: Some(ended), runtime, thread: Some(thread) }, outside))
             }
@@ -63,7 +67,7 @@ impl ActorThread {
         }
     }
 
-    /// Blocks the thread until the returned value is dropped.
+    /// Blocks the thread until the returned value is dropped. Tests simulate a paused process with this.
     pub(crate) fn freeze(&self) -> Frozen {
         let (thaw, thawed) = mpsc::channel();
         self.runtime.spawn(async move {
@@ -85,7 +89,8 @@ impl ActorThread {
 impl Drop for ActorThread {
     fn drop(&mut self) {
         drop(self.stop.take());
-        // A task of the thread itself may hold the last reference to a client.
+        // An async task on this very thread may drop the last reference to a client, and with it this value. A thread
+        // cannot wait for its own end, so the join is skipped in that case.
         if let Some(thread) = self.thread.take().filter(|own| own.thread().id() != thread::current().id())
             && thread.join().is_err()
         {

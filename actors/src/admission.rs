@@ -44,6 +44,7 @@ pub(crate) async fn run(
             let answer = admit(&request, &client, &keyring).await;
             // The worker may have stopped waiting. It repeats its request.
             let _ = request.answer.send(answer);
+            // The permit is held during the pause, so no other stranger is served in that time.
             if stranger_permit.is_some() {
                 tokio::time::sleep(PAUSE).await;
             }
@@ -79,6 +80,7 @@ impl Strangers {
     }
 }
 
+/// Proposes the worker's request to the cluster, and issues its credentials if the cluster admits it.
 async fn admit(
     request: &CredentialsRequest,
     client: &ClientHandle,
@@ -98,6 +100,7 @@ async fn admit(
     };
     let grant = keyring.grant(*key, &worker_name(keyring.cluster(), node), since);
     let grant = grant.ok_or_else(|| CredentialsError::NoAnswer("this member cannot issue certificates".into()))?;
+    // A request without a token only renews a certificate, which is not audited.
     if token.is_some() {
         let (node, name, address) = (node.to_string(), name.clone(), from.to_string());
         audit::record(&audit::AuditEvent::WorkerAdmitted { node, name, address });
@@ -108,7 +111,7 @@ async fn admit(
 /// Timeout for the cluster's response. It is shorter than the worker's timeout for its whole request.
 const TIMEOUT: Duration = Duration::from_millis(2500);
 
-/// Pause after the request of a stranger. It limits them to ten entries of the log per second.
+/// Pause after the request of a stranger. It limits strangers to ten entries of the log per second.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The number of requests that may wait.

@@ -106,13 +106,15 @@ impl ClientHandle {
         self.mailbox.send(Message::Close);
     }
 
+    /// Sends a call to the actor and waits for its result. If the actor has stopped, the call fails as if it had timed
+    /// out.
     async fn ask<T>(
         &self,
         work: CallWork,
         timeout: Duration,
         reply: fn(oneshot::Sender<Result<T, CallError>>) -> ReplySender,
     ) -> Result<T, CallError> {
-        let _place = self.calls.permits.try_acquire().map_err(|_| CallError::Busy)?;
+        let _permit = self.calls.permits.try_acquire().map_err(|_| CallError::Busy)?;
         let call = self.calls.next_number();
         let (sender, result) = oneshot::channel();
         if !self.mailbox.send(Message::Call { call, work, timeout, reply: reply(sender) }) {
@@ -143,7 +145,8 @@ impl Drop for Forget<'_> {
 
 /// A message to the actor.
 pub(crate) enum Message {
-    /// An input for the state machine, and the credit that its sender gets back when it has been handled.
+    /// An input for the state machine. If it came from a peer, it holds flow-control credit of the link, which the
+    /// peer gets back when the input has been handled.
     Step(Input, Credit),
     /// A call of the application.
     Call {
@@ -173,6 +176,7 @@ pub(crate) enum ReplySender {
 /// The actor.
 struct ClientActor {
     driver: MachineDriver<Machine>,
+    /// The callers that wait for a result, by the number of their call.
     waiting: BTreeMap<u64, ReplySender>,
     sessions: KeptSessions,
     calls: Arc<Calls>,
@@ -215,7 +219,8 @@ impl ClientActor {
     fn step(&mut self, input: Input) {
         if let Input::Forget { call } = input {
             match self.waiting.get(&call) {
-                // The session may be open already. Its id is in the response, and is needed to end it.
+                // A call that opens a session is not forgotten. The session may be open already, and only the response
+                // has the id that is needed to end it.
                 Some(ReplySender::Session(_)) => return,
                 _ => drop(self.waiting.remove(&call)),
             }
@@ -265,6 +270,7 @@ impl KeptSessions {
                     Answer::Registered(id) => Ok(self.kept(id, clock.clone())),
                     refused => Err(refused),
                 });
+                // The send fails, and returns its value, if the caller has stopped waiting.
                 if let Err(Ok(Ok(orphan))) = reply.send(opened) {
                     self.orphans.push(orphan.id);
                 }
@@ -273,7 +279,8 @@ impl KeptSessions {
     }
 
     fn kept(&mut self, id: SessionId, clock: Clock) -> KeptSession {
-        // The event `Kept` comes before the call completes.
+        // The event `Kept`, which creates the entry in `validity`, comes before the call completes. So a missing entry
+        // means that the session has ended already.
         let validity = self.validity.get(&id).map_or_else(
             || watch::Sender::new(Validity::Ended(SessionLoss::Silence)).subscribe(),
             watch::Sender::subscribe,

@@ -11,6 +11,7 @@ use protocol::{Nanos, UnixTime};
 /// the same time.
 #[derive(Clone, Debug, Default)]
 pub struct Clock {
+    /// The state of a test's clock, whose rate can be changed. `None` for the machine's clock.
     rated: Option<Arc<Mutex<Rated>>>,
     /// The time by which a test has moved the date forward, in milliseconds.
     skipped_ms: Option<Arc<AtomicU64>>,

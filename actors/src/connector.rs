@@ -84,7 +84,7 @@ pub(crate) enum Message {
     LinkUp(NodeId),
     /// The link to a node has ended.
     LinkDown(NodeId),
-    /// Begins the next round of the plan.
+    /// Begins the next round of the plan, which counts time in rounds of `LinkPlan::ROUND`.
     NextRound,
     /// The role of this node in the log. Sent when the node is in a cluster, and after each change.
     Part(Part),
@@ -95,7 +95,7 @@ pub(crate) enum Message {
     /// A lookup has ended.
     LookedUp {
         /// The index of the name in the join list.
-        place: usize,
+        index: usize,
         /// The addresses of the name, at least one, or the reason why there is none.
         answer: Result<Vec<SocketAddr>, String>,
     },
@@ -190,8 +190,8 @@ impl Actor for Connector {
                 state.look_up(&myself);
                 myself.send_after(LOOKUP_INTERVAL, || Message::LookUp);
             }
-            Message::LookupIsLate(place) => state.names.is_late(place, Instant::now()),
-            Message::LookedUp { place, answer } => state.on_looked_up(place, answer),
+            Message::LookupIsLate(index) => state.names.is_late(index, Instant::now()),
+            Message::LookedUp { index, answer } => state.on_looked_up(index, answer),
         }
         state.follow_plan();
         Ok(())
@@ -234,8 +234,8 @@ impl State {
         if node == self.node || self.members.insert(node, member) == Some(member) {
             return;
         }
-        if let Some(before) = self.plan.note_member(node, member.link, member.part) {
-            self.on_gone(before);
+        if let Some(replaced) = self.plan.note_member(node, member.link, member.part) {
+            self.on_gone(replaced);
         }
         self.tell_member(node, member, true);
     }
@@ -264,6 +264,7 @@ impl State {
         ));
     }
 
+    /// Tells the replica the address and the properties of a member, and whether it is alive.
     fn tell_member(&self, node: NodeId, member: LiveMember, is_alive: bool) {
         let LiveMember { link: address, is_ephemeral, is_observer, name, .. } = member;
         self.outbound.deliver(LocalInput::Replica(replica::Input::Member {
@@ -284,10 +285,11 @@ impl State {
         }
     }
 
+    /// Notes the node at an address, and tells the replica which entries of the join list lead to that node.
     fn on_identified(&mut self, addr: SocketAddr, node: NodeId) {
         self.identified.insert(addr, node);
-        for (place, _) in self.names.chosen().filter(|(_, chosen)| *chosen == addr) {
-            self.outbound.deliver(LocalInput::Replica(replica::Input::Resolved { place, node }));
+        for (index, _) in self.names.chosen().filter(|(_, chosen)| *chosen == addr) {
+            self.outbound.deliver(LocalInput::Replica(replica::Input::Resolved { place: index, node }));
         }
     }
 
@@ -296,21 +298,21 @@ impl State {
         let is_linked = self.outbound.links().peers().iter().any(|peer| peer.role == LinkRole::Node);
         let pause = if is_linked && self.is_in_cluster { LOOKUP_INTERVAL_IN_CLUSTER } else { LOOKUP_INTERVAL };
         let answering = self.answering();
-        for (place, name) in self.names.due(Instant::now(), pause, &answering) {
+        for (index, name) in self.names.due(Instant::now(), pause, &answering) {
             let myself = myself.clone();
             tokio::spawn(self.fatal.guard("the lookup of a name", async move {
                 // A message is refused only if the node is stopping.
-                let answer = join_names::look_up(name, || drop(myself.cast(Message::LookupIsLate(place)))).await;
-                let _ = myself.cast(Message::LookedUp { place, answer });
+                let answer = join_names::look_up(name, || drop(myself.cast(Message::LookupIsLate(index)))).await;
+                let _ = myself.cast(Message::LookedUp { index, answer });
             }));
         }
     }
 
-    fn on_looked_up(&mut self, place: usize, answer: Result<Vec<SocketAddr>, String>) {
+    fn on_looked_up(&mut self, index: usize, answer: Result<Vec<SocketAddr>, String>) {
         let answering = self.answering();
-        let Some(addr) = self.names.on_answer(place, answer, Instant::now(), &answering) else { return };
+        let Some(addr) = self.names.on_answer(index, answer, Instant::now(), &answering) else { return };
         if let Some(&node) = self.identified.get(&addr) {
-            self.outbound.deliver(LocalInput::Replica(replica::Input::Resolved { place, node }));
+            self.outbound.deliver(LocalInput::Replica(replica::Input::Resolved { place: index, node }));
         }
         self.note_join_list();
     }
@@ -326,7 +328,8 @@ impl State {
         self.plan.set_join_list(self.names.chosen().map(|(_, addr)| addr));
     }
 
-    /// Carries out the changes of the plan.
+    /// Carries out the changes of the plan: sets the *targets*, the addresses that the links dial, and closes the links
+    /// that are not needed any more.
     fn follow_plan(&mut self) {
         let links = self.outbound.links();
         if let Some(targets) = self.plan.take_targets() {

@@ -16,10 +16,12 @@ use crate::clock::Clock;
 /// Under load, each request adds a deadline in the near future and removes it again. So the timer is postponed at most
 /// once per [`EARLY`], which saves up to three system calls per write.
 pub(crate) struct DeadlineTimer {
+    /// The time for which the timer is set, if it is.
     set: Option<Nanos>,
     /// The time before which the timer is not postponed again.
     stays_until: Nanos,
     timer: Box<dyn Timer>,
+    /// True if the timer has fired since the last call of `set`.
     has_rung: Arc<AtomicBool>,
 }
 
@@ -31,9 +33,9 @@ impl DeadlineTimer {
     /// The system has no timer left.
     pub(crate) fn new(ring: impl Fn() + Send + 'static) -> io::Result<Self> {
         let has_rung = Arc::new(AtomicBool::new(false));
-        let noted = has_rung.clone();
+        let rung_flag = has_rung.clone();
         let timer = platform::system().timer(Box::new(move || {
-            noted.store(true, Ordering::Relaxed);
+            rung_flag.store(true, Ordering::Relaxed);
             ring();
         }))?;
         Ok(Self { set: None, stays_until: Nanos(0), timer, has_rung })

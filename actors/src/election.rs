@@ -28,7 +28,8 @@ use crate::violations::Violations;
 
 /// A message to the actor.
 pub(crate) enum Message {
-    /// An input for the state machine, and the credit that its sender gets back when it has been handled.
+    /// An input for the state machine. If it came from a peer, it holds flow-control credit of the link, which the
+    /// peer gets back when the input has been handled.
     Step(Input, Credit),
     /// Reads the status in one step.
     Status(oneshot::Sender<Status>),
@@ -36,7 +37,7 @@ pub(crate) enum Message {
     Stats(oneshot::Sender<Option<Stats>>),
     /// Runs an inspection in one step. Drops it if this node does not hold the log.
     Inspect(Inspection),
-    /// Sends the changes of the tree to this feed from now on.
+    /// Starts to send the changes of the ZooKeeper tree to this feed.
     FollowTree(TreeFeed),
     /// Reads the work that is due and the next timer, for a test cluster.
     Outlook(oneshot::Sender<Option<Outlook>>),
@@ -113,6 +114,7 @@ impl Recipient for ElectionActor {
                 }
             }
             Message::FollowTree(feed) => {
+                // With `false`, the leader is not asked to report each commit immediately.
                 self.driver.machine.follow_tree(false);
                 self.tree_feed = Some(feed);
                 self.step(Input::Tick);
@@ -148,23 +150,26 @@ impl ElectionActor {
         history_feed: Option<HistoryFeed>,
         archive: ArchiveHandle,
     ) -> Self {
+        // The `follow_` methods make the replica collect the changes that the archive and the task history need.
         driver.machine.follow_archive();
         if history_feed.is_some() {
             driver.machine.follow_tasks();
         }
+        // The replica returns heavy entries as errands, so that they do not block this thread.
         driver.machine.offload_above(HEAVY_COST);
-        // With the value zero, the first election shows as an increase.
+        // Registers the counter with the value zero, so that monitoring sees the first won election as an increase.
         metrics::counter!("tenure_elections_won_total").increment(0);
         Self { driver, views, voters: BTreeSet::new(), tree_feed: None, history_feed, archive }
     }
 
     fn step(&mut self, input: Input) {
         if let Input::Persisted { seq } = input {
+            // Releases the messages that had to wait until this write was durable.
             self.driver.open_gate(seq);
         }
         let views = &self.views;
-        let tell = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
-        self.driver.step_and_look(input, tell, |event| views.publish(event));
+        let feed_tree = |replica: &mut Replica, now| self.tree_feed.iter().for_each(|feed| feed.fill(replica, now));
+        self.driver.step_and_look(input, feed_tree, |event| views.publish(event));
         for line in self.driver.machine.take_warnings() {
             tracing::warn!(target: "actors::election", "{line}");
         }
@@ -196,13 +201,14 @@ impl ElectionActor {
         }
     }
 
-    /// Records a change of the voters, on the master.
+    /// Records a change of the voters in the audit log, if this node is the leader.
     fn note_voters(&mut self) {
         let voters = &self.driver.machine.state().roster().voters;
         if *voters == self.voters {
             return;
         }
-        // A node that starts reads old changes from its log again.
+        // A node that starts applies old changes from its log again, and must not record them a second time. So the
+        // first set of voters is skipped, and so is every change while this node is not the leader.
         let is_first = std::mem::replace(&mut self.voters, voters.clone()).is_empty();
         if !is_first && self.views.mastership.borrow().role == Role::Leader {
             let voters = self.voters.iter().map(ToString::to_string).collect();

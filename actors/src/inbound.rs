@@ -25,7 +25,8 @@ use crate::links::{Closed, Inbox, LinkEvent, LinkRole, MessageClass, Peer, Refus
 use crate::outbound::Outbound;
 use crate::router::Router;
 
-/// The kind of this process. It decides what a refused link means.
+/// The kind of this process: a node, or a remote client, which is a client in a process without a node. The kind
+/// decides what a refused link means.
 pub(crate) enum ProcessKind {
     /// A node.
     Node(Views),
@@ -56,7 +57,7 @@ pub(crate) async fn run(
     let mut cluster = ClusterId::NONE;
     while let Some((event, credit)) = inbox.take().await {
         // A node has no links to another cluster, but a remote client connects to whichever cluster runs at its
-        // addresses.
+        // addresses. If that has become another cluster, the client's state machine must be told.
         if !matches!(kind, ProcessKind::Node(_)) {
             let before = std::mem::replace(&mut cluster, outbound.links().peers_cluster());
             if before != cluster && before != ClusterId::NONE {
@@ -157,8 +158,8 @@ impl ProcessKind {
             // A node that is in no cluster yet and has reached another cluster was started wrongly. It would wait
             // forever.
             Self::Node(views) => {
-                let is_lost = matches!(why, Refusal::OtherName { .. } | Refusal::OtherSecret);
-                if is_lost && views.mastership.borrow().cluster == ClusterId::NONE {
+                let is_wrong_cluster = matches!(why, Refusal::OtherName { .. } | Refusal::OtherSecret);
+                if is_wrong_cluster && views.mastership.borrow().cluster == ClusterId::NONE {
                     views.fatal.raise(format!("cannot join through {addr}: {why}"));
                 }
                 if *why == Refusal::Removed {

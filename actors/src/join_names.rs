@@ -64,7 +64,7 @@ impl JoinNames {
 
     /// Returns the addresses to connect to, each with its index in the list.
     pub(crate) fn chosen(&self) -> impl Iterator<Item = (usize, SocketAddr)> {
-        self.entries.iter().enumerate().filter_map(|(place, entry)| Some((place, entry.chosen?)))
+        self.entries.iter().enumerate().filter_map(|(index, entry)| Some((index, entry.chosen?)))
     }
 
     /// Returns the names that the caller must look up now, each with its index. A name is due if no node answers at its
@@ -82,16 +82,16 @@ impl JoinNames {
                 && !entry.chosen.is_some_and(|addr| answering.contains(&addr))
         };
         let mut due = Vec::new();
-        for (place, entry) in self.entries.iter_mut().enumerate().filter(|(_, entry)| is_due(entry)) {
+        for (index, entry) in self.entries.iter_mut().enumerate().filter(|(_, entry)| is_due(entry)) {
             (entry.began, entry.is_in_progress) = (Some(now), true);
-            due.push((place, entry.text.clone()));
+            due.push((index, entry.text.clone()));
         }
         due
     }
 
-    /// Notes that the lookup of a name is overdue. Its result may still arrive.
-    pub(crate) fn is_late(&mut self, place: usize, now: Instant) {
-        let entry = &mut self.entries[place];
+    /// Marks the lookup of the name at this index as overdue. Its result may still arrive.
+    pub(crate) fn is_late(&mut self, index: usize, now: Instant) {
+        let entry = &mut self.entries[index];
         entry.is_settled = true;
         entry.fail(&format!("the name server has not answered within {TIMEOUT:?}"), now);
         self.publish();
@@ -100,12 +100,12 @@ impl JoinNames {
     /// Handles the end of a lookup. Returns the address to connect to, if it is a new one.
     pub(crate) fn on_answer(
         &mut self,
-        place: usize,
+        index: usize,
         answer: Result<Vec<SocketAddr>, String>,
         now: Instant,
         answering: &BTreeSet<SocketAddr>,
     ) -> Option<SocketAddr> {
-        let entry = &mut self.entries[place];
+        let entry = &mut self.entries[index];
         (entry.is_in_progress, entry.is_settled) = (false, true);
         let new = match answer {
             Ok(found) => entry.choose(found, answering),
@@ -119,13 +119,13 @@ impl JoinNames {
     }
 
     fn publish(&self) {
-        let now = JoinAddresses {
+        let current = JoinAddresses {
             addresses: self.entries.iter().flat_map(|entry| entry.found.iter().copied()).collect(),
             is_complete: self.entries.iter().all(|entry| entry.is_settled),
         };
         self.known.send_if_modified(|known| {
-            let is_new = *known != now;
-            *known = now;
+            let is_new = *known != current;
+            *known = current;
             is_new
         });
     }
@@ -150,9 +150,10 @@ impl JoinListEntry {
     fn choose(&mut self, found: Vec<SocketAddr>, answering: &BTreeSet<SocketAddr>) -> Option<SocketAddr> {
         let next = match self.chosen {
             Some(addr) if answering.contains(&addr) => addr,
+            // No node answers at the chosen address: take the next one of the name, or the first one.
             before => {
-                let place = found.iter().position(|addr| before == Some(*addr));
-                *found.get(place.map_or(0, |place| (place + 1) % found.len()))?
+                let index = found.iter().position(|addr| before == Some(*addr));
+                *found.get(index.map_or(0, |index| (index + 1) % found.len()))?
             }
         };
         let has_moved = self.chosen.is_some_and(|addr| !found.contains(&addr));

@@ -4,11 +4,14 @@
 //! A driver owns a state machine, its timer and the buffer of its effects. Each actor is a driver with a mailbox. The
 //! actor connects its state machine to the outside and never makes a decision.
 //!
+//! Two kinds of batch appear here. A batch *to persist* is a numbered write to the store. A batch *of inputs* is what
+//! the actor takes from its mailbox in one turn.
+//!
 //! # Invariants
 //!
 //! * `now` is read when an input is handled, not when it was queued. A full mailbox therefore makes a leader's lease
 //!   shorter and a follower's promise longer, and both are safe.
-//! * A message is sent only when the batch that it names is durable.
+//! * A message can name a batch to persist on which it depends. It is sent only when that batch is durable.
 //! * Messages to other nodes leave together, at the latest when the actor [ends its batch](MachineDriver::end_batch) of
 //!   inputs.
 
@@ -42,9 +45,10 @@ pub(crate) struct MachineDriver<M> {
     pub(crate) machine: M,
     pub(crate) outbound: Outbound,
     effects: Effects,
+    /// Holds back each message until the batch on which it depends is durable.
     gate: DiskGate,
     timer: DeadlineTimer,
-    /// True if this batch has messages for other nodes.
+    /// True if the current batch of inputs has produced messages for other nodes.
     must_flush: bool,
 }
 
@@ -67,7 +71,8 @@ impl<M: Machine> MachineDriver<M> {
         self.step_and_look(input, |_, _| {}, publish);
     }
 
-    /// Does the same, but passes to `look` the state machine and the time before any effect is carried out.
+    /// Does the same as `step`, and also calls `look` with the state machine and the time of the step, before any
+    /// effect is carried out.
     pub(crate) fn step_and_look(
         &mut self,
         input: M::Input,
@@ -120,7 +125,8 @@ fn take_each<T>(effects: &mut Vec<T>, carry_out: impl FnMut(T)) {
 }
 
 /// Implements [`Machine`] for a state machine of `protocol`. All of them have these two functions and a `Tick` of their
-/// own. `$before` is called before each step.
+/// own. `$local` is the variant of `LocalInput` for this machine. The optional method `$set_date` gets the date before
+/// each step.
 macro_rules! machine {
     ($machine:ty, $input:ty, $local:ident $(, $set_date:ident)?) => {
         impl Machine for $machine {

@@ -5,6 +5,9 @@
 //! first of them wakes the actor, which takes the whole list. Work that a batch needs only once, such as sending the
 //! gathered messages of the links, follows at the end of the batch.
 //!
+//! A thread can opt into *gathering* with `gather_calls_of_this_thread`. Its sends then wake the actor only after the
+//! thread's other ready tasks have run, so that their messages form one batch.
+//!
 //! # Invariants
 //!
 //! * Messages are handled in the order in which they were sent.
@@ -69,7 +72,8 @@ impl<M: Send + 'static> Mailbox<M> {
         if !is_gathering() || queue.messages.len() >= GATHERED_MAX {
             Self::wake(waiting);
         } else if queue.messages.len() == 1 {
-            // A new task runs after all tasks that are ready.
+            // The first gathered message spawns a task that wakes the actor. Tokio runs this new task after all tasks
+            // that are ready, so they can add their messages first.
             drop(waiting);
             let wake = WakeOnDrop(self.clone());
             tokio::spawn(async move { drop(wake) });
@@ -151,10 +155,11 @@ impl ractor::Message for Serve {}
 struct Batching<R>(PhantomData<fn() -> R>);
 
 struct State<R: Recipient> {
-    /// Without the box, an unoptimised build has a copy in each of the many stack frames that start an actor.
+    /// Without the box, an unoptimised build has a copy of the recipient in each of the many stack frames that start an
+    /// actor.
     recipient: Box<R>,
     waiting: Arc<QueuedMessages<R::Message>>,
-    /// The messages that are being handled. The two lists take turns, so neither is allocated again.
+    /// The messages that are being handled. This list is swapped with the queue's list, so neither is allocated again.
     taken: Vec<R::Message>,
 }
 

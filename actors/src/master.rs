@@ -7,7 +7,8 @@ use crate::links::Credit;
 use crate::machine_driver::MachineDriver;
 use crate::mailbox::Recipient;
 
-/// An input for the state machine, and the credit that its sender gets back when it has been handled.
+/// An input for the state machine. If it came from a peer, it holds flow-control credit of the link, which the peer
+/// gets back when the input has been handled.
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
 /// The actor.

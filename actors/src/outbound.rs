@@ -84,8 +84,9 @@ impl Outbound {
         self.inner.store.as_ref().expect("only a replica persists, and it has a store").persist(batch);
     }
 
-    /// Queues work on snapshot images at the store, after the batches that it already has. The store splits a saved
-    /// state into chunks, one at a time.
+    /// Queues work on snapshots at the store, after the batches that it already has. An *image* is the encoded state of
+    /// a snapshot, as a series of chunks, and `place` is the index of a chunk. The store encodes a saved state one
+    /// chunk at a time.
     pub(crate) fn image(&self, work: ImageWork) {
         let store = self.inner.store.as_ref().expect("only a replica has images, and it has a store");
         match work {
@@ -145,7 +146,7 @@ impl Outbound {
         self.deliver_held(local, Credit::default());
     }
 
-    /// Delivers an input from a peer. The peer gets its credit back when the input has been handled.
+    /// Delivers an input from a peer. The peer gets its flow-control credit back when the input has been handled.
     pub(crate) fn deliver_held(&self, local: LocalInput, credit: Credit) {
         let Some(routes) = self.inner.routes.get() else { return };
         match local {

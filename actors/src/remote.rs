@@ -98,7 +98,8 @@ impl Remote {
         self.parts.outbound.links().peers().into_iter().map(|peer| (peer.node, peer.addr)).collect()
     }
 
-    /// Asks about the stored outputs of a node: the node itself if it is linked, and then the others, which pass it on.
+    /// Asks about the stored outputs of the node `holder`. Tries that node first if it is linked, and then the other
+    /// linked nodes, which pass the request on.
     pub async fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> StoredAnswer {
         let mut why = "this client has no link to a node".to_owned();
         let Some(output) = self.parts.outbound.links().output() else { return StoredAnswer::Unavailable(why) };
@@ -183,8 +184,8 @@ async fn begin(settings: RemoteSettings) -> Result<RemoteThreadParts, StartError
     let inbound = inbound::run(node, inbox, outbound.clone(), None, inbound::ProcessKind::Outside(refusal.clone()));
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
     NamedAddresses::start(Arc::clone(&links), settings.nodes);
-    // The process belongs to the application, so only the client stops. Its calls then fail instead of waiting, and it
-    // renews no sessions because it could not receive the responses.
+    // After a fatal error only the client actor stops, because the process belongs to the application. The client's
+    // calls then fail instead of waiting. It also stops renewing sessions, because it could not receive the responses.
     let parent = supervisor.clone();
     tokio::spawn(async move { parent.stop(Some(fatal.raised().await)) });
     Ok(RemoteThreadParts { parts: RemoteParts { outbound, client, refusal }, links, supervisor })

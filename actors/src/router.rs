@@ -3,6 +3,10 @@
 //! Nodes without the log have links only to the nodes that hold it, and a client only to the nodes that it was given.
 //! So a frame for a node without a link is relayed by a peer. A response returns along the path of its request.
 //!
+//! An *endpoint* is a sender or a host of sharded actors. Its address is a node id and a port number, which has nothing
+//! to do with TCP ports. A *batch* is a request that carries messages for actors. A *packet* is a frame together with
+//! its two endpoints.
+//!
 //! # Invariants
 //!
 //! * A frame is delivered once or not at all. A request that the router knows it has not delivered is *bounced*: the
@@ -192,13 +196,16 @@ impl Packet {
 
 impl Tables {
     fn receive(&mut self, peer: NodeId, mut packet: Packet, credit: Credit) {
+        // The router learns its relays from the packets that a peer has relayed, which come from another node than that
+        // peer.
         let origin = packet.from.node;
         if origin != peer && packet.is_bounce {
-            // This relay cannot reach the node, so the next frame tries another one.
+            // This relay cannot reach the node, so the next frame tries another relay.
             if let Some(next) = self.peers_after(Some(peer)).first() {
                 self.set_relay(origin, *next);
             }
         } else if origin != peer && matches!(packet.frame, ShardFrame::Request(_)) {
+            // The response must return along the path of this request.
             self.set_relay(origin, peer);
         }
         self.shutdown.on_packet(peer, &packet, self.node);
@@ -206,6 +213,7 @@ impl Tables {
         self.route(packet, Some(peer), credit);
     }
 
+    /// Delivers a packet to a local endpoint, or forwards it. Bounces a request if neither is possible.
     fn route(&mut self, packet: Packet, came_from: Option<NodeId>, credit: Credit) {
         if packet.to.node != self.node {
             if packet.hops < HOPS_MAX && self.forward(&packet, came_from) {
@@ -226,8 +234,9 @@ impl Tables {
 
     /// Gives a packet to the link to its node, or else to a relay. Returns false if none takes it.
     fn forward(&mut self, packet: &Packet, came_from: Option<NodeId>) -> bool {
-        // Only a batch can be sent again. The batches of this process are already limited by the buffers of its
-        // senders.
+        // A batch of another process may be refused early, because its sender sends a bounced batch again. Other frames
+        // are not sent again, so they get the higher limit. So do the batches of this process, which the buffers of its
+        // senders already limit.
         let is_foreign_batch = came_from.is_some() && packet.is_batch();
         let node = packet.to.node;
         if (is_foreign_batch && self.shutdown.is_draining()) || (packet.is_batch() && self.is_leaving(node)) {
@@ -252,6 +261,7 @@ impl Tables {
         true
     }
 
+    /// Sends a packet to a peer, or queues it if the link is busy. Fails if the queue has reached `limit` bytes.
     fn put(&mut self, peer: NodeId, packet: &Bytes, limit: usize) -> Result<(), SendFailure> {
         if !self.queues.contains_key(&peer) {
             match self.links.upgrade().ok_or(SendFailure::NoLink)?.send(peer, MessageClass::Application, packet.clone())

@@ -1,5 +1,5 @@
-//! The feed that carries the changes of the tree (its *news*) from the replica to the ZooKeeper gateway, which runs on
-//! another thread.
+//! The feed that carries the changes of the ZooKeeper tree (its *news*) from the replica to the ZooKeeper gateway,
+//! which runs on another thread.
 
 use std::sync::Arc;
 
@@ -43,7 +43,8 @@ impl TreeFeed {
         }
     }
 
-    /// Waits for urgent news: any change for an eager reader, the end of a connection, or many changes.
+    /// Waits for urgent news: any change for an eager reader, the end of a ZooKeeper client's connection,
+    /// dropped changes, or many changes.
     pub async fn urgent(&self) {
         self.0.is_urgent.notified().await;
     }
@@ -53,6 +54,7 @@ impl TreeFeed {
         let Some(later) = replica.take_tree_news(now) else { return };
         let mut waiting = self.0.waiting.lock();
         replica.follow_tree(waiting.is_eager);
+        // `tree` is a new copy of the tree, which the news have if the tree has changed.
         let is_urgent = (waiting.is_eager && later.tree.is_some())
             || later.changes.iter().any(|change| matches!(change, TreeChange::Disconnected(_)));
         let news = waiting.news.get_or_insert_default();

@@ -21,7 +21,7 @@ pub(crate) struct Violations {
 }
 
 impl Violations {
-    /// Creates the metric with the value zero forevery rule, so that the first violation shows as an increase.
+    /// Creates the metric with the value zero for every rule, so that the first violation shows as an increase.
     pub(crate) fn new(data: Option<&Path>) -> Self {
         Rule::ALL.into_iter().for_each(|rule| count(rule, 0));
         Self { folder: data.map(|data| data.join("violations")) }
@@ -67,7 +67,7 @@ fn save(folder: &Path, name: &str, violation: &Violation) -> io::Result<()> {
     files.iter().take(surplus).try_for_each(fs::remove_file)
 }
 
-/// The number of files in the directory.
+/// The maximum number of files in the directory.
 const FILES_MAX: usize = 16;
 
 #[cfg(test)]
@@ -81,7 +81,7 @@ mod tests {
 
     use super::*;
 
-    /// A recorder in which all counters are one.
+    /// A recorder in which all counters share one value.
     struct Total(Arc<AtomicU64>);
 
     impl Recorder for Total {

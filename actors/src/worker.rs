@@ -23,7 +23,7 @@ pub trait Executor: Send + Sync + 'static {
     fn start(&self, run: Run, done: ResultReporter);
     /// Stops an attempt. A failure that it reports later is ignored. A success may still be recorded.
     fn abort(&self, fence: Fence, why: AbortCause);
-    /// Passes an attempt on to an external worker. An executor that registers none need not implement this.
+    /// Passes an attempt on to an external worker. An executor without external workers need not implement this.
     fn relay(&self, _worker: Address, _run: Run, _done: ResultReporter) {}
     /// Handles any other event of an external worker.
     fn hear(&self, _worker: Address, _news: ExternalWorkerEvent) {}
@@ -31,8 +31,8 @@ pub trait Executor: Send + Sync + 'static {
     fn note_lease(&self, _lease: WorkerLease) {}
 }
 
-/// The lease under which a worker may run attempts. After the process was frozen, a handler may run before the worker
-/// can stop it.
+/// The lease under which a worker may run attempts. The executor needs it because a handler may resume, after the
+/// process was frozen, before the worker can stop it.
 #[derive(Clone, Debug)]
 pub struct WorkerLease {
     clock: Clock,
@@ -61,7 +61,8 @@ impl ResultReporter {
         self.report(|| outcome);
     }
 
-    /// Returns a function that tells the worker whether the attempt lends its slot.
+    /// Returns a function that tells the worker whether the attempt is waiting for other tasks. While it waits, it
+    /// lends its slot, so that the tasks that it waits for can run.
     pub fn lender(&self) -> impl Fn(bool) + Send + Sync + use<> {
         let (fence, outbound) = (self.fence, self.outbound.clone());
         move |is_waiting| {
@@ -87,7 +88,8 @@ impl Drop for ResultReporter {
     }
 }
 
-/// An input for the state machine, and the credit that its sender gets back when it has been handled.
+/// An input for the state machine. If it came from a peer, it holds flow-control credit of the link, which the peer
+/// gets back when the input has been handled.
 pub(crate) struct Message(pub(crate) Input, pub(crate) Credit);
 
 /// The actor.
@@ -146,8 +148,10 @@ impl Recipient for WorkerActor {
             let (clock, is_leaving) = (self.driver.outbound.clock().clone(), self.driver.machine.is_leaving());
             self.executor.note_lease(WorkerLease { clock, end, is_leaving });
         }
-        let now = Duty { session: self.driver.machine.session(), running: self.driver.machine.running() };
-        // A later receiver reads the value before it waits.
-        self.duty.send_if_modified(|known| std::mem::replace(known, now) != now && self.duty.receiver_count() > 0);
+        let current = Duty { session: self.driver.machine.session(), running: self.driver.machine.running() };
+        // The value is always stored, but the notification is skipped without a receiver. A receiver that subscribes
+        // later reads the value before it waits.
+        self.duty
+            .send_if_modified(|known| std::mem::replace(known, current) != current && self.duty.receiver_count() > 0);
     }
 }

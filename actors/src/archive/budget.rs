@@ -35,6 +35,8 @@ impl DiskBudget {
             (_, true) => available.saturating_sub(spare::margin(size)),
             (_, false) => {
                 let reserve = reserve(demand.quota, size, spare::log_size(data));
+                // Files that can be evicted add to the budget. Measuring them is expensive, so they are only counted if
+                // the budget would otherwise be less than the archive needs.
                 let is_tight = available.saturating_sub(reserve) < demand.archive;
                 available.saturating_add(if is_tight { self.evictable(data) } else { 0 }).saturating_sub(reserve)
             }
@@ -58,6 +60,7 @@ pub(super) fn has_own_disk(data: &Path) -> bool {
 /// A disk that is too small for the largest log still gives a quarter to the archive, which then keeps the log small.
 fn reserve(quota: u64, size: u64, log: u64) -> u64 {
     let largest_log = quota.saturating_mul(LOG_QUOTAS).min(size / 4 * 3);
+    // The log must be able to grow to its largest size. In any case, a second copy of the present log must fit.
     largest_log.saturating_sub(log).max(log + spare::margin(size))
 }
 

@@ -1,7 +1,7 @@
 //! The files of the archive in the data directory.
 //!
-//! The directory has a lock of its own, because it may be a link to another disk, which a copy of the data directory
-//! shares with the original.
+//! The directory has a lock of its own, because it may be a symbolic link to another disk, which a copy of the data
+//! directory shares with the original.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -67,7 +67,8 @@ impl ArchiveDirectory {
         draft.replace_durably(&self.path(file))
     }
 
-    /// Moves the files that release 0.10.0 has put into a second directory, after their retention periods had passed.
+    /// Moves the files from the directory [`OLD_RESULTS`] into the archive. Release 0.10.0 put files there when their
+    /// retention periods had passed.
     fn merge_old_results(&mut self) -> io::Result<()> {
         let old = self.data.join(OLD_RESULTS);
         let files = files_in(&old)?;
@@ -105,6 +106,8 @@ impl ArchiveDisk for ArchiveDirectory {
 
     fn write(&mut self, file: FileName, content: &[u8], is_replacement: bool) -> Result<(), String> {
         let len = content.len() as u64;
+        // A new file must leave the log's reserve free. Less valuable files, up to and including the task history, are
+        // evicted for it. A file that replaces another one may use the reserve.
         if !is_replacement && !has_own_disk(&self.data) && !spare::make_room(&self.data, len, Worth::History) {
             return Err(format!("the disk of {} is full, apart from the reserve for the log", self.data.display()));
         }
@@ -143,6 +146,7 @@ pub(crate) fn count_missing_results(data: &Path, catalog: &Catalog) -> Result<u6
     }
     let mut missing = 0;
     for listed in catalog.stored_files() {
+        // Finds the file with the same bundle and digest, whatever number of tasks its name has.
         let found = paths.range(FileName { tasks: 0, ..listed }..=FileName { tasks: u32::MAX, ..listed }).next();
         let contents =
             found.map(|(name, path)| BundleContents::read(*name, &mut |offset, len| read(path, offset, len)));
@@ -158,7 +162,7 @@ pub(crate) fn count_missing_results(data: &Path, catalog: &Catalog) -> Result<u6
 /// Returns the files of the archive in a directory. Only a directory that does not exist counts as empty.
 fn files_in(directory: &Path) -> io::Result<Vec<(FileName, PathBuf)>> {
     let entries = match fs::read_dir(directory) {
-        // A link whose target is missing means that another disk is not mounted.
+        // A symbolic link whose target is missing means that another disk is not mounted.
         Err(error) if error.kind() == io::ErrorKind::NotFound && !directory.is_symlink() => return Ok(Vec::new()),
         entries => entries?.collect::<io::Result<Vec<_>>>()?,
     };

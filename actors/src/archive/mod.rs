@@ -116,6 +116,8 @@ impl ArchiveHandle {
         let (mut inbox, mut effects) = (self.0.inbox.lock(), Effects::new());
         for item in work {
             match item {
+                // `Follow` carries the nodes and the catalog, which lists the archive's files. Only the newest one
+                // matters, so it replaces an earlier one and is queued even if the queue is full.
                 ArchiveWork::Follow(_) => {
                     inbox.work.retain(|earlier| !matches!(earlier, ArchiveWork::Follow(_)));
                     inbox.work.push(item);
@@ -131,9 +133,11 @@ impl ArchiveHandle {
         send(&mut effects, outbound);
     }
 
+    /// Runs the thread's loop until it is closed: waits for work or a deadline, steps the archiver, and publishes its
+    /// health.
     fn serve(&self, mut archiver: Archiver<ArchiveDirectory>, outbound: &Outbound) {
-        let (mut effects, mut shown, mut erasers) = (Effects::new(), ArchiveHealth::default(), Vec::new());
-        publish_health(&shown, &shown);
+        let (mut effects, mut published, mut erasers) = (Effects::new(), ArchiveHealth::default(), Vec::new());
+        publish_health(&published, &published);
         loop {
             let wait = outbound.clock().until(archiver.next_deadline()).min(WAIT_MAX);
             let is_idle = |inbox: &mut WorkQueue| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
@@ -148,15 +152,17 @@ impl ArchiveHandle {
             archiver.step(outbound.clock().now(), work, &mut effects);
             send(&mut effects, outbound);
             let mut inbox = self.0.inbox.lock();
-            let has_news = inbox.work.iter().any(|work| matches!(work, ArchiveWork::Follow(_)));
-            inbox.is_behind = has_news || archiver.is_catching_up(outbound.clock().now());
+            let has_newer_catalog = inbox.work.iter().any(|work| matches!(work, ArchiveWork::Follow(_)));
+            inbox.is_behind = has_newer_catalog || archiver.is_catching_up(outbound.clock().now());
             let health = archiver.health();
             inbox.failure.clone_from(&health.failure);
             drop(inbox);
-            if *health != shown {
-                publish_health(&shown, health);
-                shown = health.clone();
+            if *health != published {
+                publish_health(&published, health);
+                published = health.clone();
             }
+            // The callers of `await_erasures` get `Ok` as soon as no file contains a removed task. While a file still
+            // does, they keep waiting, unless the archive has failed.
             if !health.has_removed_tasks || health.failure.is_some() {
                 let outcome = health.failure.clone().filter(|_| health.has_removed_tasks).map_or(Ok(()), Err);
                 erasers.drain(..).for_each(|reply| drop(reply.send(outcome.clone())));

@@ -43,8 +43,9 @@ pub(super) enum Body {
     Whole { class: MessageClass, bytes: Bytes },
     /// A piece of a longer message, in order. The first piece contains the length of the whole message.
     Piece { class: MessageClass, total: Option<u32>, is_last: bool, bytes: Bytes },
-    /// The totals that the receiver has handled so far, by class. They need no credit themselves. They are cumulative,
-    /// so a lost or repeated one does no harm.
+    /// Flow control: the totals of messages and bytes that the sender of this frame has handled so far, for the
+    /// control, data and bulk classes. They allow its peer to send more. This frame needs no credit itself. The totals
+    /// are cumulative, so a lost or repeated frame does no harm.
     Credit([Total; 3]),
     /// The sender closes the link on purpose. This is its last frame.
     Bye,
@@ -79,7 +80,7 @@ pub(super) const VERSION: u8 = 1;
 /// The longest envelope, in bytes.
 pub(super) const MAX_ENVELOPE: usize = 64 * 1024;
 
-/// The longest piece of a message in one envelope, in bytes. The rest is enough for the longest header.
+/// The longest piece of a message in one envelope, in bytes. The remaining 256 bytes are enough for the longest header.
 pub(super) const MAX_PIECE: usize = MAX_ENVELOPE - 256;
 
 #[cfg(test)]

@@ -63,6 +63,7 @@ pub enum LinkFault {
 #[derive(Default)]
 pub(super) struct LinkFailures(BTreeMap<(NodeId, Incarnation), Streak>);
 
+/// The consecutive failures of the links to one process.
 struct Streak {
     count: u32,
     last: Instant,
@@ -129,6 +130,7 @@ impl Streak {
         self.count >= if self.fault == LinkFault::Stalled { STALLS_REPORTED_FROM } else { REPORTED_FROM }
     }
 
+    /// Returns the cause to report for this process, if there is a recent one.
     fn reported(&self, now: Instant) -> Option<LinkFault> {
         if self.is_long() && now - self.last < FORGET_AFTER {
             return Some(self.fault);

@@ -1,5 +1,7 @@
 //! The inbox: one queue for the events and messages of all links. The windows limit its length.
 //!
+//! A *window* is the flow-control limit on the messages of one class that a peer may have in flight (see `window.rs`).
+//!
 //! # Invariants
 //!
 //! * The window of a peer opens again when the [`Credit`] of its message is dropped. A consumer that keeps the credit
@@ -94,6 +96,7 @@ impl Inbox {
         self.items.is_empty()
     }
 
+    /// Converts an item into its event and credit. Returns `None` for the end, and for a message of a replaced link.
     fn open(&mut self, item: InboxItem) -> Option<(LinkEvent, Credit)> {
         match item {
             InboxItem::End => {

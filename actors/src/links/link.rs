@@ -71,6 +71,7 @@ pub(super) struct Link {
     pub peer: Peer,
     /// The number that we gave the link. The peer writes it into its envelopes.
     pub name: u64,
+    /// The number that the peer gave the link. We write it into our envelopes.
     peers_name: u64,
     /// The node that dialled.
     pub dialler: NodeId,
@@ -83,7 +84,7 @@ pub(super) struct Link {
     is_superseded: AtomicBool,
     /// Counts the frames that were sent.
     frames: AtomicU64,
-    /// Notified of each data or bulk message, in either direction.
+    /// Notified of each message that is not of the control class, in either direction.
     activity: Notify,
     state: Mutex<State>,
 }
@@ -94,6 +95,7 @@ struct State {
     ended_by: Option<Closed>,
     /// The position of a byte that has stayed unacknowledged for too long.
     stalled_at: Option<u64>,
+    /// The state of sending, for each class of messages.
     outgoing: [SendState; 4],
     incoming: [Incoming; 4],
     bundle: MessageBundle,
@@ -128,7 +130,7 @@ struct SendState {
 
 struct Incoming {
     class: MessageClass,
-    ledger: ReceiveWindow,
+    window: ReceiveWindow,
     /// The length of the message that is being reassembled, in bytes. Zero if there is none.
     total: usize,
     buffer: Vec<u8>,
@@ -265,13 +267,13 @@ impl Link {
     /// Gives back the credit of a message that the consumer has handled.
     pub(super) fn free(&self, class: MessageClass, held: Total) {
         let mut state = self.state.lock();
-        let is_due = state.incoming[class as usize].ledger.free(held.messages, held.bytes);
+        let is_due = state.incoming[class as usize].window.free(held.messages, held.bytes);
         if is_due && matches!(state.phase, LinkPhase::Up | LinkPhase::Leaving) {
             self.announce(&mut state, class);
         }
     }
 
-    /// Waits until a data or bulk message crosses the link.
+    /// Waits until a message that is not of the control class crosses the link.
     pub(super) async fn wait_for_activity(&self) {
         self.activity.notified().await;
     }
@@ -281,7 +283,8 @@ impl Link {
         self.frames.load(Ordering::Relaxed)
     }
 
-    /// Sends a frame without new information.
+    /// Sends a frame that only repeats the current credit. It serves as a keepalive, and makes the loss of an earlier
+    /// packet visible.
     pub(super) fn nudge(&self) {
         let mut state = self.state.lock();
         if state.phase == LinkPhase::Up {
@@ -379,7 +382,7 @@ impl Link {
 
     fn receive_whole(self: &Arc<Self>, incoming: &mut Incoming, bytes: Bytes) -> Result<(), Closed> {
         let bytes_held = cost(bytes.len());
-        if incoming.total != 0 || !incoming.ledger.receive(bytes_held) {
+        if incoming.total != 0 || !incoming.window.receive(bytes_held) {
             return Err(Closed::Violation);
         }
         self.deliver(incoming.class, bytes, Total { messages: 1, bytes: bytes_held });
@@ -394,9 +397,10 @@ impl Link {
         is_last: bool,
         piece: &[u8],
     ) -> Result<bool, Closed> {
-        if !incoming.ledger.receive(cost(piece.len())) {
+        if !incoming.window.receive(cost(piece.len())) {
             return Err(Closed::Violation);
         }
+        // Only the first piece has the total length, and it must not arrive in the middle of another message.
         match total {
             Some(total) if incoming.total == 0 => incoming.begin(total as usize)?,
             None if incoming.total != 0 => {}
@@ -442,7 +446,7 @@ impl Link {
 
     /// Sends the credit of a class. The cluster's own three classes share one frame.
     fn announce(&self, state: &mut State, class: MessageClass) {
-        let mut credit = |class: MessageClass| state.incoming[class as usize].ledger.announce();
+        let mut credit = |class: MessageClass| state.incoming[class as usize].window.announce();
         self.put(match class {
             MessageClass::Application => Body::ApplicationCredit(credit(class)),
             _ => Body::Credit([MessageClass::Control, MessageClass::Data, MessageClass::Bulk].map(credit)),
@@ -493,6 +497,7 @@ impl Link {
 /// The meaning of an envelope for the link as a whole.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EnvelopeMeaning {
+    /// Any envelope but a leave message. The link stays open.
     Something,
     /// The peer closes the link and sends nothing more.
     Goodbye,
@@ -517,7 +522,7 @@ impl SendState {
 
 impl Incoming {
     fn new(class: MessageClass) -> Self {
-        Self { class, ledger: ReceiveWindow::new(class), total: 0, buffer: Vec::new(), held: Total::default() }
+        Self { class, window: ReceiveWindow::new(class), total: 0, buffer: Vec::new(), held: Total::default() }
     }
 
     fn begin(&mut self, total: usize) -> Result<(), Closed> {
@@ -533,7 +538,7 @@ impl Incoming {
     /// true if credit must be announced.
     fn hold(&mut self, cost: u64) -> bool {
         if self.held.bytes + cost > limit(self.class).bytes / 2 {
-            return self.ledger.free(1, cost);
+            return self.window.free(1, cost);
         }
         self.held.messages += 1;
         self.held.bytes += cost;

@@ -35,7 +35,7 @@ use super::{
 /// The network between the nodes of one process.
 #[derive(Clone)]
 pub struct Hub {
-    world: Arc<Mutex<NetworkState>>,
+    network: Arc<Mutex<NetworkState>>,
     /// Counts the changes of the network and wakes the couriers.
     changes: watch::Sender<u64>,
     /// Time after which a link without any data is closed.
@@ -52,7 +52,9 @@ pub struct MemoryLinks {
 #[derive(Default)]
 struct NetworkState {
     members: BTreeMap<NodeId, NetworkMember>,
+    /// The pairs of nodes between which there is a partition, the smaller id first.
     cuts: BTreeSet<(NodeId, NodeId)>,
+    /// The delay between each pair of nodes.
     lags: BTreeMap<(NodeId, NodeId), Duration>,
     next_port: u16,
 }
@@ -82,7 +84,7 @@ impl Hub {
     /// Creates a network without nodes that closes links after `idle` without data.
     #[must_use]
     pub fn with_idle(idle: Duration) -> Self {
-        Self { world: Arc::default(), changes: watch::channel(0).0, idle }
+        Self { network: Arc::default(), changes: watch::channel(0).0, idle }
     }
 
     /// Adds a node, at `addr` or at a new address. An earlier process of the same node is killed first. Must be called
@@ -91,19 +93,19 @@ impl Hub {
         self.kill(identity.node);
         let node = identity.node;
         let (table, inbox) = LinkTable::new(identity);
-        let mut world = self.world.lock();
-        world.next_port += 1;
-        let addr = addr.unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, world.next_port)));
+        let mut network = self.network.lock();
+        network.next_port += 1;
+        let addr = addr.unwrap_or_else(|| SocketAddr::from((Ipv4Addr::LOCALHOST, network.next_port)));
         let member = NetworkMember { table: table.clone(), addr, targets: Vec::new(), reported: BTreeMap::new() };
-        world.members.insert(node, member);
-        drop(world);
+        network.members.insert(node, member);
+        drop(network);
         self.reconcile();
         (MemoryLinks { hub: self.clone(), table, addr }, inbox)
     }
 
     /// Cuts the connection between two nodes in both directions. Neither node is told.
     pub fn cut(&self, a: NodeId, b: NodeId) {
-        if self.world.lock().cuts.insert(pair(a, b)) {
+        if self.network.lock().cuts.insert(pair(a, b)) {
             self.close_after_idle(a, b);
         }
         self.changed();
@@ -112,12 +114,12 @@ impl Hub {
     /// Returns true if the connection between two nodes is cut.
     #[must_use]
     pub fn is_cut(&self, a: NodeId, b: NodeId) -> bool {
-        self.world.lock().cuts.contains(&pair(a, b))
+        self.network.lock().cuts.contains(&pair(a, b))
     }
 
     /// Connects two nodes again.
     pub fn heal(&self, a: NodeId, b: NodeId) {
-        self.world.lock().cuts.remove(&pair(a, b));
+        self.network.lock().cuts.remove(&pair(a, b));
         self.changed();
         self.reconcile();
     }
@@ -131,62 +133,62 @@ impl Hub {
 
     /// Connects all nodes again.
     pub fn heal_all(&self) {
-        self.world.lock().cuts.clear();
+        self.network.lock().cuts.clear();
         self.changed();
         self.reconcile();
     }
 
     /// Delays everything between two nodes, in both directions.
     pub fn lag(&self, a: NodeId, b: NodeId, lag: Duration) {
-        self.world.lock().lags.insert(pair(a, b), lag);
+        self.network.lock().lags.insert(pair(a, b), lag);
     }
 
     /// Ends a node as SIGKILL would. Its inbox ends. The other nodes notice it if they can reach it.
     pub fn kill(&self, node: NodeId) {
-        let Some(member) = self.world.lock().members.remove(&node) else { return };
+        let Some(member) = self.network.lock().members.remove(&node) else { return };
         member.table.end();
         self.changed();
     }
 
     /// Removes a node, unless a newer process of it has joined meanwhile.
     fn forget(&self, node: NodeId, table: &Arc<LinkTable>) {
-        let mut world = self.world.lock();
-        if world.members.get(&node).is_some_and(|member| Arc::ptr_eq(&member.table, table)) {
-            world.members.remove(&node);
+        let mut network = self.network.lock();
+        if network.members.get(&node).is_some_and(|member| Arc::ptr_eq(&member.table, table)) {
+            network.members.remove(&node);
         }
     }
 
     fn others(&self, node: NodeId) -> Vec<NodeId> {
-        self.world.lock().members.keys().copied().filter(|other| *other != node).collect()
+        self.network.lock().members.keys().copied().filter(|other| *other != node).collect()
     }
 
     /// Makes every link that a node wants and that is possible.
     fn reconcile(&self) {
-        let mut world = self.world.lock();
-        let wishes: Vec<(NodeId, DialTarget)> = world
+        let mut network = self.network.lock();
+        let wanted_links: Vec<(NodeId, DialTarget)> = network
             .members
             .iter()
             .flat_map(|(node, member)| member.targets.iter().map(|target| (*node, *target)))
             .collect();
-        for (node, target) in wishes {
-            self.dial(&mut world, node, target);
+        for (node, target) in wanted_links {
+            self.dial(&mut network, node, target);
         }
     }
 
-    fn dial(&self, world: &mut NetworkState, node: NodeId, target: DialTarget) {
-        let Some(found) = world.members.iter().find(|(_, member)| member.addr == target.addr).map(|(node, _)| *node)
+    fn dial(&self, network: &mut NetworkState, node: NodeId, target: DialTarget) {
+        let Some(found) = network.members.iter().find(|(_, member)| member.addr == target.addr).map(|(node, _)| *node)
         else {
             return;
         };
-        if world.cuts.contains(&pair(node, found)) {
+        if network.cuts.contains(&pair(node, found)) {
             return;
         }
-        if let Err(why) = may_link(world, node, found, target) {
-            world.report_once(node, target.addr, LinkEvent::Refused { addr: target.addr, why });
+        if let Err(why) = may_link(network, node, found, target) {
+            network.report_once(node, target.addr, LinkEvent::Refused { addr: target.addr, why });
             return;
         }
-        world.report_once(node, target.addr, LinkEvent::Identified { addr: target.addr, node: found });
-        let (ours, theirs) = (&world.members[&node], &world.members[&found]);
+        network.report_once(node, target.addr, LinkEvent::Identified { addr: target.addr, node: found });
+        let (ours, theirs) = (&network.members[&node], &network.members[&found]);
         let incarnation = theirs.table.identity.incarnation;
         let is_linked =
             ours.table.link(found).is_some_and(|link| !link.is_closed() && link.peer.incarnation == incarnation);
@@ -222,7 +224,7 @@ impl Hub {
     ) {
         let ends = pair(from, table.identity.node);
         while let Some((sent, parcel)) = parcels.recv().await {
-            let lag = self.world.lock().lags.get(&ends).copied();
+            let lag = self.network.lock().lags.get(&ends).copied();
             if let Some(lag) = lag {
                 tokio::time::sleep_until(sent + lag).await;
             }
@@ -243,7 +245,7 @@ impl Hub {
     /// Waits until there is no partition between the two nodes.
     async fn passable(&self, ends: (NodeId, NodeId)) {
         let mut changes = self.changes.subscribe();
-        while self.world.lock().cuts.contains(&ends) {
+        while self.network.lock().cuts.contains(&ends) {
             if changes.changed().await.is_err() {
                 return;
             }
@@ -252,7 +254,7 @@ impl Hub {
 
     /// Reports evidence of death to the owner of `table` if no node is at the peer's address any more.
     fn probe(&self, table: &LinkTable, peer: Peer) {
-        let is_there = self.world.lock().members.values().any(|member| member.addr == peer.addr);
+        let is_there = self.network.lock().members.values().any(|member| member.addr == peer.addr);
         if !is_there && peer.role == LinkRole::Node {
             table.report(LinkEvent::Evidence { node: peer.node, incarnation: peer.incarnation });
         }
@@ -264,8 +266,10 @@ impl Hub {
         tokio::spawn(async move {
             let healed = hub.passable(pair(a, b));
             if tokio::time::timeout(hub.idle, healed).await.is_err() {
-                let tables: Vec<Arc<LinkTable>> =
-                    [a, b].iter().filter_map(|node| Some(hub.world.lock().members.get(node)?.table.clone())).collect();
+                let tables: Vec<Arc<LinkTable>> = [a, b]
+                    .iter()
+                    .filter_map(|node| Some(hub.network.lock().members.get(node)?.table.clone()))
+                    .collect();
                 for table in tables {
                     let other = if table.identity.node == a { b } else { a };
                     table.close_node(other, Closed::Idle);
@@ -317,7 +321,8 @@ impl NetworkMember {
         self.table.identity.node
     }
 
-    /// Returns this node as the other end of a new link sees it.
+    /// Returns this node as the other end of a new link sees it. `name` is the other end's number for the link, and
+    /// `peers_name` is this node's number.
     fn newcomer(&self, name: u64, peers_name: u64) -> NewPeer {
         let LinkIdentity { node, incarnation, role, .. } = self.table.identity;
         NewPeer { node, incarnation, role, addr: self.addr, name, peers_name }
@@ -338,7 +343,7 @@ impl Links for MemoryLinks {
     }
 
     fn set_targets(&self, targets: Vec<DialTarget>) {
-        if let Some(member) = self.hub.world.lock().members.get_mut(&self.table.identity.node) {
+        if let Some(member) = self.hub.network.lock().members.get_mut(&self.table.identity.node) {
             member.targets = targets;
         }
         self.hub.reconcile();
@@ -420,8 +425,8 @@ impl Wire for MemoryWire {
     }
 
     fn silent_for(&self) -> Duration {
-        // The sessions on a healthy socket send pings, so only a cut one is silent.
-        if self.hub.world.lock().cuts.contains(&pair(self.ends.0, self.ends.1)) {
+        // A healthy real link always carries keepalives. So only a link across a partition counts as silent.
+        if self.hub.network.lock().cuts.contains(&pair(self.ends.0, self.ends.1)) {
             self.hub.idle
         } else {
             Duration::ZERO
@@ -429,8 +434,8 @@ impl Wire for MemoryWire {
     }
 }
 
-fn may_link(world: &NetworkState, node: NodeId, found: NodeId, target: DialTarget) -> Result<(), Refusal> {
-    let (ours, theirs) = (&world.members[&node].table, &world.members[&found].table);
+fn may_link(network: &NetworkState, node: NodeId, found: NodeId, target: DialTarget) -> Result<(), Refusal> {
+    let (ours, theirs) = (&network.members[&node].table, &network.members[&found].table);
     if ours.identity.cluster_name != theirs.identity.cluster_name {
         return Err(Refusal::OtherName { theirs: theirs.identity.cluster_name.clone() });
     }

@@ -5,6 +5,10 @@
 //! ractor_cluster over our own streams, and [`memory`] connects nodes of one process. They share everything above the
 //! bare connection.
 //!
+//! Each message has a *class*: control, data, bulk or application. Each class of a link has a *window*, which limits
+//! the messages and bytes that the receiver has not handled yet. A *target* is an address to which this process wants a
+//! link.
+//!
 //! # Invariants
 //!
 //! * No code outside this directory knows which implementation is used, or that ractor_cluster exists.
@@ -104,7 +108,7 @@ pub trait Links: Send + Sync + 'static {
         Troubles::default()
     }
 
-    /// Returns the exchange of the output of attempts. Links in memory have none.
+    /// Returns the handle for exchanging task logs, outputs and files with other nodes. Links in memory have none.
     fn output(&self) -> Option<cluster::Output> {
         None
     }
@@ -114,7 +118,7 @@ pub trait Links: Send + Sync + 'static {
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>>;
 }
 
-/// The kind of a process: node or client.
+/// The kind of a process: a node, a client, or a worker that has joined with a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum LinkRole {
     /// A node. It listens, and other nodes dial it.
@@ -144,7 +148,7 @@ pub struct LinkIdentity {
     pub node: NodeId,
     /// The incarnation of this process.
     pub incarnation: Incarnation,
-    /// Node or client.
+    /// The kind of this process.
     pub role: LinkRole,
 }
 
@@ -155,7 +159,7 @@ pub struct Peer {
     pub node: NodeId,
     /// The incarnation of the peer's process.
     pub incarnation: Incarnation,
-    /// Node or client.
+    /// The kind of the peer's process.
     pub role: LinkRole,
     /// A number that grows with every link of this process, so that two links are never confused.
     pub generation: u64,

@@ -28,7 +28,8 @@ fn is_in_use(error: &(dyn Error + 'static)) -> bool {
         .any(|error| error.kind() == io::ErrorKind::AddrInUse)
 }
 
-/// The bound is a count and not a time, so that it grows on a busy machine, where the child is late, too.
+/// The maximum number of retries. The limit is a count and not a time, so that the total wait grows on a busy machine,
+/// where the child process also takes longer to run its program.
 const RETRIES: u32 = 50;
 
 const PAUSE: Duration = Duration::from_millis(10);

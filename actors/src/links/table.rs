@@ -4,7 +4,7 @@
 //!
 //! * There is one link per node. A new link closes the old one first, and the old one's messages in the inbox are
 //!   dropped.
-//! * A frame is accepted only if every field of its envelope is right. Otherwise it is dropped and counted.
+//! * A frame is accepted only if every field of its envelope is correct. Otherwise it is dropped and counted.
 //! * Lock order: the table, then a link. No other code is called under these locks.
 
 use std::cmp::Ordering;
@@ -93,6 +93,7 @@ impl LinkTable {
             old.supersede();
             old.close(Closed::Replaced);
         }
+        // The inbox may still hold messages of this node's earlier links. They must be dropped, too.
         all.ended.iter().filter_map(Weak::upgrade).filter(|old| old.peer.node == node).for_each(|old| old.supersede());
         Some(link)
     }
@@ -253,6 +254,7 @@ impl LinkTable {
         }
     }
 
+    /// Returns true if the envelope was sent over this link, by its peer, to this process.
     fn is_for(&self, link: &Link, envelope: &Envelope) -> bool {
         envelope.version == VERSION
             && envelope.link == link.name
@@ -286,7 +288,7 @@ mod tests {
     use crate::links::tests::identity;
     use crate::links::window::{cost, limit};
 
-    /// A connection that keeps what is sent on it.
+    /// A connection that records the frames that are sent on it.
     #[derive(Clone, Default)]
     struct Tape {
         is_old_peer: bool,

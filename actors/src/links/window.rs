@@ -72,6 +72,7 @@ impl ReceiveWindow {
     /// Counts one frame that arrived. Returns false if the sender had no credit for it.
     pub(super) fn receive(&mut self, cost: u64) -> bool {
         self.received.add(1, cost);
+        // The sender knows only the announced totals, so its credit is measured against them.
         self.received.messages - self.announced.messages <= self.limit.messages
             && self.received.bytes - self.announced.bytes <= self.limit.bytes
     }
@@ -124,18 +125,18 @@ mod tests {
 
     #[test]
     fn a_full_window_opens_when_the_receiver_takes_off() {
-        let (mut window, mut ledger) = (SendWindow::new(MessageClass::Data), ReceiveWindow::new(MessageClass::Data));
+        let (mut window, mut receiver) = (SendWindow::new(MessageClass::Data), ReceiveWindow::new(MessageClass::Data));
         let mut sent = 0;
         while window.take(1000) {
             sent += 1;
-            assert!(ledger.receive(1000));
+            assert!(receiver.receive(1000));
         }
         assert_eq!(sent, 448 * 1024 / 1000);
         let mut taken = 1;
-        while !ledger.free(1, 1000) {
+        while !receiver.free(1, 1000) {
             taken += 1;
         }
-        window.credit(ledger.announce());
+        window.credit(receiver.announce());
         assert_eq!((0..1000).filter(|_| window.take(1000)).count(), taken);
     }
 
@@ -167,8 +168,8 @@ mod tests {
 
     #[test]
     fn a_sender_beyond_its_window_is_seen() {
-        let mut ledger = ReceiveWindow::new(MessageClass::Control);
-        assert!((0..64).all(|_| ledger.receive(100)));
-        assert!(!ledger.receive(100));
+        let mut receiver = ReceiveWindow::new(MessageClass::Control);
+        assert!((0..64).all(|_| receiver.receive(100)));
+        assert!(!receiver.receive(100));
     }
 }

@@ -55,6 +55,7 @@ pub(super) struct RuntimeParts {
     pub(super) mastership: watch::Sender<KnownMaster>,
     /// Becomes true when the worker has finished its work and sent its leave message.
     pub(super) is_idle: watch::Sender<bool>,
+    /// The worker's session, and the number of its running attempts.
     pub(super) duty: watch::Sender<Duty>,
     pub(super) fatal: Fatal,
     /// The limit for a leadership transfer: one election timeout.
@@ -87,26 +88,28 @@ impl Built for ActorThreadParts {
 /// 4. Starts the async tasks that feed the actors, and sends each state machine its first input.
 pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<ActorThreadParts, StartError> {
     let (store, durable) = open_store(&settings)?;
-    let worker = worker_of(&settings);
-    if let Some(expected) = worker.filter(|worker| *worker != durable.node) {
+    let token_worker = worker_of(&settings);
+    if let Some(expected) = token_worker.filter(|worker| *worker != durable.node) {
         return Err(StartError::OtherWorker { found: durable.node, expected });
     }
+    // After a recovery or a restore, this node is the only voter of the new cluster.
     if settings.offer.never_votes && durable.is_new_successor() {
         return Err(StartError::MustVote);
     }
-    let (identity, has_secret) = (identity(&settings, &durable), worker.is_none());
+    let (identity, has_secret) = (identity(&settings, &durable), token_worker.is_none());
     let tls = match &settings.transport {
         Transport::Tcp { keyring: Some(keyring), .. } => Some(cluster::encryption(keyring.clone(), &identity)),
         Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
     };
     let known = known(&settings).await;
     refuse_copy(&settings, &identity, tls.as_ref(), &known).await?;
-    // The notes cannot be written earlier: until the store was open, the directory could belong to another process.
+    // The notes, small files beside the log, cannot be written earlier: until the store was open, the directory could
+    // belong to another process.
     settings.notes.at_start.iter().try_for_each(NoteFile::write)?;
     let store = Box::new(Noting { store, at_genesis: settings.notes.at_genesis.clone() });
     let (node, incarnation) = (durable.node, durable.incarnation);
     let workers = watch::Sender::new(None);
-    let (requests, wanted) = mpsc::channel(admission::REQUESTS_MAX);
+    let (requests, credential_requests) = mpsc::channel(admission::REQUESTS_MAX);
     let (gate, known_workers) = (JoinGate { workers: workers.subscribe(), requests }, workers.subscribe());
     let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
 
@@ -148,8 +151,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     // A node that was in a cluster waits for that cluster and does not create one. But if the operator gives a new join
     // list of several addresses, they may create a cluster if there is none.
     let was_with_others = had_others && (join.len() <= 1 || is_join_recalled);
+    // True if the directory contains a damaged log that was set aside.
     let has_given_up = matches!(&settings.storage, Storage::Folder(folder) if store::has_given_up(folder));
-    let is_left_behind = durable.genesis.is_none() && (was_with_others || has_given_up);
+    let has_lost_its_log = durable.genesis.is_none() && (was_with_others || has_given_up);
     let mut replica = Replica::new(
         replica::Config {
             node,
@@ -171,15 +175,16 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     if offer.never_votes {
         replica.never_vote();
     }
-    if is_left_behind {
+    if has_lost_its_log {
         tracing::warn!(
             target: "actors::host",
             "this node was in a cluster and has no log: it waits for the other nodes, and creates no cluster while \
              its data directory has a file `members` or `*.damaged-*`"
         );
     }
-    // The cluster of a worker exists, because it has issued the certificate.
-    if is_left_behind || worker.is_some() {
+    // Such a node must not bootstrap a cluster. Nor must a worker with a join token: its cluster exists, because that
+    // cluster has issued its certificate.
+    if has_lost_its_log || token_worker.is_some() {
         replica.step(now, replica::Input::ClusterExists, &mut Effects::new());
     }
     let views =
@@ -222,7 +227,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
 
     let address = links.address();
     if let Transport::Tcp { keyring: Some(keyring), .. } = &settings.transport {
-        let admission = admission::run(wanted, known_workers, client.clone(), keyring.clone());
+        let admission = admission::run(credential_requests, known_workers, client.clone(), keyring.clone());
         tokio::spawn(fatal.guard("the admission of workers", admission));
     }
     let timeout = profile.election_timeout;
@@ -343,12 +348,12 @@ async fn open_links(
 /// Tells the actor `Connector` whether this node votes, learns or holds no log. Begins when the node is in a cluster,
 /// and repeats it after each change.
 async fn pass_on_part(mut mastership: watch::Receiver<KnownMaster>, connector: ActorRef<connector::Message>) {
-    let mut told = None;
+    let mut last_sent = None;
     loop {
-        let now = *mastership.borrow_and_update();
-        let part = (now.cluster != ClusterId::NONE).then_some(now.part);
-        if let Some(part) = part.filter(|_| part != told) {
-            told = Some(part);
+        let current = *mastership.borrow_and_update();
+        let part = (current.cluster != ClusterId::NONE).then_some(current.part);
+        if let Some(part) = part.filter(|_| part != last_sent) {
+            last_sent = Some(part);
             if connector.cast(connector::Message::Part(part)).is_err() {
                 return;
             }
@@ -371,7 +376,7 @@ fn on_store(outbound: Arc<OnceLock<Outbound>>) -> Box<dyn Fn(StoreEvent) + Send>
     })
 }
 
-/// Returns the configuration of a client, inside a node or outside.
+/// Returns the configuration of a client. `local_replica` is true inside a node, and false for a remote client.
 pub(crate) fn client_config(node: NodeId, local_replica: bool, profile: Profile, now: Nanos) -> client::Config {
     client::Config {
         node,

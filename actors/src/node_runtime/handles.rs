@@ -16,8 +16,8 @@ use crate::outbound::Outbound;
 use crate::worker::Duty;
 use crate::{election, links};
 
-/// The linked peers and the worker session of a node. Nodes on the same machine need them to end the session when
-/// the node's process dies.
+/// A view of a node's links and of its worker's session. Other nodes on the same machine watch this node's process, and
+/// need these facts to end the session as soon as the process dies.
 #[derive(Clone)]
 pub struct Traces {
     pub(super) outbound: Outbound,
@@ -77,7 +77,8 @@ impl StatusReader {
         self.election.send(election::Message::Inspect(inspection));
     }
 
-    /// Returns the work that is due and the next timer. `None` unless the node is the master and has applied its log.
+    /// For a test cluster: returns the work that is due and the next timer. `None` unless the node is the master and
+    /// has applied its log.
     pub async fn outlook(&self) -> Option<Outlook> {
         let (reply, outlook) = oneshot::channel();
         self.election.send(election::Message::Outlook(reply));
@@ -92,7 +93,8 @@ impl StatusReader {
         is_skipped.await.unwrap_or(false)
     }
 
-    /// Returns a feed with the changes of the tree. A node has only one feed, so an earlier feed gets no more changes.
+    /// Returns a feed with the changes of the ZooKeeper tree. A node has only one feed, so an earlier feed gets no more
+    /// changes.
     #[must_use]
     pub fn follow_tree(&self) -> crate::TreeFeed {
         let feed = crate::TreeFeed::default();

@@ -99,7 +99,7 @@ impl NodeRuntime {
         StatusReader { election: self.parts.election.clone() }
     }
 
-    /// Returns the exchange of the output of attempts with other nodes, if the transport has one.
+    /// Returns the handle for exchanging task logs, outputs and files with other nodes, if the transport has one.
     #[must_use]
     pub fn output(&self) -> Option<cluster::Output> {
         self.parts.outbound.links().output()
@@ -152,7 +152,8 @@ impl NodeRuntime {
         WorkerFeed { outbound: self.parts.outbound.clone() }
     }
 
-    /// Returns a view of the peers and of the worker session, for the nodes that watch this process.
+    /// Returns a view of the peers and of the worker session. Other nodes on the same machine need it to end the
+    /// session if this process dies.
     #[must_use]
     pub fn traces(&self) -> Traces {
         Traces { outbound: self.parts.outbound.clone(), duty: self.parts.duty.clone() }
@@ -181,8 +182,9 @@ impl NodeRuntime {
     /// `is_last` resolves when so many voters have left the cluster that no quorum can form again. From then on the
     /// node still waits for running attempts, but not for a new leader or for a response.
     ///
-    /// `last_calls` is awaited before the client closes, for at most half a second. The calls that it waits for still
-    /// get their responses. Calls that take longer fail when the client closes.
+    /// `last_calls` resolves when the caller's pending calls to the cluster have ended. It is awaited before the client
+    /// closes, for at most half a second. The calls that it waits for still get their responses. Calls that take
+    /// longer fail when the client closes.
     pub async fn shutdown(
         self,
         drain: Duration,
@@ -213,11 +215,11 @@ impl NodeRuntime {
         last_work.await;
         parts.outbound.router().drain().await;
         let mut last_calls = pin!(last_calls);
-        let is_quiet = tokio::time::timeout(LAST_CALLS_TIMEOUT, last_calls.as_mut()).await.is_ok();
+        let have_last_calls_ended = tokio::time::timeout(LAST_CALLS_TIMEOUT, last_calls.as_mut()).await.is_ok();
         parts.client.close();
         tokio::time::sleep(SESSION_END_GRACE).await;
         actor_thread.stop().await;
-        if !is_quiet {
+        if !have_last_calls_ended {
             last_calls.await;
         }
     }
@@ -229,11 +231,11 @@ async fn leave(parts: &RuntimeParts, drain: Duration) {
     if !drain_worker(parts, drain).await {
         let mut is_idle = parts.is_idle.subscribe();
         parts.outbound.deliver(LocalInput::Worker(worker::Input::Stop));
-        // The worker stops within `LAST_WORDS` and one election timeout. The limit here is longer, and ends the wait if
-        // the thread of the actors is blocked.
+        // The worker stops within `LAST_WORDS`, the time that its aborted attempts get to end, and one election
+        // timeout. The limit here is longer, and ends the wait if the thread of the actors is blocked.
         let _ = tokio::time::timeout(worker::LAST_WORDS + parts.timeout * 2, is_idle.wait_for(|idle| *idle)).await;
     }
-    // This node may still lead, or lead again, because no other node was able to. Another one may be able to by now.
+    // This node may still lead, or lead again, because no other node could take over. So the transfer is tried again.
     followers.extend(hand_over(parts).await);
     await_quorum_of(parts, &followers).await;
 }

@@ -66,7 +66,7 @@ pub struct Settings {
 pub struct NoteFiles {
     /// Files that are durable before the node opens its links.
     pub at_start: Vec<NoteFile>,
-    /// Files that are durable before the node reports that it is in a cluster.
+    /// Files that are written when the node joins or creates a cluster, and are durable before it reports that.
     pub at_genesis: Vec<NoteFile>,
 }
 

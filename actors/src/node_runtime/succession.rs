@@ -17,13 +17,14 @@ use super::assembly::RuntimeParts;
 /// timeout.
 pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
     let (mut mastership, mut followers) = (parts.mastership.subscribe(), BTreeSet::new());
-    // The first transfer target may be stopping as well and not respond. The second attempt then picks another one. It
-    // is refused while the first one still waits for slow disks.
+    // There are two attempts, because the first transfer target may be stopping as well and not respond. The second
+    // attempt then picks another target. The replica refuses it while the first transfer still waits for slow disks.
     for _ in 0..2 {
         if mastership.borrow_and_update().role != Role::Leader {
             return followers;
         }
         let status = StatusReader { election: parts.election.clone() }.status().await;
+        // `heard` lists the voters that respond to this leader, including itself. A transfer needs another one.
         let Some(status) = status.filter(|status| status.heard.len() >= 2) else { return followers };
         followers.extend(status.heard.into_iter().filter(|node| *node != parts.node));
         parts.outbound.deliver(LocalInput::Replica(replica::Input::Transfer { to: None }));
@@ -48,16 +49,21 @@ pub(super) async fn await_quorum_of(parts: &RuntimeParts, followers: &BTreeSet<N
     let _ = timeout(parts.timeout * STAY_MAX, wait).await;
 }
 
+/// Returns true if this node should keep running: its linked former followers could form a quorum, but the new leader
+/// does not yet hear from a quorum of them.
 async fn is_needed(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) -> bool {
     let Some(status) = StatusReader { election: parts.election.clone() }.status().await else { return false };
-    let is_quorum = |nodes: &dyn Fn(&NodeId) -> bool| {
-        2 * status.voters.iter().filter(|voter| followers.contains(voter) && nodes(voter)).count() > status.voters.len()
+    // True if the former followers that meet the condition are a majority of the voters.
+    let is_quorum = |condition: &dyn Fn(&NodeId) -> bool| {
+        2 * status.voters.iter().filter(|voter| followers.contains(voter) && condition(voter)).count()
+            > status.voters.len()
     };
     let links = parts.outbound.links().peers();
     if status.role == Role::Leader || !is_quorum(&|voter| links.iter().any(|link| link.node == *voter)) {
         return false;
     }
     match parts.client.call(CallWork::Read(Query::Roster, Consistency::Linearizable), parts.timeout).await {
+        // `is_here` means that the leader can reach that node.
         Ok(Answer::Roster(view)) => !is_quorum(&|voter| view.seats.iter().any(|it| it.node == *voter && it.is_here)),
         _ => true,
     }

@@ -8,6 +8,9 @@
 //!    senders send them again.
 //! 3. The process ends its links when all peers that may have batches for it have confirmed and the traffic has
 //!    stopped, or else after [`DRAIN_MAX`].
+//!
+//! A *batch* is a frame with messages for sharded actors. To *bounce* it is to tell its sender that it was not
+//! delivered.
 
 use std::collections::HashSet;
 use std::time::Duration;
@@ -25,9 +28,10 @@ pub(super) struct Shutdown {
     is_draining: bool,
     /// True if an endpoint was ever open. Any peer may then have a batch for it.
     has_had_ports: bool,
-    /// The number of frames that peers have sent, except for the responses to the senders of this process.
+    /// The number of frames from peers that this process has relayed or has received as requests. A drain ends only
+    /// when it has stopped growing.
     served: u64,
-    /// The peers that may send batches.
+    /// The peers that may send batches. A peer is removed when it confirms `Leaving`.
     batch_sources: HashSet<NodeId>,
     /// The peers that are leaving, until their links end.
     leaving: HashSet<NodeId>,
@@ -70,12 +74,12 @@ impl Router {
     pub(crate) async fn drain(&self) {
         self.0.lock().begin_drain();
         let silence = async {
-            let mut seen = 0;
+            let mut served_before = 0;
             loop {
                 {
                     let mut tables = self.0.lock();
                     let served = tables.shutdown.served;
-                    if std::mem::replace(&mut seen, served) == served && tables.shutdown.is_confirmed() {
+                    if std::mem::replace(&mut served_before, served) == served && tables.shutdown.is_confirmed() {
                         return;
                     }
                     tables.announce_leaving();
@@ -109,7 +113,8 @@ impl Tables {
         }
     }
 
-    /// Tells all peers, because a sender that avoids this node's link may still reach it through a relay.
+    /// Sends `Leaving` to all peers, not only to those with batches, because a sender that avoids this node's link may
+    /// still reach it through a relay.
     fn announce_leaving(&mut self) {
         for peer in self.routers() {
             if self.tell(peer, &RouterMessage::Leaving) == Err(SendFailure::NoLink) {
@@ -118,7 +123,7 @@ impl Tables {
         }
     }
 
-    /// Returns the peers that take frames.
+    /// Returns the peers that have a router. Workers that have joined with a token have none.
     fn routers(&self) -> impl Iterator<Item = NodeId> + use<> {
         self.peers().filter(|peer| peer.role != LinkRole::Worker).map(|peer| peer.node)
     }

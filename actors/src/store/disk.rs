@@ -15,7 +15,7 @@
 //! The commits that the journal held before are then either still there and written again, or overwritten by the next
 //! round, which is detected.
 //!
-//! A *round* of the journal is the series of commits between two such transactions.
+//! A *round* of the journal is the series of commits between two of the transactions that copy it into the redb file.
 //!
 //! # Invariants
 //!
@@ -59,7 +59,8 @@ pub struct DiskStore {
     node: NodeId,
     incarnation: Incarnation,
     extent: Extent,
-    /// True if all entries up to the base, the entry before the start of the log, have been removed.
+    /// True if the rows of all entries up to the base, the entry before the start of the log, have been removed. To
+    /// *sweep* is to remove such unneeded rows, a few in each commit.
     is_swept: bool,
     snapshots: Snapshots,
     journal: Journal,
@@ -84,18 +85,18 @@ impl DiskStore {
         let exists = path.try_exists().map_err(|cause| StoreError::io("open", &path, cause))?;
         check_journal(&directory.file(JOURNAL), &path, exists)?;
         let engine = guarded(&path, || if exists { reopen(&path) } else { create(&directory, &path, fresh) })?;
-        let beginning = begin(&engine, &path, unix_ms)?;
-        if beginning.is_closed {
-            replace_empty_journal(&directory, beginning.node)?;
+        let initial = read_initial_data(&engine, &path, unix_ms)?;
+        if initial.is_closed {
+            replace_empty_journal(&directory, initial.node)?;
         }
         let (file, name) = (reopen_journal(&directory.file(JOURNAL))?, directory.file(JOURNAL));
         let journal = if exists {
-            beginning.journal(file, name)?
+            initial.journal(file, name)?
         } else {
-            (Journal::unread(file, name, beginning.node, beginning.round), Vec::new())
+            (Journal::unread(file, name, initial.node, initial.round), Vec::new())
         };
         directory.watch([FILE, JOURNAL])?;
-        Self::begin_incarnation(engine, path, beginning, journal, Some(directory))
+        Self::begin_incarnation(engine, path, initial, journal, Some(directory))
     }
 
     /// Renames the files of a damaged log, so that no node opens them, and marks their identity as retired if the file
@@ -132,12 +133,12 @@ impl DiskStore {
     pub(super) fn last_voters(directory: &Path) -> Result<Option<(NodeId, BTreeSet<NodeId>)>, StoreError> {
         let directory = LockedDirectory::claim(directory)?;
         let path = directory.file(FILE);
-        let said = guarded(&path, || {
+        let readable = guarded(&path, || {
             let engine = reopen(&path)?;
             let rows = TableReader::new(engine.db(), &path)?;
             Ok((rows.row(tables::NODE)?, rows.last_readable_conf()?))
         });
-        let Ok((node, Some(conf))) = said else { return Ok(None) };
+        let Ok((node, Some(conf))) = readable else { return Ok(None) };
         Ok(Some((node, conf.voters.into_iter().chain(conf.outgoing).collect())))
     }
 
@@ -152,12 +153,12 @@ impl DiskStore {
         let engine = guarded(&path, || {
             fresh.map_or(Ok(()), |fresh| Journal::create(&disk.journal(), &journal, fresh))?;
             let engine = RedbFile::new(builder().create_with_backend(disk.engine()), "open", &path)?;
-            fresh.map_or(Ok(()), |fresh| found(&engine, &path, fresh))?;
+            fresh.map_or(Ok(()), |fresh| write_first_rows(&engine, &path, fresh))?;
             Ok(engine)
         })?;
-        let beginning = begin(&engine, &path, unix_ms)?;
-        let journal = beginning.journal(Box::new(disk.journal()), journal)?;
-        Self::begin_incarnation(engine, path, beginning, journal, None)
+        let initial = read_initial_data(&engine, &path, unix_ms)?;
+        let journal = initial.journal(Box::new(disk.journal()), journal)?;
+        Self::begin_incarnation(engine, path, initial, journal, None)
     }
 
     /// Writes the commits that an earlier process left in the journal to the redb file, and makes the new incarnation
@@ -165,11 +166,11 @@ impl DiskStore {
     fn begin_incarnation(
         engine: RedbFile,
         path: PathBuf,
-        beginning: InitialData,
+        initial: InitialData,
         (journal, journal_only): (Journal, Vec<Persist>),
         directory: Option<LockedDirectory>,
     ) -> Result<Self, StoreError> {
-        let InitialData { node, incarnation, extent, snapshots, .. } = beginning;
+        let InitialData { node, incarnation, extent, snapshots, .. } = initial;
         let mut store = Self {
             engine,
             path,
@@ -244,15 +245,16 @@ impl DiskStore {
     /// Makes a commit durable in the journal. Returns false if the journal is full, or does not accept such changes.
     fn append_to_journal(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
         let batches: Vec<_> =
+            // The journal accepts a commit only if it consists of batches, and none of them installs a snapshot.
             changes.iter().map_while(|change| change.batch().filter(|b| b.install.is_none())).collect();
         if batches.is_empty() || batches.len() < changes.len() {
             return Ok(false);
         }
-        let is_noted = self.attempt(|store| store.journal.append(&batches))?;
-        if is_noted {
+        let is_appended = self.attempt(|store| store.journal.append(&batches))?;
+        if is_appended {
             self.journal_only.extend(batches.into_iter().cloned());
         }
-        Ok(is_noted)
+        Ok(is_appended)
     }
 
     /// Writes the commits of the journal to the redb file.
@@ -269,7 +271,7 @@ impl DiskStore {
         let (incarnation, round) = (self.incarnation, self.journal.next_round());
         let format = changes.iter().filter_map(StoreChange::version).max().map(tables::of_version);
         let mut latest = Persist::default();
-        batches().for_each(|batch| fold(batch, &mut latest));
+        batches().for_each(|batch| merge_into(batch, &mut latest));
         (self.extent, self.is_swept) = self.write(|rows| {
             rows.put(tables::INCARNATION, &incarnation)?;
             rows.put(tables::ROUND, &round)?;
@@ -322,6 +324,7 @@ impl LogStore for DiskStore {
         }
         // Checked after the sync, so that the next start finds everything that is acknowledged.
         self.attempt(|store| store.directory.as_ref().map_or(Ok(()), LockedDirectory::check))?;
+        // True asks for another commit when the disk is idle, to sweep or to empty the journal.
         Ok(!self.is_swept || !self.snapshots.is_swept() || self.journal.is_half_full())
     }
 
@@ -341,13 +344,13 @@ impl Drop for DiskStore {
     /// Empties the journal and notes that it is empty. The next start can then replace a lost journal, and does not
     /// take later damage for an unfinished write.
     fn drop(&mut self) {
-        let (path, run) = (self.path.clone(), self.incarnation);
+        let (path, incarnation) = (self.path.clone(), self.incarnation);
         if self.failed.is_some() {
             return;
         }
         let closed = guarded(&path, || {
             self.checkpoint()?;
-            self.write(|rows| rows.put(tables::CLOSED, &run))
+            self.write(|rows| rows.put(tables::CLOSED, &incarnation))
         });
         match closed {
             Ok(()) => self.directory.iter_mut().for_each(LockedDirectory::close),
@@ -357,7 +360,7 @@ impl Drop for DiskStore {
 }
 
 /// Adds the promise, vote and genesis of `batch` to `latest`, as [`Durable::apply`] would.
-fn fold(batch: &Persist, latest: &mut Persist) {
+fn merge_into(batch: &Persist, latest: &mut Persist) {
     latest.promised = batch.promised.or(latest.promised);
     if batch.genesis.is_some() {
         latest.genesis.clone_from(&batch.genesis);
@@ -367,7 +370,7 @@ fn fold(batch: &Persist, latest: &mut Persist) {
 }
 
 /// Checks that the file can be used, and reads the data that a process needs first.
-fn begin(engine: &RedbFile, path: &Path, unix_ms: u64) -> Result<InitialData, StoreError> {
+fn read_initial_data(engine: &RedbFile, path: &Path, unix_ms: u64) -> Result<InitialData, StoreError> {
     guarded(path, || {
         let rows = TableReader::new(engine.db(), path)?;
         rows.check_format()?;
@@ -377,6 +380,7 @@ fn begin(engine: &RedbFile, path: &Path, unix_ms: u64) -> Result<InitialData, St
         }
         let last = rows.row::<Incarnation>(tables::INCARNATION)?;
         let incarnation = last.next().max(Incarnation(unix_ms));
+        // A process that stops cleanly writes its incarnation into this row.
         let is_closed = rows.row_if_any(tables::CLOSED)? == Some(last);
         let (round, extent, snapshots) = (rows.row(tables::ROUND)?, rows.extent()?, Snapshots::open(&rows)?);
         Ok(InitialData { node, incarnation, is_closed, round, extent, snapshots })
@@ -502,12 +506,12 @@ fn create(directory: &LockedDirectory, path: &Path, fresh: NodeId) -> Result<Red
         directory.sync()?;
         directory.sync_ancestors()
     };
-    // Each half waits for the disk five times or more, so they run at the same time.
+    // Creating either file waits for the disk five times or more, so both are created concurrently.
     let engine = thread::scope(|scope| {
         let other = thread::Builder::new().spawn_scoped(scope, create_journal);
         let other = other.map_err(|cause| StoreError::io("start a thread to create", &journal, cause))?;
         let engine = RedbFile::new(database(create_file(&draft)?, &draft), "create", &draft)?;
-        found(&engine, &draft, fresh)?;
+        write_first_rows(&engine, &draft, fresh)?;
         other.join().unwrap_or_else(|panic| resume_unwind(panic)).map(|()| engine)
     })?;
     fs::rename(&draft, path).map_err(|cause| StoreError::io("create", path, cause))?;
@@ -522,7 +526,7 @@ fn create_file(path: &Path) -> Result<File, StoreError> {
 }
 
 /// Writes every row of a new file.
-fn found(engine: &RedbFile, path: &Path, fresh: NodeId) -> Result<(), StoreError> {
+fn write_first_rows(engine: &RedbFile, path: &Path, fresh: NodeId) -> Result<(), StoreError> {
     assert_ne!(fresh, NodeId(0), "zero is nobody's identity");
     tables::transaction(engine.db(), path, |rows| rows.found(&Durable::fresh(fresh, Incarnation(0))))
 }

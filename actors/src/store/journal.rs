@@ -1,6 +1,9 @@
 //! The journal: the commits since the redb file was last written. It is one small file, and each commit is one write
 //! and one fsync.
 //!
+//! A *round* is the series of commits between two writes of the redb file. The *head* is a record at offset zero that
+//! identifies the node.
+//!
 //! ```text
 //! journal = head, records of this round, whatever is left of earlier rounds
 //! record  = tag u32, length u32, checksum u32, round u64, body, zeros up to a multiple of eight bytes
@@ -12,6 +15,8 @@
 //! The file has a fixed length and is filled with zeros when it is created. So a commit changes no metadata of the file
 //! system. A new round begins at the front again and overwrites the old records. The tag and the checksum depend on the
 //! node, the round and the offset. So remains of another round, node or offset never count as records.
+//!
+//! The `is_on(Bug::…)` conditions are deliberate bugs, which tests switch on to check that they are detected.
 //!
 //! # Invariants
 //!
@@ -41,7 +46,7 @@ use super::{StoreError, payload_bytes};
 pub(super) struct Journal {
     file: Box<dyn StorageBackend>,
     path: PathBuf,
-    key: RecordSeal,
+    seal: RecordSeal,
     /// The offset of the next record.
     end: usize,
 }
@@ -69,10 +74,11 @@ impl Journal {
         if file.read(0, &mut head).is_err() {
             return Ok(());
         }
+        // The words at the offsets 0, 4 and 8 are the record's tag, length and checksum. The body follows the header.
         let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let is_form = word(4) as usize == FORM_LEN && word(8) == checksum(word(0), &head[HEADER..]);
+        let names_a_format = word(4) as usize == FORM_LEN && word(8) == checksum(word(0), &head[HEADER..]);
         match word(HEADER) {
-            found if is_form && found > FORMAT => {
+            found if names_a_format && found > FORMAT => {
                 Err(StoreError::Format { path: path.to_path_buf(), found, known: FORMAT })
             }
             _ => Ok(()),
@@ -93,20 +99,21 @@ impl Journal {
 
     /// Opens a journal without reading it, because this process has just created it.
     pub(super) fn unread(file: Box<dyn StorageBackend>, path: PathBuf, node: NodeId, round: u64) -> Self {
-        Self { file, path, key: RecordSeal { node, round }, end: FRONT }
+        Self { file, path, seal: RecordSeal { node, round }, end: FRONT }
     }
 
     /// Returns the records of `round` in the content of a damaged journal, up to the first one that cannot be read.
     pub(super) fn readable(image: &[u8], node: NodeId, round: u64) -> &[u8] {
-        let (key, image) = (RecordSeal { node, round }, &image[..image.len().min(LEN)]);
+        let (seal, image) = (RecordSeal { node, round }, &image[..image.len().min(LEN)]);
         let mut end = FRONT;
-        while let Some(body) = key.body(image, end).filter(|body| decode(body, &mut Vec::new()).is_ok()) {
+        while let Some(body) = seal.body(image, end).filter(|body| decode(body, &mut Vec::new()).is_ok()) {
             end += padded(HEADER + body.len());
         }
         image.get(FRONT..end.min(image.len())).unwrap_or_default()
     }
 
-    /// Returns the content of a new journal with these records, which come from [`Journal::readable`].
+    /// Returns the *image*, the whole content, of a new journal with these records, which come from
+    /// [`Journal::readable`].
     pub(super) fn image(node: NodeId, records: &[u8]) -> Vec<u8> {
         let head = RecordSeal { node, round: HEAD_ROUND }.record(0, Vec::new());
         // Zeros that come from the allocator take no memory.
@@ -122,7 +129,7 @@ impl Journal {
         if batches.iter().map(|batch| payload_bytes(batch)).sum::<usize>() > RECORD_MAX {
             return Ok(false);
         }
-        let mut record = self.key.record(self.end, encode(batches)?);
+        let mut record = self.seal.record(self.end, encode(batches)?);
         let next = self.end + record.len();
         if next > LEN {
             return Ok(false);
@@ -139,13 +146,13 @@ impl Journal {
     /// Begins a new round at the front. The redb file must already hold all commits of this round and the number of the
     /// next.
     pub(super) fn begin_round(&mut self) {
-        self.key.round = self.next_round();
+        self.seal.round = self.next_round();
         self.end = FRONT;
     }
 
     /// Returns the number of the next round.
     pub(super) fn next_round(&self) -> u64 {
-        self.key.round + u64::from(!is_on(Bug::NeverEndsRound))
+        self.seal.round + u64::from(!is_on(Bug::NeverEndsRound))
     }
 
     /// Returns true if a new round should begin as soon as the disk is idle.
@@ -187,6 +194,7 @@ impl RecordSeal {
     /// Returns the body of the record at this offset, if it is valid.
     fn body(self, image: &[u8], at: usize) -> Option<&[u8]> {
         let (header, rest) = image.get(at..)?.split_first_chunk::<HEADER>()?;
+        // The words at the offsets 0, 4 and 8 are the record's tag, length and checksum.
         let word = |n: usize| u32::from_le_bytes([header[n], header[n + 1], header[n + 2], header[n + 3]]);
         // The round is compared first, because the tag is a checksum, which costs more, and recovery tries every offset
         // of the file.
@@ -211,7 +219,7 @@ impl RecordSeal {
 }
 
 /// Reads all records of a round.
-fn read(file: &dyn StorageBackend, path: &Path, key: RecordSeal) -> Result<Vec<Persist>, StoreError> {
+fn read(file: &dyn StorageBackend, path: &Path, seal: RecordSeal) -> Result<Vec<Persist>, StoreError> {
     let corrupt = |what: String| StoreError::corrupt(path, what);
     let failed = |cause| StoreError::io("read", path, cause);
     let len = file.len().map_err(failed)?;
@@ -220,22 +228,23 @@ fn read(file: &dyn StorageBackend, path: &Path, key: RecordSeal) -> Result<Vec<P
     }
     let mut image = vec![0; LEN];
     file.read(0, &mut image).map_err(failed)?;
-    if (RecordSeal { round: HEAD_ROUND, ..key }).body(&image, 0).is_none() {
-        return Err(corrupt(format!("not a journal of node {}", key.node)));
+    if (RecordSeal { round: HEAD_ROUND, ..seal }).body(&image, 0).is_none() {
+        return Err(corrupt(format!("not a journal of node {}", seal.node)));
     }
-    if let Some(round) = key.newest_round(&image).filter(|round| *round > key.round) {
-        return Err(corrupt(format!("newer than the log file: round {round}, not {}", key.round)));
+    if let Some(round) = seal.newest_round(&image).filter(|round| *round > seal.round) {
+        return Err(corrupt(format!("newer than the log file: round {round}, not {}", seal.round)));
     }
     let mut batches = Vec::new();
     let mut at = FRONT;
-    while let Some(body) = key.body(&image, at) {
+    while let Some(body) = seal.body(&image, at) {
         decode(body, &mut batches).map_err(|error| corrupt(format!("record at {at}: {error}")))?;
         at += padded(HEADER + body.len());
     }
     if is_on(Bug::LosesLast) {
         batches.pop();
     }
-    match (at..LEN).step_by(ALIGN).find(|&at| key.body(&image, at).is_some()) {
+    // A valid record after the first invalid position means damage, and not an interrupted write.
+    match (at..LEN).step_by(ALIGN).find(|&at| seal.body(&image, at).is_some()) {
         None => Ok(batches),
         Some(next) => Err(corrupt(format!("no record at {at}, but one at {next}"))),
     }
@@ -244,7 +253,8 @@ fn read(file: &dyn StorageBackend, path: &Path, key: RecordSeal) -> Result<Vec<P
 /// A batch without its entries, and the number of entries that follow it.
 type BatchHeader = (Persist, u32);
 
-/// Encodes the batches of a commit. Each is a head and its entries, and each of these parts begins with its length.
+/// Encodes the batches of a commit. Each is a `BatchHeader` and its entries, and each of these parts begins with its
+/// length.
 fn encode(batches: &[&Persist]) -> Result<Vec<u8>, WireError> {
     let mut body = Vec::with_capacity(batches.iter().map(|batch| payload_bytes(batch) + BATCH_BYTES).sum());
     for batch in batches {

@@ -62,7 +62,7 @@ impl LockedDirectory {
             Err(TryLockError::Error(cause)) => return Err(StoreError::io("lock", path, cause)),
         }
         let is_synced = read_lock(&mut lock).lines().nth(1) == Some(SYNCED);
-        // On a full disk, even the next statement needs the space of the evictable files.
+        // Evicts files of tasks if the disk is short of space. On a full disk, even writing the process id needs that.
         spare::clear(path);
         write_pid(&mut lock).map_err(|cause| StoreError::io("write the lock file in", path, cause))?;
         let directory = Self { path: path.to_path_buf(), watched: Vec::new(), is_closed: false, lock };
@@ -70,6 +70,7 @@ impl LockedDirectory {
             // An earlier process may have ended between a rename and its sync.
             directory.sync()?;
         }
+        // After an unclean shutdown or a recovery, the page cache may have data that the disk lacks.
         if recovery::complete(&directory)?.is_some() || !is_synced {
             [FILE, JOURNAL].into_iter().try_for_each(|name| page_cache::reconcile(path, name))?;
         }
@@ -119,7 +120,7 @@ impl LockedDirectory {
         self.path.ancestors().skip(1).try_for_each(sync_foreign)
     }
 
-    /// Renames a file to `name` and a free number, durably. Returns the new path.
+    /// Renames a file to `name` followed by the first unused number, durably. Returns the new path.
     pub(super) fn set_aside(&self, file: &str, name: &str) -> Result<PathBuf, StoreError> {
         let from = self.file(file);
         // Only this process uses the directory, so the name stays free until the rename.
@@ -146,7 +147,8 @@ impl Drop for LockedDirectory {
     /// the disk.
     fn drop(&mut self) {
         if self.is_closed && self.watched.iter().all(|log| log.file.sync_all().is_ok()) && self.sync().is_ok() {
-            // The marker describes the page cache, so neither it nor its removal needs to survive a reboot.
+            // The marker `SYNCED` says that the page cache agrees with the disk, which is true after every reboot. So
+            // neither the marker nor its removal needs to survive a reboot.
             let _ = writeln!(self.lock, "{SYNCED}");
         }
         // Closing is not enough: a child that another thread is starting has a copy of the file until its exec.

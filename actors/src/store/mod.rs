@@ -5,6 +5,9 @@
 //! tests. A [`StoreThread`] owns the store and runs it on its own thread. It merges all queued changes into one commit,
 //! and adds at most one chunk of the node's own snapshot to each.
 //!
+//! A *batch* is one write that the replica requests, such as new entries or a vote. A snapshot is stored as a series of
+//! *chunks*, and `place` is the index of a chunk.
+//!
 //! # Invariants
 //!
 //! * A batch is acknowledged only after it is durable. After a crash it exists as a whole or not at all.

@@ -34,7 +34,7 @@ impl NoteFile {
     /// [`StoreError`] with the path and the cause.
     pub fn write(&self) -> Result<(), StoreError> {
         let written = if fs::read(&self.path).is_ok_and(|found| found == self.text.as_bytes()) {
-            // The process that wrote it may have ended before it could sync.
+            // The file has this text already, but the process that wrote it may have ended before it could sync.
             File::open(&self.path)
                 .and_then(|file| file.sync_all())
                 .and_then(|()| sync_directory(directory_of(&self.path)))
@@ -51,7 +51,8 @@ impl NoteFile {
     }
 }
 
-/// A store that writes notes before it acknowledges the genesis of a cluster.
+/// A wrapper around a store. After a commit with the genesis of a cluster, it writes notes before that commit is
+/// acknowledged.
 pub(crate) struct Noting {
     pub(crate) store: Box<dyn LogStore>,
     /// The notes to write at that time.
@@ -64,11 +65,11 @@ impl LogStore for Noting {
     }
 
     fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
-        let is_untidy = self.store.commit(changes)?;
+        let has_unneeded_data = self.store.commit(changes)?;
         if changes.iter().filter_map(StoreChange::batch).any(|batch| batch.genesis.is_some()) {
             self.at_genesis.iter().try_for_each(NoteFile::write)?;
         }
-        Ok(is_untidy)
+        Ok(has_unneeded_data)
     }
 
     fn read(&mut self, last: LogId, place: u32) -> Result<Option<(u32, Bytes)>, StoreError> {

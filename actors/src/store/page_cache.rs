@@ -36,12 +36,14 @@ pub(super) fn reconcile(data: &Path, name: &str) -> Result<(), StoreError> {
         file = replace(data, &file, &path)?;
         tracing::warn!(%why, "{} was written again, because an error of the disk had left it incomplete", path.display());
     }
-    // Some file systems cannot read past the cache, and not all of them say so.
+    // Some file systems cannot read past the cache, and not all of them say so. With the cache dropped, later reads
+    // come from the disk in that case, too.
     platform::system().drop_cache(&file);
     Ok(())
 }
 
-/// Returns an error if a read past the cache fails, or gives other bytes than `file` has.
+/// Returns an error if a read past the cache fails, or gives other bytes than `file` has. If the system does not
+/// support such reads, the check passes.
 fn compare(file: &File, path: &Path) -> io::Result<()> {
     match open_uncached(path).and_then(|disk| is_equal(file, &disk)) {
         Ok(true) => Ok(()),

@@ -32,7 +32,7 @@ use super::{LogStore, NoteFile, StoreChange, StoreError, salvage};
 #[derive(Debug)]
 pub struct Recovery {
     directory: LockedDirectory,
-    /// The data of the node.
+    /// The state and the last entry that were read from the node's log.
     pub remembered: Remembered,
     /// The time of the last write to the log, if the file system knows it.
     pub written: Option<SystemTime>,
@@ -105,6 +105,7 @@ impl Recovery {
     /// [`StoreError`]. The next process that uses the directory finds only old files or only new ones.
     pub fn finish(&self, new: RecoveredIdentity, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { directory, remembered, .. } = self;
+        // The first durable state of the new cluster, and its cluster version.
         let new = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
         begin_anew(directory, new, None, name, unix_ms)
     }
@@ -160,17 +161,18 @@ pub(super) fn complete(directory: &LockedDirectory) -> Result<Option<PathBuf>, S
     }
     let files = exchange.join(NEW);
     for name in [ARCHIVE, FILE, JOURNAL, NAME, MEMBERS, JOIN] {
-        let (new, place) = (files.join(name), directory.file(name));
-        // As long as the new file has not been moved, the data directory has the old file under this name, or none.
+        let (new, target) = (files.join(name), directory.file(name));
+        // A missing new file has been moved already, or the recovery has none of this name. As long as the new file has
+        // not been moved, the data directory has the old file under this name, or none.
         if !new.exists() {
             continue;
         }
-        if place.exists() {
-            rename(&place, &exchange.join(name))?;
+        if target.exists() {
+            rename(&target, &exchange.join(name))?;
             locked_directory::sync(&exchange)?;
             directory.sync()?;
         }
-        rename(&new, &place)?;
+        rename(&new, &target)?;
         directory.sync()?;
         locked_directory::sync(&files)?;
     }
@@ -321,7 +323,8 @@ fn rename(from: &Path, to: &Path) -> Result<(), StoreError> {
 /// The directory in which a recovery works. Its content has no effect.
 pub(super) const DRAFT: &str = "recovery.new";
 
-/// The directory of a recovery that has taken effect. The old files are exchanged with those in its directory [`NEW`].
+/// The directory of a recovery that has taken effect. The new files wait in its subdirectory [`NEW`], and the old files
+/// are moved into it.
 const EXCHANGE: &str = "recovery";
 const NEW: &str = "new";
 
@@ -337,5 +340,5 @@ const JOIN: &str = "join";
 /// Number of chunks that are written in one commit. Together they have 16 MiB.
 const CHUNKS_PER_COMMIT: usize = 64;
 
-/// The identity that a new log would get. A copied log has one already.
+/// A placeholder for the identity that `DiskStore::open` would give to a new log. A copied log has one already.
 const UNUSED: protocol::NodeId = protocol::NodeId(u64::MAX);

@@ -86,8 +86,8 @@ pub fn has_log(directory: &Path) -> bool {
 
 /// Returns true if other nodes vote as well, so that they may hold the data of the damaged log.
 fn may_be_held_elsewhere(directory: &Path, knows_voters: bool) -> Result<bool, StoreError> {
-    let said = DiskStore::last_voters(directory)?;
-    Ok(said.map_or(knows_voters, |(node, voters)| voters.iter().any(|voter| *voter != node)))
+    let last_voters = DiskStore::last_voters(directory)?;
+    Ok(last_voters.map_or(knows_voters, |(node, voters)| voters.iter().any(|voter| *voter != node)))
 }
 
 /// Opens a store and reads everything in it.

@@ -60,7 +60,7 @@ impl Restoration {
         Self { path: path.to_owned(), directory: None, archive: None, written: Vec::new(), failure: None }
     }
 
-    /// Writes a file of the archive. [`Self::finish`] reports an error.
+    /// Writes a file of the archive. If that fails, [`Self::finish`] returns the error.
     pub fn add(&mut self, name: FileName, content: &[u8]) {
         if self.failure.is_none() {
             self.failure = self.write(name, content).err();
@@ -81,7 +81,7 @@ impl Restoration {
     ) -> Result<(), RestoreError> {
         self.failure.take().map_or(Ok(()), Err)?;
         self.claim()?;
-        // An error may leave a log that needs the files.
+        // From here on, `drop` must keep the archive's files: even after an error, there may be a log that needs them.
         self.written.clear();
         let directory = self.claim()?;
         let archive = directory.file(ARCHIVE_DRAFT).join(ARCHIVE);
@@ -101,6 +101,7 @@ impl Restoration {
         Ok(written.map_err(|why| StoreError::io("restore the archive into", &self.path, io::Error::other(why)))?)
     }
 
+    /// Checks that the data directory is empty and locks it, at the first call. Returns it.
     fn claim(&mut self) -> Result<&LockedDirectory, RestoreError> {
         if self.directory.is_none() {
             // Checked before anything is created in a directory that may belong to another program, and again under the

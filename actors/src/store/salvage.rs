@@ -31,6 +31,8 @@ pub(super) fn mend(draft: &Path, directory: &Path) -> Result<Option<PathBuf>, St
         let engine = disk::reopen(&database)?;
         let rows = TableReader::new(engine.db(), &database)?;
         rows.check_format()?;
+        // A log is marked as retired when it is set aside, and could then not be opened. The mark is cleared in the
+        // copy.
         if rows.row(tables::RETIRED)? {
             tables::transaction(engine.db(), &database, |rows| rows.put(tables::RETIRED, &false))?;
         }

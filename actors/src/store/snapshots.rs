@@ -1,5 +1,5 @@
 //! The snapshots in the redb file. The table `chunks` has one row per chunk, with the generation of its snapshot and
-//! its index as the key.
+//! its index as the key. A *generation* is a number that identifies one snapshot in this file.
 //!
 //! A snapshot is written by many commits, and becomes valid only when it is complete. The row `snapshot` in the table
 //! `meta` names the generation of the current one. The other generations are incomplete or old. Incomplete ones of an
@@ -85,7 +85,7 @@ impl Snapshots {
     }
 
     /// Makes a complete snapshot the current one.
-    fn keep(&mut self, meta: SnapMeta, image: Partial) {
+    fn make_current(&mut self, meta: SnapMeta, image: Partial) {
         self.forget();
         self.former = self.current.replace(SnapshotRow { meta, generation: image.generation, count: image.count });
     }
@@ -96,7 +96,7 @@ impl Snapshots {
     }
 
     /// Applies the changes in order. `put` writes a chunk.
-    fn follow(
+    fn apply(
         &mut self,
         changes: &[StoreChange],
         mut put: impl FnMut(ChunkKey, &[u8]) -> Result<(), StoreError>,
@@ -111,14 +111,14 @@ impl Snapshots {
                 StoreChange::Save { place, chunk, whole } => {
                     if *place == 0 {
                         self.garbage.extend(self.draft.take().map(|draft| draft.generation));
-                        self.draft = Some(self.begin());
+                        self.draft = Some(self.begin_generation());
                     }
                     let draft = self.draft.as_mut().expect("an image begins with its first chunk");
                     put(draft.next(*place), chunk)?;
                     if let Some(meta) = whole {
                         let draft = self.draft.take().expect("it was there a line ago");
                         if meta.is_newer_than(self.current.as_ref().map(|current| &current.meta)) {
-                            self.keep(meta.clone(), draft);
+                            self.make_current(meta.clone(), draft);
                         } else {
                             self.garbage.insert(draft.generation);
                         }
@@ -133,10 +133,10 @@ impl Snapshots {
                 StoreChange::Stage { last, place, chunk } => {
                     if *place == 0 {
                         self.garbage.extend(self.staged.take().map(|(_, staged)| staged.generation));
-                        self.staged = Some((*last, self.begin()));
+                        self.staged = Some((*last, self.begin_generation()));
                     }
-                    let (of, staged) = self.staged.as_mut().expect("an image begins with its first chunk");
-                    assert_eq!(of, last, "one image is staged at a time");
+                    let (staged_last, staged) = self.staged.as_mut().expect("an image begins with its first chunk");
+                    assert_eq!(staged_last, last, "one image is staged at a time");
                     put(staged.next(*place), chunk)?;
                 }
             }
@@ -150,11 +150,11 @@ impl Snapshots {
         let staged = self.staged.take().filter(|(last, _)| *last == meta.last);
         let (_, staged) = staged.expect("an image is staged before it is installed");
         self.garbage.extend(self.draft.take().map(|draft| draft.generation));
-        self.keep(meta.clone(), staged);
+        self.make_current(meta.clone(), staged);
         self.forget();
     }
 
-    fn begin(&mut self) -> Partial {
+    fn begin_generation(&mut self) -> Partial {
         let generation = self.next;
         self.next += 1;
         Partial { generation, count: 0 }
@@ -206,7 +206,7 @@ impl TableReader<'_> {
 }
 
 impl TableWriter<'_> {
-    /// Creates the table and the row.
+    /// Creates the table `chunks` and the row `snapshot` in a new file.
     pub(super) fn found_snapshots(&self) -> Result<(), StoreError> {
         self.chunks()?;
         self.put(SNAPSHOT, &None::<SnapshotRow>)
@@ -226,7 +226,7 @@ impl TableWriter<'_> {
         let mut chunks = self.chunks()?;
         let before = snapshots.current.clone();
         snapshots
-            .follow(changes, |key, chunk| record::put(&mut chunks, key, chunk).map_err(|error| self.engine(error)))?;
+            .apply(changes, |key, chunk| record::put(&mut chunks, key, chunk).map_err(|error| self.engine(error)))?;
         if snapshots.current != before {
             self.put(SNAPSHOT, &snapshots.current)?;
         }

@@ -11,11 +11,14 @@
 //! 3. If a write of the log finds the disk full nevertheless, the same files are evicted, and the write is repeated.
 //!    This covers a disk that fills suddenly, and a quota, which the number of free bytes does not show.
 //!
-//! *Reports*, the files into which running commands write their effects and progress, are trimmed first.
+//! Each running command has a directory of its own. It contains two *reports*, the files into which the command writes
+//! its effects and its progress. A command may keep other files there, such as the draft of a report. These directories
+//! are trimmed before any file is evicted.
 //!
 //! # Invariants
 //!
-//! * A needed output is never evicted. Any copy may be the last one, and a node that stops loses nothing.
+//! * An output that is still needed is never evicted. Any copy may be the last one, and a node that stops loses
+//!   nothing.
 //! * Only files and directories with the names that a node gives them are changed.
 //! * A report loses only bytes that the node would not use.
 //! * Other files in the directory of a command lose their content only after its file [`INTACT`] is removed.
@@ -109,7 +112,8 @@ pub fn headroom(data: &Path) -> u64 {
 }
 
 /// Returns true if the node has stored outputs, and the space that is left for them is smaller than the [`headroom`].
-/// That space never reaches zero, because a refused output is removed.
+/// Outputs leave one headroom free themselves, so the check asks for two. It does not wait for the space to reach zero:
+/// that never happens, because an output that does not fit is removed.
 #[must_use]
 pub fn is_short(data: &Path) -> bool {
     let has_outputs = [Worth::Output, Worth::Copy].iter().any(|worth| data.join(worth.folder()).exists());
@@ -123,8 +127,8 @@ pub fn disk_size(data: &Path) -> Option<u64> {
 }
 
 /// Frees the space of all but the last [`REPORT_MAX`] bytes of each report of a running command. The files keep their
-/// lengths, so the commands can continue to write. Empties the other files of a command if they are too large for
-/// drafts.
+/// lengths, so the commands can continue to write. Empties the other files in a command's directory if
+/// together they exceed `DRAFTS_MAX`.
 pub fn trim_reports(data: &Path) {
     for directory in reports(data) {
         let own = [EFFECTS, PROGRESS].map(|name| directory.join(name));
@@ -188,6 +192,8 @@ pub(super) fn retry_after_eviction(data: &Path, write: impl Fn() -> io::Result<(
         };
         trim_reports(data);
         let has_removed = Worth::History.evictable_up_to().any(|worth| {
+            // Files of little worth are evicted generously. More valuable ones are evicted in growing steps, because
+            // the write may need only a little.
             let bytes = if worth <= Worth::Log { MARGIN } else { STEP * retry as u64 };
             worth.evict(data, &mut DiskShortage { bytes, files: 0 }, Urgency::Full)
         });
@@ -202,6 +208,7 @@ fn is_full(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
 
+/// Returns the directories of the running commands.
 fn reports(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     named(&data.join(REPORTS), |name| name.starts_with(REPORT_PREFIX))
 }

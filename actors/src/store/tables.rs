@@ -9,8 +9,8 @@
 //!
 //! * Every row of `meta` except [`CLOSED`] exists from the first commit on. If one is missing, the file is damaged.
 //! * The extent is written with every change of the log. So missing entries at the end are detected as damage too.
-//! * Entries up to the base do not count. The base moves immediately, and later commits remove these entries in parts,
-//!   so that no commit takes long.
+//! * The *base* is the entry before the start of the log. Entries up to the base do not count. The base moves
+//!   immediately, and later commits remove these entries in parts, so that no commit takes long.
 
 use std::path::Path;
 
@@ -114,9 +114,9 @@ impl<'a> TableReader<'a> {
         let snapshot = self.row::<Option<SnapshotRow>>(SNAPSHOT).ok().flatten();
         let snapshot = snapshot.map(|snapshot| (snapshot.meta.last.index, snapshot.meta.conf));
         let genesis = self.row::<Option<Genesis>>(GENESIS_ROW).ok().flatten();
-        let begun =
+        let first_conf =
             genesis.map(|genesis| (GENESIS.index, ConfState { voters: genesis.voters, ..ConfState::default() }));
-        let all = changed.take(1).chain(snapshot).chain(begun).filter(|(_, conf)| !conf.voters.is_empty());
+        let all = changed.take(1).chain(snapshot).chain(first_conf).filter(|(_, conf)| !conf.voters.is_empty());
         Ok(all.max_by_key(|(index, _)| *index).map(|(_, conf)| conf))
     }
 
@@ -149,14 +149,14 @@ impl TableWriter<'_> {
         self.put(HARD_STATE, &blank.hard_state)?;
         self.put(ROUND, &FIRST_ROUND)?;
         self.found_snapshots()?;
-        self.end(&mut self.log()?, Extent::default())
+        self.put_extent(&mut self.log()?, Extent::default())
     }
 
     /// Removes the whole log and marks the identity as retired, so that it never votes again.
     pub(super) fn retire(&self, extent: Extent) -> Result<(), StoreError> {
         let mut log = self.log()?;
         self.truncate(&mut log, Index(0))?;
-        self.end(&mut log, Extent { last: extent.base.index, ..extent })?;
+        self.put_extent(&mut log, Extent { last: extent.base.index, ..extent })?;
         self.put(RETIRED, &true)
     }
 
@@ -181,25 +181,21 @@ impl TableWriter<'_> {
         let mut log = self.log()?;
         let mut extent = before;
         for batch in batches {
-            extent = self.change_log_once(&mut log, batch, extent)?;
+            extent = self.apply_batch(&mut log, batch, extent)?;
         }
         if extent != before {
-            self.end(&mut log, extent)?;
+            self.put_extent(&mut log, extent)?;
         }
         Ok(extent)
     }
 
-    /// Removes a part of the entries up to the base, more than were `appended`. Returns true if none are left.
+    /// Removes some of the entries up to the base. The limit is greater than the number that this commit has
+    /// `appended`, so that the removal keeps up with the log. Returns true if none are left.
     pub(super) fn sweep_log(&self, base: LogId, appended: usize) -> Result<bool, StoreError> {
         self.sweep(&mut self.log()?, 0..=base.index.0, SWEEP_ROWS + 2 * appended)
     }
 
-    fn change_log_once(
-        &self,
-        log: &mut RowTable<'_, u64>,
-        batch: &Persist,
-        before: Extent,
-    ) -> Result<Extent, StoreError> {
+    fn apply_batch(&self, log: &mut RowTable<'_, u64>, batch: &Persist, before: Extent) -> Result<Extent, StoreError> {
         let mut extent = before;
         if batch.genesis.is_some() {
             self.truncate(log, Index(0))?;
@@ -276,7 +272,7 @@ impl TableWriter<'_> {
     }
 
     /// Writes the row with the extent.
-    fn end(&self, log: &mut RowTable<'_, u64>, extent: Extent) -> Result<(), StoreError> {
+    fn put_extent(&self, log: &mut RowTable<'_, u64>, extent: Extent) -> Result<(), StoreError> {
         let body = record::encode(&extent)?;
         record::put(log, END, &body).map_err(|error| self.engine(error))
     }

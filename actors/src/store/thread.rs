@@ -134,7 +134,8 @@ impl StoreHandle {
         self.shared.push(StoreJob::Version(version));
     }
 
-    /// Queues a chunk of a snapshot from another node. The response is [`ImageWorkDone::Staged`] with `turn`.
+    /// Queues a chunk of a snapshot from another node. `place` is the index of the chunk. The response is
+    /// [`ImageWorkDone::Staged`], which repeats the caller's number `turn`.
     pub fn stage(&self, turn: u64, last: LogId, place: u32, chunk: Bytes) {
         self.shared.push(StoreJob::Stage { turn, last, place, chunk });
     }
@@ -145,7 +146,7 @@ impl StoreHandle {
         self.shared.push(StoreJob::Read { to, last, place });
     }
 
-    /// Checks that the disk still responds. The receiver is notified when everything queued before is durable. If
+    /// Asks for a sign of life from the disk. The receiver is notified when everything queued before is durable. If
     /// nothing was queued, there is an empty commit. If the store has failed or was shut down, the receiver gets an
     /// error.
     #[must_use]
@@ -172,10 +173,22 @@ impl StoreHandle {
 enum StoreJob {
     Persist(Persist),
     Save(Saving),
-    Forget { last: LogId },
+    Forget {
+        last: LogId,
+    },
     Version(Version),
-    Stage { turn: u64, last: LogId, place: u32, chunk: Bytes },
-    Read { to: NodeId, last: LogId, place: u32 },
+    Stage {
+        turn: u64,
+        last: LogId,
+        place: u32,
+        chunk: Bytes,
+    },
+    Read {
+        to: NodeId,
+        last: LogId,
+        place: u32,
+    },
+    /// A request for a sign of life from the disk (see `StoreHandle::sign`).
     Sign(oneshot::Sender<()>),
 }
 
@@ -301,7 +314,7 @@ struct Worker {
 
 impl Worker {
     fn new(store: Box<dyn LogStore>) -> Self {
-        // A store that was just opened may have unneeded data of the last process. The first commit will tell.
+        // A store that was just opened may have unneeded data of the last process. The first commit reports that.
         Self { store, saving: VecDeque::new(), has_garbage: false, pause_until: Instant::now() }
     }
 
@@ -349,6 +362,8 @@ impl Worker {
         for job in jobs {
             match job {
                 StoreJob::Persist(batch) => {
+                    // The installed snapshot is newer than the node's own queued ones. They are dropped, and reported
+                    // as saved.
                     if batch.install.is_some() {
                         done.extend(
                             self.saving.drain(..).map(|saving| ImageWorkDone::Saved { last: saving.meta.last }),
@@ -377,10 +392,11 @@ impl Worker {
             changes.push(StoreChange::Batch(Persist::default()));
         }
         let begun = Instant::now();
-        let has_rested = begun >= self.pause_until;
-        for place in 0..CHUNKS_MAX {
+        let has_pause_ended = begun >= self.pause_until;
+        for chunks_added in 0..CHUNKS_MAX {
             let Some(saving) = self.saving.front_mut() else { break };
-            if !saving.is_late() && (place > 0 || !has_rested) {
+            // Usually a commit gets one chunk, and only after the pause. A snapshot that lags behind the log gets more.
+            if !saving.is_late() && (chunks_added > 0 || !has_pause_ended) {
                 break;
             }
             let change = saving.next();
@@ -390,10 +406,10 @@ impl Worker {
             }
             changes.push(change);
         }
-        if !changes.is_empty() || (has_rested && self.has_garbage) {
+        if !changes.is_empty() || (has_pause_ended && self.has_garbage) {
             self.commit(&changes, batches, timer)?;
         }
-        if has_rested && self.background_due_at().is_some() {
+        if has_pause_ended && self.background_due_at().is_some() {
             self.pause_until = Instant::now() + (begun.elapsed() * PAUSE_FACTOR).min(PAUSE_MAX);
         }
         if let Some(seq) = persisted {

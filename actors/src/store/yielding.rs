@@ -12,6 +12,7 @@ use super::spare::retry_after_eviction;
 #[derive(Debug)]
 pub(super) struct Yielding<F> {
     file: F,
+    /// The data directory, in which the spare files are.
     data: PathBuf,
 }
 

@@ -1,4 +1,7 @@
 //! The three classes into which the history sorts finished tasks, and the names of their files.
+//!
+//! The files of a class are called *segments*. Each finished task has a *serial number*, which grows in the order in
+//! which tasks finish.
 
 use protocol::state::TaskStage;
 use protocol::task_history::{HistorySearch, PastTask};
@@ -22,9 +25,11 @@ impl HistoryClass {
 
     /// Returns true if tasks of this class can meet the conditions.
     pub(super) fn may_match(self, search: &HistorySearch) -> bool {
-        let has = |stage: &TaskStage| stage.is_dead() == (self == Self::Dead);
+        // A run of a schedule can have any state. The other classes have no schedule, and only the states of their
+        // class.
+        let is_in_class = |stage: &TaskStage| stage.is_dead() == (self == Self::Dead);
         self == Self::Scheduled
-            || (search.schedule.is_none() && (search.stages.is_empty() || search.stages.iter().any(has)))
+            || (search.schedule.is_none() && (search.stages.is_empty() || search.stages.iter().any(is_in_class)))
     }
 
     pub(super) fn of(task: &PastTask) -> Self {

@@ -1,4 +1,7 @@
 //! File operations on the segments of one class of tasks, in the directory of the task history.
+//!
+//! A *segment* is one file. Its *head* (`Segment`) summarises it, and its name has the serial number after which it
+//! begins. An *excerpt* is a part of a segment that is stored as a segment of its own.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, ErrorKind};
@@ -43,7 +46,8 @@ impl ClassDirectory {
                 }
             }
         }
-        // A replica that is replaying its log has an earlier time than the files.
+        // A replica that is replaying its log has an earlier time than the files. So a rebuilt head gets the latest
+        // time at which any segment has received a record (`times.1`), if that is later.
         let now = segments.iter().map(|segment| segment.times.1).fold(now, Ord::max);
         for (path, after) in headless {
             segments.extend(self.rebuild(&path, after, now)?);

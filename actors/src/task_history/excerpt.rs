@@ -15,12 +15,15 @@ use super::segment::Segment;
 /// All tasks of one class that finished within a range of serial numbers. There may be none.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Excerpt {
+    /// The summary of the excerpt, with its range of serial numbers.
     pub(super) head: Segment,
+    /// The encoded tasks, each in a frame.
     pub(super) records: Bytes,
 }
 
 impl Excerpt {
     /// Creates an excerpt with the range and the age of the segment `like`, and with the tasks that are not erased.
+    /// `bodies` are the encoded tasks, without their frames.
     pub(super) fn new<'a>(like: Segment, bodies: impl IntoIterator<Item = &'a [u8]>, erased: &TaskSet) -> Self {
         let (mut head, mut records) = (Segment { len: 0, ..like }, Vec::new());
         for task in frames::tasks(bodies).filter(|task| !erased.contains(task.id)) {
@@ -36,6 +39,7 @@ impl Excerpt {
         let up_to = |mark: Mark| bodies.partition_point(|body| mark_of(body).serial <= mark.serial);
         let mut bodies = bodies.get(up_to(head.after)..up_to(head.last)).unwrap_or_default();
         let mut len = 0;
+        // Adds up the sizes from the newest task backwards, and finds the first task that does not fit any more.
         let excess = bodies.iter().rposition(|body| {
             let is_newest = len == 0;
             len += frames::len(&[*body]);
@@ -54,6 +58,8 @@ impl Excerpt {
         let (mut head, mut bodies, mut end) = (Segment { last: segment.after, ..segment }, Vec::<&[u8]>::new(), 0);
         let mut excerpts = Vec::new();
         for chain in segment.chains(records) {
+            // A chain is a run of intact records. If bytes and serial numbers are missing before it, there is damage:
+            // the current excerpt ends, and a new one begins.
             if chain.place.start > end && chain.after.serial > head.last.serial {
                 excerpts.push(Self::new(head, bodies.drain(..), erased));
                 head = behind_damage(chain.after);
@@ -61,6 +67,7 @@ impl Excerpt {
             (head.last, end) = (chain.last, chain.place.end);
             bodies.extend(chain.bodies);
         }
+        // Damage at the end of the segment is followed by an excerpt with an empty range.
         if segment.len > end as u64 && segment.last.serial > head.last.serial {
             excerpts.push(Self::new(head, bodies.drain(..), erased));
             head = behind_damage(segment.last);

@@ -26,9 +26,9 @@ pub enum HistoryReply {
     Missing(Option<GapCause>),
     /// The result of the search.
     Page(Box<HistoryPage>),
-    /// The caller has no task that the node lacks.
+    /// The node has finished filling its gaps: the caller has no task that the node lacks.
     Filled,
-    /// The node continues when the request is repeated.
+    /// The node is still filling its gaps, and continues when the caller repeats `Fill`.
     Filling,
     /// The node cannot use its history, for this reason.
     Failed(String),
@@ -39,7 +39,9 @@ pub enum HistoryReply {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Wanted {
     pub(super) class: HistoryClass,
+    /// The position just before the first missing task, in the sequence of all finished tasks.
     pub(super) after: Mark,
+    /// The position of the last missing task.
     pub(super) last: Mark,
     /// The maximum length of the records in one reply, in bytes.
     pub(super) bytes: u64,

@@ -37,6 +37,7 @@ pub(super) struct FeedBatch {
     /// dropped, too.
     dropped: Option<Mark>,
     pub(super) position: ReplicaPosition,
+    /// True if the thread ends after this batch.
     pub(super) is_last: bool,
     /// The memory that the news take, in bytes.
     bytes: usize,
@@ -46,7 +47,8 @@ pub(super) struct FeedBatch {
 /// An order: a function of the node that works on the files.
 pub(super) type HistoryJob = Box<dyn FnOnce(&mut HistoryStore) + Send>;
 
-/// The function that adds the tasks of other nodes to a page, before the requesting process gets it.
+/// The function that fills the gaps in a page of search results with the tasks of other nodes, before the requesting
+/// process gets it.
 pub(super) type PageCompleter =
     Box<dyn Fn(NodeId, HistorySearch, HistoryPage) -> Pin<Box<dyn Future<Output = HistoryPage> + Send>> + Send + Sync>;
 
@@ -55,6 +57,7 @@ pub(super) type PageCompleter =
 pub(super) struct ReplicaPosition {
     pub(super) cluster: ClusterId,
     pub(super) time: ClusterTime,
+    /// The last finished task, by its serial number and date.
     pub(super) mark: Mark,
 }
 

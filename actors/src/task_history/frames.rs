@@ -1,5 +1,8 @@
 //! Frames, the format of the records in the task history: each value has a length and a checksum. This module also
 //! finds the intact frames in a damaged file.
+//!
+//! The *body* of a frame is its encoded value. Each finished task has a *serial number*, and a `Mark` is such a number
+//! with a date.
 
 use std::ops::Range;
 
@@ -78,6 +81,7 @@ pub(super) fn chains(records: &[u8], mut after: u64, last: u64) -> Vec<Chain<'_>
     found
 }
 
+/// Returns the chain that begins at the byte `start`, if an intact task with a fitting serial number begins there.
 fn chain_at(records: &[u8], start: usize, mut after: u64, last: u64) -> Option<Chain<'_>> {
     let rising = bodies(&records[start..]).map_while(|body| {
         let task = decode::<PastTask>(body).filter(|task| after < task.serial && task.serial <= last)?;

@@ -58,7 +58,8 @@ impl HistoryHandle {
     pub async fn fill(&self, wanted: Wanted, reply: HistoryReply) -> Result<(), String> {
         let data = self.data.clone();
         self.order(move |store| {
-            // With this margin, the new file is not evicted immediately from a nearly full disk.
+            // Requires free space for a whole segment, so that the new file is not evicted immediately from a nearly
+            // full disk. Only the least valuable files are evicted for it.
             if matches!(reply, HistoryReply::Excerpt(_)) && !spare::make_room(&data, SEGMENT_MAX, Worth::SpareOutput) {
                 return Err(io::ErrorKind::StorageFull.into());
             }
@@ -88,7 +89,8 @@ impl HistoryHandle {
         self.feed.complete_with(completion);
     }
 
-    /// Sets the erased tasks and the cluster time, and returns when no file contains these tasks.
+    /// Carries out the cluster's erasures: removes the `erased` tasks from all files, and returns when that is done.
+    /// Also advances the history's clock to the cluster time `now`.
     pub async fn obey(&self, erased: TaskSet, now: ClusterTime) -> Result<(), String> {
         let begin = move |store: &mut HistoryStore| {
             store.set_time(now);

@@ -13,6 +13,8 @@ pub fn merge(search: &HistorySearch, page: &mut HistoryPage, other: HistoryPage)
     page.tasks.extend(other.tasks);
     page.tasks.order_by_key(|task| Reverse(task.serial));
     page.tasks.dedup_by_key(|task| task.serial);
+    // The merged page is complete only down to `floor`: the highest serial number at which either page ends, or at
+    // which the merged page is full. The next page continues from there. Serial numbers begin at one.
     let full_at = page.tasks.get(limit_of(search) - 1).map(|task| task.serial);
     let floor = page.next.max(other.next).max(full_at);
     page.tasks.retain(|task| Some(task.serial) >= floor);
@@ -27,7 +29,8 @@ pub fn merge(search: &HistorySearch, page: &mut HistoryPage, other: HistoryPage)
     }
 }
 
-/// Returns the period that is in both gaps.
+/// Returns the period that is in both gaps. If one gap has no known end, it may cover any period, so the other one is
+/// returned.
 fn shared(own: HistoryGap, other: HistoryGap) -> Option<HistoryGap> {
     let (Some(own_end), Some(other_end)) = (end_of(own), end_of(other)) else {
         return Some(if end_of(other).is_some() { other } else { own });

@@ -36,20 +36,21 @@ impl<'a> Scan<'a> {
 
     /// Adds the tasks and gaps of a series.
     pub(super) fn visit(&mut self, series: &Series) {
-        let (enough, gaps_before, mut read) = (self.tasks.len() + self.limit, self.gaps.len(), 0);
+        // Each series may add a whole page of tasks. `into_page` keeps the newest ones of all series.
+        let (enough, gaps_before, mut bytes_read) = (self.tasks.len() + self.limit, self.gaps.len(), 0);
         for (segment, gap) in series.backwards() {
             if segment.last.serial < self.floor {
                 return;
             }
             if segment.may_match(self.search) {
-                read += segment.space();
+                bytes_read += segment.space();
                 if let Err(cause) = self.read(series, segment, enough) {
                     self.note(Gap { cause, after: segment.after, last: segment.last });
                     self.damaged.push((series.class, *segment));
                 }
             }
             self.note(gap);
-            if read >= READ_MAX || self.gaps.len() >= gaps_before + GAPS_MAX {
+            if bytes_read >= READ_MAX || self.gaps.len() >= gaps_before + GAPS_MAX {
                 self.floor = self.floor.max(gap.after.serial + 1);
                 return;
             }
@@ -75,16 +76,18 @@ impl<'a> Scan<'a> {
             Some(bodies) => (bodies, Ok(())),
             None => (segment.chains(&records).into_iter().flat_map(|it| it.bodies).collect(), Err(GapCause::Damage)),
         };
-        let is_due = |body: &&[u8]| {
+        // A later page continues below the serial number `search.before`.
+        let is_before_cursor = |body: &&[u8]| {
             let task = frames::decode::<PastTask>(body);
             self.search.before.zip(task).is_none_or(|(before, task)| task.serial < before)
         };
-        for body in bodies[..bodies.partition_point(is_due)].iter().rev() {
+        for body in bodies[..bodies.partition_point(is_before_cursor)].iter().rev() {
             let task: PastTask = frames::decode(body).ok_or(GapCause::Damage)?;
             if task.serial < self.floor {
                 break;
             }
             if self.search.accepts(&task) {
+                // This task reaches the limit. Raising the floor ends the loop at the next task.
                 if self.tasks.len() + 1 == enough {
                     self.floor = task.serial;
                 }
@@ -96,9 +99,10 @@ impl<'a> Scan<'a> {
 
     /// Adds a gap, unless it is empty or outside the search.
     fn note(&mut self, gap @ Gap { after, last, .. }: Gap) {
-        let is_due = after.serial < last.serial && self.search.before.is_none_or(|before| after.serial + 1 < before);
+        let is_relevant =
+            after.serial < last.serial && self.search.before.is_none_or(|before| after.serial + 1 < before);
         // If the wall clock was set back within the gap, its tasks may have any date.
-        if is_due && (after.date > last.date || self.search.overlaps(after.date, last.date)) {
+        if is_relevant && (after.date > last.date || self.search.overlaps(after.date, last.date)) {
             self.gaps.push(gap);
         }
     }

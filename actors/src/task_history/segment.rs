@@ -65,6 +65,8 @@ impl Segment {
         for task in frames::tasks(chains.iter().flat_map(|chain| chain.bodies.iter().copied())) {
             head.add(&task, now, &mut Vec::new());
         }
+        // The number in the file's name is valid only if the first record is intact. Otherwise the segment begins at
+        // its first intact task.
         let after = if first.place.start == 0 { Mark { serial: after, ..first.after } } else { first.after };
         Ok(Some(Self { after, last: last.last, len: last.place.end as u64, ..head }))
     }
@@ -76,13 +78,13 @@ impl Segment {
         Ok(bytes)
     }
 
-    /// Writes the last of its records, and then the head.
+    /// Writes `records`, which are the end of the segment's records and are counted in `len`, and then the head.
     pub(super) fn write(&self, file: &File, records: &[u8]) -> io::Result<()> {
         file.write_all_at(records, HEAD_BYTES + self.len - records.len() as u64)?;
         let mut head = Vec::new();
         frames::append(self, &mut head);
         file.write_all_at(&head, 0)?;
-        // An erasure would overlook the uncounted records of a killed process.
+        // Cuts off records that a killed process has written and not counted. An erasure would overlook them.
         file.set_len(HEAD_BYTES + self.len)
     }
 
@@ -100,7 +102,7 @@ impl Segment {
         if self.len == 0 { Self { times: (now, now), ..self } } else { self }
     }
 
-    /// Returns the head for these records, up to the last intact one.
+    /// Returns this head, shortened to end with the last intact one of these records.
     pub(super) fn repaired(self, records: &[u8]) -> Self {
         if self.whole(records).is_some() {
             return self;

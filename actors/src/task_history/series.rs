@@ -34,8 +34,9 @@ pub(super) struct Series {
     pub(super) open: Segment,
     /// The last task that this process has removed because of the limits of age or size. No gap before it is filled.
     pub(super) floor: Mark,
-    /// The part of the open segment that is in its file, and the records after that part.
+    /// The head of the open segment as it is in its file, or `None` if there is no file yet.
     stored: Option<Segment>,
+    /// The records of the open segment that are not in its file yet.
     unwritten: Vec<u8>,
     directory: ClassDirectory,
     cluster: ClusterId,
@@ -68,7 +69,8 @@ impl Series {
         if self.open.cluster == ClusterId::NONE {
             self.open.cluster = cluster;
         }
-        // A recovery continues with greater numbers. Any other cluster uses the same numbers for other tasks.
+        // A recovered cluster has a new id, but continues with greater serial numbers, so the files stay. Any other
+        // cluster uses the same numbers for other tasks.
         if self.open.cluster != cluster && self.open.last.serial >= mark.serial {
             self.segments().try_for_each(|segment| self.directory.remove(segment))?;
             (self.closed, self.floor, self.stored, self.unwritten) = Default::default();
@@ -84,6 +86,7 @@ impl Series {
         if task.serial <= self.open.last.serial {
             return;
         }
+        // Leaves a gap if tasks are missing before this one.
         self.skip(Mark { serial: task.serial - 1, date: task.ended }, GapCause::Disk, now);
         self.open.last = task.into();
         if HistoryClass::of(task) == self.class && !erased.contains(task.id) {
@@ -115,6 +118,7 @@ impl Series {
         if self.stored == Some(self.open) || self.open.last.serial == 0 {
             return Ok(());
         }
+        // The file was evicted or removed. A new file gets only the unwritten records, after a gap.
         if let Some(lost) = self.stored.take_if(|stored| self.directory.lacks(stored)) {
             (self.open.after, self.open.cause) = (lost.last, GapCause::Removed);
             self.open.len -= lost.len;
@@ -220,6 +224,7 @@ impl Series {
         self.segments().rev().zip(earlier).map(|(segment, earlier)| {
             let (after, cause) = match (earlier, segment.cause) {
                 (Some(earlier), cause) => (earlier.last, cause),
+                // Before the oldest segment, any other cause is outdated: the older segments were removed.
                 (None, cause @ (GapCause::Earlier | GapCause::Disk)) => (Mark::default(), cause),
                 (None, _) => (Mark::default(), GapCause::Removed),
             };
@@ -244,7 +249,8 @@ impl Series {
             return segment.read_records(&path);
         }
         let mut records = self.stored.map_or(Ok(Vec::new()), |stored| stored.read_records(&path))?;
-        // A file that was cut between two frames must not look continuous.
+        // A truncated file is padded with zeros, which count as damage. Otherwise the unwritten records could follow
+        // the cut directly, and hide the loss.
         records.resize(segment.len as usize - self.unwritten.len(), 0);
         records.extend_from_slice(&self.unwritten);
         Ok(records)
@@ -255,6 +261,7 @@ impl Series {
         self.segments().map(Segment::space).sum()
     }
 
+    /// Closes the open segment, and opens a new one after this mark. `cause` explains the gap between them, if any.
     fn begin(&mut self, after: Mark, cause: GapCause, now: ClusterTime) {
         self.open = self.open.closed_at(now);
         // If the error lasts, the next flush reports it.
@@ -272,6 +279,7 @@ impl Series {
         }
     }
 
+    /// Forgets a segment whose file is gone. The open one is replaced by an empty segment at its end.
     fn forget(&mut self, segment: Segment) {
         self.closed.retain(|closed| *closed != segment);
         if segment == self.open {

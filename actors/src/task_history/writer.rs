@@ -1,5 +1,8 @@
 //! The main loop of the task history's thread. It takes batches from the feed, passes their finished tasks, searches
 //! and orders to the store, sends the responses, and reports failures.
+//!
+//! The replica's *news* are finished tasks, gaps and searches. An *order* is a function that the node runs on the
+//! store.
 
 use std::io;
 use std::path::PathBuf;
@@ -70,7 +73,8 @@ impl HistoryWriter {
         }
         // Frees the memory first: the news contain whole inputs and outputs, and a search or an order may take long.
         drop(news);
-        // The news of earlier batches are lost if the store could not be opened.
+        // Records a gap if the store is still behind the replica. That happens if it could not be opened for earlier
+        // batches, whose news are then lost.
         store.skip(position.mark, GapCause::Disk);
         let result = store.trim().and(store.flush());
         questions.iter().for_each(|question| self.answer(question, store.search(&question.search)));

@@ -30,11 +30,13 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
         match listener.accept().await {
             Ok((stream, from)) => {
                 let ip = from.ip().to_canonical();
+                // A target is an address that this process dials. Callers from such a machine have priority.
                 let is_target = shared.targets.lock().keys().any(|target| target.ip() == ip);
                 let spawn = |turn| {
                     let greeting = greet(shared.clone(), stream, from, turn);
                     tokio::spawn(shared.stop.clone().run_until_cancelled_owned(greeting)).abort_handle()
                 };
+                // `add` returns true if it has aborted a pending connection, because there are too many.
                 if handshakes.add(ip, is_target, spawn) {
                     shared.table.common.counters.count(Dropped::Stranger);
                     // The aborted task closes its socket only when it runs.
@@ -50,7 +52,8 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-/// Exchanges hellos. If both sides want a link, it gets a task of its own.
+/// Serves one accepted connection. If both sides want a link, the link gets an async task of its own. A connection
+/// whose hello is invalid or late is counted as a stranger.
 async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: HandshakeTurn) {
     let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from, turn)).await {
         Ok(Ok(Some((stream, ours, theirs)))) => {
@@ -91,8 +94,9 @@ async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr, fir
     Ok(true)
 }
 
-/// Serves a new connection. Its first four bytes tell whether it carries a request, another protocol or a hello. For a
-/// hello, returns the stream, our hello and the peer's hello if both sides want a link.
+/// Serves a new connection. Its first four bytes tell whether it carries a request for credentials, files or outputs,
+/// another protocol, or a hello. For a hello, returns the stream, our hello and the peer's hello if both sides want a
+/// link.
 async fn exchange(
     shared: &Shared,
     mut stream: TcpStream,
@@ -132,9 +136,10 @@ async fn exchange(
     if refusal.is_none() {
         refusal = shared.refuse_copy(&theirs, from).await;
     }
-    let is_possible = refusal.is_none() && theirs.node != ours.node;
+    let may_link = refusal.is_none() && theirs.node != ours.node;
     hello::write(&mut stream, &Answer { hello: ours.clone(), refusal }).await?;
-    if !is_possible || ours.role == LinkRole::Client {
+    // A process that has dialled itself gets the response, but no link.
+    if !may_link || ours.role == LinkRole::Client {
         return Ok(None);
     }
     let decision: Decision = hello::read(&mut stream).await?;

@@ -3,7 +3,7 @@
 //! A session mirrors every actor that its peer announces, and adds the mirrors to the process groups of this process.
 //! Nodes up to release 0.9.0 announce all actors of their application, in one frame of any size. So the filter reads
 //! the beginning of each frame and skips all announcements. From the groups of the peer's gateway, it takes the
-//! gateway's id and its abilities.
+//! gateway's id and the kinds of message that it can read (see `gateway.rs`).
 //!
 //! A frame of ractor_cluster is its length in eight bytes, followed by a message in Protocol Buffers.
 //!
@@ -52,6 +52,7 @@ impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
     /// Returns the length that the head must have before the frame can be classified.
     fn head_len(&self) -> usize {
         let Some((length, message)) = self.head.split_first_chunk() else { return LENGTH };
+        // The first byte shows whether this is a control message. Only those can be announcements.
         let needed = if message.first() == Some(&key(CONTROL)) { HEAD_MAX } else { 1 };
         LENGTH + at_most(needed, u64::from_be_bytes(*length))
     }
@@ -72,6 +73,8 @@ impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
             return AnnouncementStage::Skip { rest };
         }
         self.has_found_gateway = true;
+        // The gateway has joined the group with its own name. This frame is replaced by one that announces only the
+        // actor, so the session creates a mirror but adds it to no group.
         self.head = frame(&field(CONTROL, &field(SPAWN, &field(SPAWNED_ACTOR, actor))));
         AnnouncementStage::Pass { from: 0, rest }
     }
@@ -138,6 +141,7 @@ fn first_member(join: &[u8]) -> Option<(&[u8], &[u8])> {
 /// Returns all that follows the key and the length of the first field, if that field has this number.
 fn content(number: u8, message: &[u8]) -> Option<&[u8]> {
     let rest = message.strip_prefix(&[key(number)])?;
+    // The length is a varint, whose last byte is the only one without the high bit.
     let last_of_length = rest.iter().position(|byte| *byte < 0x80)?;
     Some(&rest[last_of_length + 1..])
 }

@@ -49,19 +49,20 @@ pub async fn find_original(
     known: impl IntoIterator<Item = SocketAddr>,
 ) -> Option<SocketAddr> {
     let cookie = cookie(&identity.cluster_name, secret);
-    let mut questions = JoinSet::new();
+    let mut probes = JoinSet::new();
     for addr in known.into_iter().filter(|addr| *addr != listen).take(PROBES_MAX) {
         let (hello, tls) = (Hello::new(identity, listen, 0, &cookie), tls.cloned());
-        questions.spawn(async move { (addr, ask(addr, tls.as_deref(), &hello).await) });
+        probes.spawn(async move { (addr, ask(addr, tls.as_deref(), &hello).await) });
     }
-    while let Some(answered) = questions.join_next().await {
+    while let Some(answered) = probes.join_next().await {
         let Ok((addr, ProbeResult::Process(answer))) = answered else { continue };
         // Only a worker's statement about itself is trusted. Otherwise, it could keep other nodes from starting.
-        let is_gossip = answer.hello.role == LinkRole::Worker && answer.hello.node != identity.node;
-        if answer.hello.cluster_name != identity.cluster_name || is_gossip {
+        let is_hearsay_of_worker = answer.hello.role == LinkRole::Worker && answer.hello.node != identity.node;
+        if answer.hello.cluster_name != identity.cluster_name || is_hearsay_of_worker {
             continue;
         }
-        // This process may have reached itself, at an address that is not the one it advertises.
+        // The same node with another incarnation is the original. With the same incarnation, this process has reached
+        // itself, at an address that is not the one it advertises.
         if answer.hello.node == identity.node && answer.hello.incarnation != identity.incarnation {
             return Some(addr);
         }
@@ -84,16 +85,18 @@ impl Shared {
         {
             return None;
         }
-        let is_alive = match self.find(old.addr).await {
+        let is_alive = match self.probe_address(old.addr).await {
             ProbeResult::Process(answer) => is_incarnation(&answer.hello, old.node, old.incarnation),
             ProbeResult::NoListener => false,
+            // The probe was inconclusive, so recent data on the existing link decides.
             ProbeResult::Unknown => !link.is_closed() && link.silent_for() < TIMEOUT,
         };
         is_alive.then_some(Refusal::RunsElsewhere { node: old.node, at: old.addr })
     }
 
-    /// Returns the reason why another process with the identity of this node, found at `addr`, gets no link. The later
-    /// process is the copy, unless other nodes have links to it: then they have given up the earlier one.
+    /// Returns the refusal for the case that this process has found another process with its own identity at `addr`. If
+    /// the other process is older and this one has no link to any node, this one is the copy, and `RunsElsewhere` makes
+    /// it stop. If this one has links, the other nodes have given up the older process, so this one continues.
     pub(super) fn refuse_double(&self, theirs: &Hello, addr: SocketAddr) -> Refusal {
         let us = &self.table.identity;
         let is_linked = self.table.peers().iter().any(|peer| peer.role == LinkRole::Node);
@@ -103,7 +106,7 @@ impl Shared {
         Refusal::OldIncarnation { newer: theirs.incarnation.max(us.incarnation) }
     }
 
-    async fn find(&self, addr: SocketAddr) -> ProbeResult {
+    async fn probe_address(&self, addr: SocketAddr) -> ProbeResult {
         if !self.may_dial(addr) {
             return ProbeResult::Unknown;
         }

@@ -5,6 +5,9 @@
 //! A client and a node without the log dial all their targets without this wait. If both nodes dial at the same time,
 //! the hello decides which link stays.
 //!
+//! A *target* is an address to which this process wants a link. The connector sets the targets, and names the node that
+//! it expects at each one, if it knows that node.
+//!
 //! # Invariants
 //!
 //! * There is one task per target address. It dials only while the node there has no link, or a stalled one.
@@ -76,8 +79,9 @@ enum DialAction {
     Gone,
 }
 
-/// Keeps a link to the node at `addr` while this is a target and `dialler` is in charge of it.
-pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
+/// Keeps a link to the node at `addr` as long as this address is a target. `dialler_id` is the random id of this async
+/// task. If the address is removed and added again, a task with another id takes over, and this one stops.
+pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler_id: u64) {
     let mut changes = shared.changes.subscribe();
     let mut attempt = 0;
     let mut dialled = Instant::now();
@@ -86,7 +90,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     let mut closed_since: Option<Instant> = None;
     loop {
         changes.mark_unchanged();
-        match next_action(&shared, addr, dialler) {
+        match next_action(&shared, addr, dialler_id) {
             DialAction::Gone => return,
             DialAction::Rest => {
                 shared.note_dial(addr, None);
@@ -94,20 +98,20 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                     return;
                 }
             }
-            DialAction::Dial(handicap) => {
+            DialAction::Dial(head_start) => {
                 // Dial again immediately after a long link, and almost immediately after a short one. If the last dial
                 // led to no link, the pause grows.
                 if dialled.elapsed() > BACKOFF_RESET {
                     attempt = 0;
-                } else if shared.worked(addr) {
+                } else if shared.take_was_up(addr) {
                     attempt = attempt.min(1);
                 }
                 let pause = if is_foreign { FOREIGN_PAUSE } else { pause(attempt) };
                 let pause = if is_busy && shared.lacks_log() { pause * BUSY_FACTOR } else { pause };
                 let pause = closed_since.map_or(pause, |since| pause.min(CLOSED_PAUSE + since.elapsed() / 8));
-                wait(&shared, addr, handicap + pause, &mut changes).await;
+                wait(&shared, addr, head_start + pause, &mut changes).await;
                 // The other node may have dialled meanwhile.
-                if matches!(next_action(&shared, addr, dialler), DialAction::Dial(_)) {
+                if matches!(next_action(&shared, addr, dialler_id), DialAction::Dial(_)) {
                     let outcome = dial(&shared, addr).await;
                     shared.note_dial(addr, outcome.fault());
                     attempt += 1;
@@ -116,7 +120,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
                     is_busy = matches!(outcome, DialOutcome::Busy);
                     closed_since = matches!(outcome, DialOutcome::Closed(_)).then(|| closed_since.unwrap_or(dialled));
                     if let DialOutcome::Settled(node) = outcome {
-                        shared.identified(addr, node);
+                        shared.report_identified(addr, node);
                     }
                 }
             }
@@ -124,17 +128,18 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler: u64) {
     }
 }
 
-fn next_action(shared: &Shared, addr: SocketAddr, dialler: u64) -> DialAction {
+fn next_action(shared: &Shared, addr: SocketAddr, dialler_id: u64) -> DialAction {
     let (expected, found) = match shared.targets.lock().get(&addr) {
-        Some(target) if target.dialler == dialler => (target.expected, target.found),
+        Some(target) if target.dialler == dialler_id => (target.expected, target.found),
         _ => return DialAction::Gone,
     };
-    if shared.refuse_outside(addr) {
+    if shared.refuse_unencrypted(addr) {
         return DialAction::Rest;
     }
     let us = &shared.table.identity;
     match expected.or(found) {
-        // The other node may have nothing to send, and would then not notice the stall.
+        // A stalled link is replaced without waiting for the other node to dial. That node may have nothing to send,
+        // and would then not notice the stall.
         Some(node) if shared.table.link(node).is_some_and(|link| link.is_stalled()) => DialAction::Dial(Duration::ZERO),
         Some(node) if node == us.node || shared.table.link(node).is_some() => DialAction::Rest,
         Some(node) if expected.is_some() && us.role == LinkRole::Node && us.node < node && !shared.lacks_log() => {
@@ -200,7 +205,7 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
         shared.refused(addr, shared.refuse_double(&theirs, addr));
         return DialOutcome::INVALID;
     }
-    // Our reason describes the other side. The reason in its response describes us, so it comes second.
+    // A refusal is worded from the view of the side that found it. So our own is preferred to the one in the response.
     let why = ours.refusal(&theirs, &shared.cookie).or_else(|| shared.refuse_role(&theirs)).or(answer.refusal);
     let why = why.or_else(|| other_node(shared, addr, theirs.node));
     if let Some(why) = why {
@@ -224,7 +229,8 @@ async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, 
         return DialOutcome::INVALID;
     }
     if let Some(stalled) = old {
-        // If the very first connection has worked, the path was never down.
+        // If the very first new connection has worked, the network was never down. So only the old connection was
+        // dropped, for example by a firewall, and that is reported to the operator.
         let is_first = shared.targets.lock().get(&addr).is_some_and(|target| target.fault.is_none());
         if is_first && started.elapsed() < NEXT_TRY {
             shared.failures.lock().note_dropped(stalled.peer, std::time::Instant::now());
@@ -257,21 +263,22 @@ async fn exchange_hellos(shared: &Shared, stream: TcpStream, ours: &Hello) -> io
     Ok((stream, answer))
 }
 
+/// Returns a refusal if another node was expected at this address than the one that has answered.
 fn other_node(shared: &Shared, addr: SocketAddr, found: NodeId) -> Option<Refusal> {
     let expected = shared.targets.lock().get(&addr)?.expected;
     expected.filter(|expected| *expected != found).map(|expected| Refusal::OtherNode { expected, found })
 }
 
 impl Shared {
-    /// Notes that a link to `node` was up.
+    /// Sets `was_up` for each target of `node`, so that its dialler connects again without a long pause.
     pub(super) fn has_worked(&self, node: NodeId) {
         for target in self.targets.lock().values_mut().filter(|target| target.expected.or(target.found) == Some(node)) {
             target.was_up = true;
         }
     }
 
-    /// Returns true if a link to the node at `addr` was up since the last dial.
-    fn worked(&self, addr: SocketAddr) -> bool {
+    /// Returns true if a link to the node at `addr` was up since the last dial, and clears that flag.
+    fn take_was_up(&self, addr: SocketAddr) -> bool {
         self.targets.lock().get_mut(&addr).is_some_and(|target| std::mem::take(&mut target.was_up))
     }
 
@@ -283,7 +290,7 @@ impl Shared {
     }
 
     /// Reports the node at an address, if it is new.
-    fn identified(&self, addr: SocketAddr, node: NodeId) {
+    fn report_identified(&self, addr: SocketAddr, node: NodeId) {
         let event = LinkEvent::Identified { addr, node };
         if let Some(target) = self.targets.lock().get_mut(&addr) {
             target.found = Some(node);
@@ -309,7 +316,7 @@ impl Shared {
     }
 
     /// Returns true if connections to this address are not allowed, because they are not encrypted, and reports it.
-    fn refuse_outside(&self, addr: SocketAddr) -> bool {
+    fn refuse_unencrypted(&self, addr: SocketAddr) -> bool {
         if self.may_dial(addr) {
             return false;
         }

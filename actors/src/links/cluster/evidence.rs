@@ -32,7 +32,8 @@ pub(super) enum DialEvidence {
     Otherwise,
 }
 
-/// Peers whose side closed the link and for which no evidence was reported yet.
+/// Peers whose side closed the link and for which no evidence was reported yet. They are unrelated to the suspicions of
+/// gossip.
 #[derive(Default)]
 pub(super) struct Suspects(BTreeMap<NodeId, Peer>);
 
@@ -102,6 +103,7 @@ pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
     });
 }
 
+/// Reports the evidence, unless it was reported already or the peer has a link again.
 fn conclude(shared: &Shared, peer: Peer) {
     if shared.suspects.lock().remove(peer) && shared.table.link(peer.node).is_none() {
         let Peer { node, incarnation, .. } = peer;

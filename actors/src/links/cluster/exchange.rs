@@ -73,15 +73,18 @@ pub(super) struct Exchanges {
     pub logs: Exchange<(OutputQuestion, LogView)>,
     pub stored: Exchange<(NodeId, StoredQuestion)>,
     pub files: Exchange<FileQuestion>,
-    /// The other node closes connections if too many from one address are in their handshake.
+    /// Limits the connections that this process opens concurrently, because the other node closes connections if too
+    /// many from one address are in their handshake.
     handshakes: Semaphore,
     long_requests: Arc<Semaphore>,
 }
 
 /// The sending and the serving side of one type of request.
 pub(super) struct Exchange<R: Request> {
+    /// Idle connections to other nodes, for reuse.
     pool: Pool,
     handler: OnceLock<Handler<R>>,
+    /// One permit for each connection that this process may serve.
     connections: Arc<Semaphore>,
 }
 
@@ -94,17 +97,17 @@ pub(super) struct Connection {
     pub magic: [u8; 4],
     pub caller: FileCaller,
     long_requests: Arc<Semaphore>,
-    /// The permit of the current request, if that is a long one.
+    /// The memory permit of the current request, if it has a large body (see `reserve_memory`).
     permit: Option<OwnedSemaphorePermit>,
 }
 
 impl Default for Exchanges {
     fn default() -> Self {
         let permits = |count| Arc::new(Semaphore::new(count));
-        let readers = permits(CONNECTIONS_MAX);
+        let output_connections = permits(CONNECTIONS_MAX);
         Self {
-            logs: Exchange::new(readers.clone()),
-            stored: Exchange::new(readers),
+            logs: Exchange::new(output_connections.clone()),
+            stored: Exchange::new(output_connections),
             files: Exchange::new(permits(CONNECTIONS_MAX)),
             handshakes: Semaphore::new(HANDSHAKES_MAX),
             long_requests: permits(LONG_REQUESTS_MAX),
@@ -155,7 +158,8 @@ impl<R: Request> Exchange<R> {
         Ok(response)
     }
 
-    /// Greets a caller. Its requests get a task of their own, because they may take longer than a hello.
+    /// Exchanges hellos with a caller. Its requests are then served in an async task of their own, because they may
+    /// take longer than the deadline of a hello.
     pub(super) async fn accept(&self, shared: &Shared, stream: TcpStream) -> io::Result<()> {
         let Some(connection) = greet(shared, stream, R::callers(shared.table.identity.role)).await? else {
             return Ok(());
@@ -248,7 +252,7 @@ const CONNECTIONS_MAX: usize = 1_024;
 /// Maximum number of connections that this process opens at the same time.
 const HANDSHAKES_MAX: usize = 4;
 
-/// Maximum number of long requests in memory.
+/// Maximum number of long requests in memory. A long request is one with a large body, such as a part of a file.
 pub(super) const LONG_REQUESTS_MAX: usize = 32;
 
 /// Time for which a long request waits for memory. The rest of the caller's time is for the response.

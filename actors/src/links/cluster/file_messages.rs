@@ -21,7 +21,7 @@ pub enum FileQuestion {
         file: FileRef,
         /// The time since the file was written.
         age: Duration,
-        /// The purpose of the copy.
+        /// The purpose of the copy: both nodes keep the file, or the sender hands it over because it leaves.
         intent: Intent,
         /// The position of the part, in bytes.
         offset: u64,

@@ -2,10 +2,11 @@
 //!
 //! # Invariants
 //!
-//! * Members may ask any node. Clients get no connection.
+//! * Members, the nodes that have the secret, may ask any node. Clients get no connection.
 //! * A worker that has joined with a token needs the same admission as for a link. It only sends files, asks if
 //!   they have arrived, and reads the uploads that commands receive.
-//! * A node holds at most [`LONG_REQUESTS_MAX`](super::exchange::LONG_REQUESTS_MAX) long requests in memory.
+//! * A node holds at most [`LONG_REQUESTS_MAX`](super::exchange::LONG_REQUESTS_MAX) long requests in memory. These are
+//!   the requests of more than `SHORT_MAX` bytes.
 
 use std::io;
 use std::net::SocketAddr;
@@ -56,7 +57,8 @@ impl Request for FileQuestion {
     }
 
     async fn read(connection: &mut Connection) -> io::Result<Result<Self, FileAnswer>> {
-        // An idle connection is closed early, because thousands of workers may need one.
+        // An idle connection is closed after `TIMEOUT`, because a node serves a limited number of connections, and
+        // thousands of workers may need one.
         let length = timeout(TIMEOUT, connection.stream.read_length(MESSAGE_MAX)).await??;
         if length > SHORT_MAX && !connection.reserve_memory().await {
             connection.stream.skip(length).await?;

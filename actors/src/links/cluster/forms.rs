@@ -1,4 +1,7 @@
 //! Golden bytes of the links: the hello, the envelopes, and the values that both sides compute.
+//!
+//! A *form* is the encoding of a type or value. The test compares each form with the bytes recorded in `forms.txt`, so
+//! that a change that nodes of earlier releases could not read is noticed.
 
 use std::net::Ipv4Addr;
 

@@ -38,10 +38,11 @@ impl ClusterLinks {
             while workers.changed().await.is_ok() {
                 let checked = workers.borrow().clone();
                 shared.end_removed(&shared.table.links());
-                // Waits on a second receiver, so that the first one still reports the changes that happen during the
-                // pause.
-                let mut ahead = workers.clone();
-                let removal = ahead.wait_for(|list| match (list, &checked) {
+                // Pauses before the next check, but ends the pause as soon as a worker is removed or forgotten, or this
+                // node gains or loses the log. It waits on a second receiver, so that the first one still reports the
+                // changes that happen during the pause.
+                let mut second_receiver = workers.clone();
+                let removal = second_receiver.wait_for(|list| match (list, &checked) {
                     (Some(list), Some(checked)) => list.has_losses_since(checked),
                     _ => list.is_some() != checked.is_some(),
                 });
@@ -74,7 +75,8 @@ impl Shared {
         }
     }
 
-    /// Returns true if this process is a node that is known not to hold the log.
+    /// Returns true if this process is a node that is known not to hold the log. Only such a node has a gate without a
+    /// list of workers.
     pub(super) fn lacks_log(&self) -> bool {
         self.gate.get().is_some_and(|gate| gate.workers.borrow().is_none())
     }

@@ -4,9 +4,9 @@
 //! ractor_cluster represents a remote actor by a local *mirror*. To send a frame to a peer, we send a message to the
 //! mirror of that peer's gateway.
 //!
-//! A session announces the gateway as the only member of a few process groups. One group has the name that the hello
-//! gave. Each further group says that the gateway can read a certain kind of message, because the hello has no field
-//! for that.
+//! The link's session of ractor_cluster announces the gateway as the only member of a few process groups. One group has
+//! the name that the hello gave. Each further group says that the gateway can read a certain kind of message, because
+//! the hello has no field for that.
 //!
 //! # Invariants
 //!
@@ -96,7 +96,7 @@ impl Wire for GatewayWire {
     fn put(&self, frame: Vec<u8>) {
         if let Some(mirror) = self.peer.mirror.get() {
             let cast = SerializedMessage::Cast { variant: String::new(), args: frame, metadata: None };
-            // If the mirror has ended, so has the session, and the registrar knows.
+            // If the mirror has ended, so has the session, and its registrar (`session.rs`) closes the link.
             let _ = mirror.send_serialized(cast);
         }
     }
@@ -157,7 +157,8 @@ pub(super) fn gateway_name(node: NodeId, incarnation: Incarnation, random: u64) 
     format!("tenure.gateway/{node}.{incarnation}.{random:016x}")
 }
 
-/// Returns the groups of our gateway. Its name comes last, so that the peer knows its abilities when the link comes up.
+/// Returns the groups of our gateway. The group with the plain name comes last, because its announcement brings the
+/// link up. By then the peer knows which kinds of message the gateway reads.
 pub(super) fn groups(name: &str) -> [String; 3] {
     [BUNDLES, APPLICATION, ""].map(|ability| format!("{name}{ability}"))
 }

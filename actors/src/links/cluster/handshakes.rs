@@ -27,8 +27,9 @@ use tokio::time::{Instant, sleep_until, timeout};
 /// The pending connections of one listener.
 pub(super) struct Handshakes {
     /// The connections, oldest first.
-    pending: Vec<PendingHandshakes>,
+    pending: Vec<PendingHandshake>,
     capacity: usize,
+    /// The queue of the callers from targets, the addresses that this process dials.
     of_targets: HandshakeQueue,
     of_others: HandshakeQueue,
 }
@@ -36,7 +37,7 @@ pub(super) struct Handshakes {
 /// The earliest time of the next handshake. Callers get the lock in the order of their arrival.
 type HandshakeQueue = Arc<Mutex<Instant>>;
 
-struct PendingHandshakes {
+struct PendingHandshake {
     /// Shared by the connections of one address, so its reference count is their number.
     source: Arc<HandshakeSource>,
     is_target: bool,
@@ -46,13 +47,13 @@ struct PendingHandshakes {
 
 struct HandshakeSource {
     ip: IpAddr,
-    /// Held by the one connection of this address that is in a queue.
-    head: Arc<Mutex<()>>,
+    /// Held by the one connection of this address that is in a queue. The others wait for it, so addresses take turns.
+    queue_ticket: Arc<Mutex<()>>,
 }
 
 /// The position of one connection in the queue.
 pub(super) struct HandshakeTurn {
-    head: Arc<Mutex<()>>,
+    queue_ticket: Arc<Mutex<()>>,
     queue: HandshakeQueue,
     has_begun: Arc<AtomicBool>,
 }
@@ -77,12 +78,13 @@ impl Handshakes {
         self.pending.retain(|pending| !pending.task.is_finished());
         let source = match self.pending.iter().find(|pending| pending.source.ip == ip) {
             Some(same) => same.source.clone(),
-            None => Arc::new(HandshakeSource { ip, head: Arc::default() }),
+            None => Arc::new(HandshakeSource { ip, queue_ticket: Arc::default() }),
         };
         let queue = Arc::clone(if is_target { &self.of_targets } else { &self.of_others });
         let has_begun = Arc::new(AtomicBool::new(false));
-        let task = spawn(HandshakeTurn { head: source.head.clone(), queue, has_begun: has_begun.clone() });
-        self.pending.push(PendingHandshakes { source, is_target, has_begun, task });
+        let task =
+            spawn(HandshakeTurn { queue_ticket: source.queue_ticket.clone(), queue, has_begun: has_begun.clone() });
+        self.pending.push(PendingHandshake { source, is_target, has_begun, task });
         let Some(victim) = self.victim() else { return false };
         self.pending.remove(victim).task.abort();
         true
@@ -93,13 +95,16 @@ impl Handshakes {
         if self.pending.len() <= self.capacity {
             return None;
         }
-        // A protected group could use the whole capacity, so it is protected only while it uses at most half.
+        // Two groups of connections are closed last: those from targets, and those whose handshake has begun. Such a
+        // group could use the whole capacity, so it is spared only while it uses at most half.
         let is_minority = |count: usize| count <= self.capacity / 2;
         let spares_targets = is_minority(self.pending.iter().filter(|pending| pending.is_target).count());
         let spares_begun = is_minority(self.pending.iter().filter(|pending| pending.has_begun()).count());
         let rank = |at: &usize| {
             let pending = &self.pending[*at];
-            // A few nodes behind one address must not be evicted in favour of idle callers with one address each.
+            // The connection with the lowest rank is closed, and the oldest among equals. An address with more
+            // connections ranks lower, but all counts up to an eighth of the capacity are equal. Otherwise a few nodes
+            // behind one address would be evicted in favour of idle callers with one address each.
             let crowd = std::cmp::Reverse(Arc::strong_count(&pending.source).max(self.capacity / 8));
             (spares_targets && pending.is_target, crowd, spares_begun && pending.has_begun())
         };
@@ -107,7 +112,7 @@ impl Handshakes {
     }
 }
 
-impl PendingHandshakes {
+impl PendingHandshake {
     fn has_begun(&self) -> bool {
         self.has_begun.load(Ordering::Relaxed)
     }
@@ -117,7 +122,7 @@ impl HandshakeTurn {
     /// Waits until the handshake may begin. Returns false if that takes too long.
     pub(super) async fn wait(self) -> bool {
         let turn = async {
-            let _head = self.head.lock().await;
+            let _ticket = self.queue_ticket.lock().await;
             let mut next = self.queue.lock().await;
             // The timer would round a time that has just passed up to the next millisecond.
             if *next > Instant::now() {

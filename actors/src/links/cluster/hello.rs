@@ -40,14 +40,14 @@ pub(super) struct Hello {
     pub node: NodeId,
     /// Its incarnation.
     pub incarnation: Incarnation,
-    /// Node or client.
+    /// Node, worker with a join token, or client.
     pub role: LinkRole,
     /// The address at which it listens. If the IP is unspecified, the source address of the stream is used.
     pub addr: SocketAddr,
     /// The random part of its gateway's name. It differs in every process, so a gateway is never confused with another
     /// one.
     pub gateway: u64,
-    /// Its random number for the link.
+    /// Its random number for the link. The peer writes this number into each envelope that it sends.
     pub link: u64,
     /// The [`proof`] of the secret, for this node and link.
     pub proof: u64,
@@ -132,8 +132,9 @@ pub(super) fn name(cluster: &str, node: NodeId, role: LinkRole) -> CertificateNa
     CertificateName::new(cluster, node, role)
 }
 
-/// Returns a hash that shows that a node was started with the same name and secret. It keeps a wrongly configured node
-/// from replacing links. It does not protect against an attacker who can read the stream.
+/// Returns a hash that shows that a node was started with the same name and secret. The `cookie` is a hash of these
+/// two. The proof keeps a wrongly configured node from replacing links. It does not protect against an attacker who can
+/// read the stream.
 pub(super) fn proof(cookie: &str, node: NodeId, link: u64) -> u64 {
     let mut hash = Sha256::new();
     hash.update(cookie.as_bytes());
@@ -167,6 +168,7 @@ pub(super) fn frame<T: Serialize>(message: &T) -> io::Result<Vec<u8>> {
 /// `InvalidData` if the other side does not use this protocol, `UnexpectedEof` if it closed the stream. [`refusal`]
 /// returns the reason.
 pub(super) async fn read<T: DeserializeOwned>(stream: &mut HelloStream) -> io::Result<T> {
+    // A message begins with the four magic bytes and the length of its body in two bytes.
     let mut head = [0; 6];
     stream.read_exact(&mut head).await?;
     let length = usize::from(u16::from_be_bytes([head[4], head[5]]));

@@ -1,5 +1,8 @@
 //! The stream on which two processes exchange hellos: TCP, or TLS over TCP if this process has a secret.
 //!
+//! A `PartitionGate` lets a test simulate a network partition: it holds back reads and writes while the partition
+//! lasts. Otherwise it is always open.
+//!
 //! # Invariants
 //!
 //! * A process with a secret exchanges hellos only after a handshake in which both sides have shown a certificate.
@@ -110,7 +113,7 @@ impl HelloStream {
         }
     }
 
-    /// Writes a message of at most `limit` bytes, after its length.
+    /// Writes a message of at most `limit` bytes, after its length in four bytes. So it can be longer than a hello.
     pub(super) async fn write_long(&mut self, message: &(impl Serialize + Sync), limit: usize) -> io::Result<()> {
         let frame = long_frame(message, limit)?;
         self.write_all(&frame).await

@@ -1,13 +1,13 @@
-//! The monitor of a link: it opens the session, watches the link, and cleans up after its end.
+//! The monitor of a link: it opens the link's session of ractor_cluster, watches the link, and cleans up after its end.
 //!
 //! # Invariants
 //!
 //! * Every accepted link has exactly one monitor. When the monitor ends, its socket and session are closed.
 //! * Silence and stalls are counted in checks, not in elapsed time. After a pause of our own process, the peer gets the
 //!   whole time again, because its data may wait unread in the socket.
-//! * After the last frame of a burst, two frames without new information follow. They show the peer's kernel that an
-//!   earlier frame is missing, so it is sent again immediately and not after the kernel's timer of 200 ms. An idle link
-//!   sends one such frame every two seconds, as a keepalive.
+//! * After the last frame of a burst, two *nudges* follow, which are frames without new information. They show the
+//!   peer's kernel that an earlier frame is missing, so it is sent again immediately and not after the kernel's timer
+//!   of 200 ms. An idle link sends one such frame every two seconds, as a keepalive.
 //! * If the peer's side closes the link, this is reported within two milliseconds. In this time, the frames that it
 //!   sent before pass through the mailboxes of the session.
 
@@ -79,8 +79,8 @@ impl LinkMonitor {
 
     /// Waits for the end of the link and returns the reason.
     async fn watch(&mut self) -> Closed {
-        let mut looks = interval(CHECK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let mut checks = interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut watch = LinkCounters::default();
         let (link, mut frames) = (self.link.clone(), 0);
         let nudges = nudge(&link);
@@ -98,11 +98,12 @@ impl LinkMonitor {
                     // The code that cut the stream has closed the link and reported the reason.
                     Some(StreamEnd::Cut) | None => Closed::BySelf,
                 },
-                _ = looks.tick() => {
+                _ = checks.tick() => {
                     if let Some(why) = watch.check(self.guard.progress(), self.link.is_up()) {
                         return why;
                     }
                     self.guard.note_silence(CHECK_INTERVAL * watch.silent);
+                    // Sends a keepalive if no frame was sent during the last `PING_CHECKS` checks.
                     if watch.age.is_multiple_of(PING_CHECKS) {
                         if link.frames() == frames {
                             link.nudge();
@@ -114,25 +115,28 @@ impl LinkMonitor {
         }
     }
 
+    /// Closes the link and wakes the diallers. If a node has closed the link from its side, searches for evidence of
+    /// its death.
     async fn close(&self, why: Closed) {
         let (table, peer) = (&self.shared.table, self.link.peer);
-        let mut answered = None;
+        let mut dial_evidence = None;
         if why == Closed::ByPeer && peer.role.is_node() && self.shared.may_dial(peer.addr) {
             // Meanwhile, the peer's last frames pass through the mailboxes.
-            answered = timeout(GRACE, evidence::ask(peer.addr)).await.ok();
+            dial_evidence = timeout(GRACE, evidence::ask(peer.addr)).await.ok();
         }
         table.close(&self.link, why);
         if peer.role.is_node() {
             self.note_failure(self.link.ended_by().unwrap_or(why));
         }
-        let is_crash = matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation);
-        self.guard.cut(is_crash);
+        let needs_reset = matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation);
+        self.guard.cut(needs_reset);
+        // Only a link that was up has this reason. Its dialler may then connect again without a long pause.
         if self.link.ended_by().is_some() {
             self.shared.has_worked(peer.node);
         }
         self.shared.changed();
         if self.link.ended_by() == Some(Closed::ByPeer) && peer.role.is_node() {
-            evidence::gather(&self.shared, peer, answered == Some(DialEvidence::Refused));
+            evidence::gather(&self.shared, peer, dial_evidence == Some(DialEvidence::Refused));
         }
     }
 
@@ -180,6 +184,7 @@ async fn nudge(link: &Link) {
 }
 
 impl LinkCounters {
+    /// Records one check. Returns the reason to close the link, if there is one.
     fn check(&mut self, now: StreamCounters, is_up: bool) -> Option<Closed> {
         let before = self.last.replace(now).unwrap_or(now);
         self.age += 1;

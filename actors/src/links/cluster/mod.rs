@@ -134,6 +134,7 @@ struct Shared {
     /// The random part of this gateway's name.
     gateway: u64,
     gateway_actor: ActorCell,
+    /// A hash of the cluster name and the secret. Both sides of a link prove that they have the same one.
     cookie: String,
     tls: Option<Arc<Tls>>,
     insecure: bool,
@@ -142,6 +143,7 @@ struct Shared {
     exchanges: Exchanges,
     /// The callers that were logged because they got no link, with the reason.
     logged_refusals: Mutex<Warnings>,
+    /// The addresses to which this process wants links. Each has a dialler, an async task that connects to it.
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
     /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
     admission: tokio::sync::Mutex<()>,
@@ -159,8 +161,10 @@ struct Shared {
 /// The state of a target address.
 #[derive(Default)]
 struct TargetState {
-    /// The number of the dialler in charge. A dialler from an earlier time as a target has another number, and stops.
+    /// The random id of the async task that dials this address. If the address is removed and added again, the earlier
+    /// task finds another id here, and stops.
     dialler: u64,
+    /// The node that should be at this address, if it is known.
     expected: Option<NodeId>,
     /// The node that answered there last.
     found: Option<NodeId>,
@@ -239,7 +243,8 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
 }
 
 impl ClusterLinks {
-    /// Dials a replacement for each link that stalls for as long as these timers allow. Call it once.
+    /// Starts the detection of stalled links, which are then replaced by new ones. The profile's timeouts determine how
+    /// long a link may stall. Call it once.
     pub(crate) fn replace_stalled_links(&self, profile: &protocol::Profile) {
         self.shared.spawn(stalls::run(self.shared.clone(), protocol::link_plan::stall_limit(profile)));
     }
@@ -368,6 +373,7 @@ impl Shared {
         let LinkStream { guard, ended, halves } = stream.into_link(peers_gateway.clone());
         let generation = next_generation();
         let wire = GatewayWire { peer: peers_gateway.clone(), guard: guard.clone() };
+        // The two names are the random numbers for this link that each side has sent in its hello.
         let newcomer = NewPeer { node, incarnation, role, addr, name: ours.link, peers_name };
         let dialler = if is_dialled_by_us { ours.node } else { node };
         let Some(link) = self.table.admit(newcomer, generation, Box::new(wire), dialler) else { return };
@@ -407,16 +413,17 @@ impl Shared {
         tokio::spawn(self.stop.clone().run_until_cancelled_owned(self.fatal.guard("a task of the links", task)));
     }
 
+    /// Wakes the diallers, so that they check their targets again.
     fn changed(&self) {
         self.changes.send_modify(|change| *change += 1);
     }
 }
 
-fn listener(role: LinkRole, listen: SocketAddr, may_leave: bool) -> Result<Option<TcpListener>, StartError> {
+fn listener(role: LinkRole, listen: SocketAddr, may_leave_machine: bool) -> Result<Option<TcpListener>, StartError> {
     if role == LinkRole::Client {
         return Ok(None);
     }
-    if !may_leave && !listen.ip().is_loopback() {
+    if !may_leave_machine && !listen.ip().is_loopback() {
         return Err(StartError::NotLoopback(listen));
     }
     let listener = super::rebind::retry_while_in_use(|| std::net::TcpListener::bind(listen))

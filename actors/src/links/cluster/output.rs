@@ -6,8 +6,8 @@
 //!
 //! # Invariants
 //!
-//! * Only members get a response. A worker that has joined with a token serves its own output, but cannot read the
-//!   output of other nodes.
+//! * Only members, the nodes that have the secret, get a response. A worker that has joined with a token serves its own
+//!   output, but cannot read the output of other nodes.
 //! * A request waits at most [`WAIT_MAX`].
 
 use std::io;
@@ -40,7 +40,7 @@ pub struct OutputQuestion {
 pub struct LogView {
     /// Only this stream of a command, with positions of its own.
     pub stream: Option<Stream>,
-    /// The part begins at most this many bytes before the present end.
+    /// Only the end of the log: the response begins at most this many bytes before the present end.
     pub tail_bytes: Option<u64>,
 }
 

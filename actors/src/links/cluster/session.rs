@@ -10,6 +10,10 @@
 //! request. [`PrivateSession`] cancels the step that waits for the response, and has the session announce only the
 //! gateway. The cancelled step would also have started the session's pings, so the monitor of the link sends its own.
 //!
+//! The *registrar* is an actor that takes the place of the `NodeServer` for one session. The *gateway* is the actor
+//! that receives the frames of all peers, and a *mirror* is the local actor that stands for a peer's gateway (see
+//! `gateway.rs`).
+//!
 //! # Invariants
 //!
 //! * A peer can write only to the gateway, because a session refuses messages for actors that it has not announced.
@@ -70,8 +74,8 @@ struct Registrar {
 enum Handshake {
     Running,
     Authenticated,
-    /// The reply port of the session's last request. It is kept, because dropping it would let the session continue,
-    /// too.
+    /// The session has made the request to which the registrar never responds. Its reply port is kept, because dropping
+    /// the port would let the session continue, just as a response would.
     Unanswered {
         _port: RpcReplyPort<SessionCheckReply>,
     },
@@ -157,6 +161,8 @@ impl Actor for PrivateSession {
         message: Self::Msg,
         state: &mut SessionState,
     ) -> SessionOutcome {
+        // Once the mirror exists, the handshake is complete. Until then, the `select!` below cancels the step that
+        // waits for the registrar as soon as the session is authenticated.
         if self.peer.mirror.get().is_some() {
             return self.inner.handle(myself, message, state).await;
         }
@@ -237,7 +243,8 @@ fn node_session(
     let NodeServerMessage::UpdateSession { mut name, .. } = carrier else { unreachable!("it was just made") };
     name.connection_string = own_name.clone();
     name.name = own_name;
-    // The number is a part of the mirror's id. A `NodeServer` of the application counts its sessions up from zero.
+    // The number is a part of the mirror's id. A `NodeServer` of the application counts its sessions up from zero, so
+    // we count down from the maximum to avoid equal ids.
     let number = u64::MAX - generation;
     NodeSession::new(number, is_server, cookie.into(), registrar.clone(), name, NodeConnectionMode::Isolated)
         .with_max_inbound_frame_size(MAX_FRAME)

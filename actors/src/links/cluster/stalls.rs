@@ -25,13 +25,14 @@ use crate::links::link::Link;
 /// The recent progress of the links to one node.
 #[derive(Clone, Copy, Debug, Default)]
 struct LinkProgress {
-    /// The generation of the current link.
+    /// The generation of the current link, a number that is greater for each new link of this process.
     generation: u64,
     /// The position in the stream of the oldest unacknowledged byte, if there is one.
     unacknowledged: Option<u64>,
     /// The number of checks in a row that have found this position again.
     unchanged: u32,
-    /// The number of checks for which the current link does not count as stalled, because the previous one was.
+    /// The number of checks for which the current link does not count as stalled, because the link that it
+    /// replaced had stalled.
     exempt: u32,
 }
 
@@ -51,7 +52,8 @@ pub(super) async fn run(shared: Arc<Shared>, limit: Duration) {
             if let Some(position) = progress.check(link.peer.generation, link.first_unacknowledged())
                 && link.mark_stalled(position)
             {
-                // The other connections may have been forgotten, too, but only data in flight shows that.
+                // The firewall may have forgotten the other connections, too. Only unacknowledged data shows that, so
+                // an empty frame is sent on each link. Then the diallers are woken.
                 links.iter().for_each(|other| other.nudge());
                 shared.changed();
             }

@@ -50,9 +50,10 @@ pub(super) struct StreamGuard {
     reads: AtomicU64,
     /// Counts completed writes.
     writes: AtomicU64,
+    /// True while a write waits for space in the socket.
     is_writing: AtomicBool,
     /// Counts the bytes that the kernel has taken.
-    written: AtomicU64,
+    bytes_written: AtomicU64,
 }
 
 /// The counters that the monitor compares between two checks.
@@ -89,7 +90,7 @@ impl StreamGuard {
             reads: AtomicU64::new(0),
             writes: AtomicU64::new(0),
             is_writing: AtomicBool::new(false),
-            written: AtomicU64::new(0),
+            bytes_written: AtomicU64::new(0),
         });
         let reader = StreamReader { gate: PartitionGate::of(&stream), stream: stream.clone(), guard: guard.clone() };
         let writer = StreamWriter { gate: PartitionGate::of(&stream), stream, guard: guard.clone() };
@@ -102,11 +103,11 @@ impl StreamGuard {
         let _ = self.endings.try_send(ending);
     }
 
-    /// Closes the socket. With `at_once`, data that was not sent yet is thrown away, and the peer gets a reset.
-    pub(super) fn cut(&self, at_once: bool) {
+    /// Closes the socket. With `should_reset`, data that was not sent yet is thrown away, and the peer gets a reset.
+    pub(super) fn cut(&self, should_reset: bool) {
         let Some(stream) = self.stream.lock().take() else { return };
         let socket = SockRef::from(&*stream);
-        if at_once {
+        if should_reset {
             let _ = socket.set_linger(Some(Duration::ZERO));
         }
         // Wakes both halves, wherever they wait.
@@ -141,10 +142,11 @@ impl StreamGuard {
     pub(super) fn first_unacknowledged(&self) -> Option<u64> {
         let stream = self.stream.lock().clone()?;
         let bytes = platform::system().unacknowledged(&stream).filter(|&bytes| bytes > 0)?;
-        Some(self.written.load(Ordering::Relaxed).saturating_sub(bytes))
+        Some(self.bytes_written.load(Ordering::Relaxed).saturating_sub(bytes))
     }
 
-    /// Returns `Ready` unless the partition of a test stalls the stream. A stream that was cut must see its end.
+    /// Returns `Ready` unless a test simulates a network partition for this stream. A stream that was cut always
+    /// passes, so that its halves notice the end.
     fn poll_passable(&self, gate: &mut PartitionGate, cx: &mut Context<'_>) -> Poll<()> {
         let is_cut = || self.stream.lock().is_none();
         if gate.poll_open(cx).is_ready() || is_cut() { Poll::Ready(()) } else { Poll::Pending }
@@ -170,6 +172,8 @@ impl AsyncRead for StreamReader {
             };
             match result {
                 Ok(0) => {
+                    // The reader stays pending, because ractor_cluster must not see the end (see the module's
+                    // invariants).
                     guard.end(StreamEnd::ByPeer);
                     return Poll::Pending;
                 }
@@ -196,6 +200,7 @@ fn read_once(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
         let mut socket: &Socket = &SockRef::from(stream);
         let length = socket.read(buffer)?;
         read = Some(length);
+        // `WouldBlock` only makes tokio clear the readiness. The caller still gets the length, through `read`.
         if length < buffer.len() { Err(ErrorKind::WouldBlock.into()) } else { Ok(length) }
     });
     read.map_or(result, Ok)
@@ -228,7 +233,7 @@ impl StreamWriter {
                 Ok(length) => {
                     self.guard.is_writing.store(false, Ordering::Relaxed);
                     self.guard.writes.fetch_add(1, Ordering::Relaxed);
-                    self.guard.written.fetch_add(length as u64, Ordering::Relaxed);
+                    self.guard.bytes_written.fetch_add(length as u64, Ordering::Relaxed);
                     return Poll::Ready(Ok(length));
                 }
             }

@@ -15,15 +15,15 @@ pub struct Decoder {
     buffer: BytesMut,
     /// The number of bytes that were taken.
     taken: u64,
-    /// The beginning of the last piece.
-    latest: u64,
+    /// The position in the file of the piece that was read last, for error messages.
+    piece_start: u64,
     /// The hash of the bytes that were taken.
     hash: Sha256,
     /// The number of the next piece.
     next: u32,
     stage: DecoderStage,
     accepts_later_formats: bool,
-    /// The data format in the head.
+    /// The data format that the file names after its magic bytes.
     format: u32,
 }
 
@@ -58,7 +58,8 @@ impl Decoder {
     /// [`BackupError`] for bytes that are not the next part of a backup.
     pub fn next_piece(&mut self) -> Result<Option<Piece>, BackupError> {
         match self.take_piece() {
-            // A later format may have other frames.
+            // A later format may frame its pieces differently. So an error in its first piece is reported as an unknown
+            // format, and not as damage.
             Err(_) if self.format > NEWEST_FORMAT && self.stage == DecoderStage::Description => {
                 Err(BackupError::Format { found: self.format, known: NEWEST_FORMAT })
             }
@@ -70,10 +71,11 @@ impl Decoder {
         if self.stage == DecoderStage::Head && !self.read_head()? {
             return Ok(None);
         }
-        self.latest = self.taken;
+        self.piece_start = self.taken;
         if self.stage == DecoderStage::Nothing {
             return if self.buffer.is_empty() { Ok(None) } else { Err(self.damaged("there are bytes after the end")) };
         }
+        // The header of a piece is its length and its checksum, in four bytes each.
         let Some(&[a, b, c, d, sum @ ..]) = self.buffer.first_chunk::<HEAD>() else { return Ok(None) };
         let (len, sum) = (u32::from_le_bytes([a, b, c, d]) as usize, u32::from_le_bytes(sum));
         if len > PIECE_MAX {
@@ -130,21 +132,21 @@ impl Decoder {
 
     /// Returns the error for the last piece.
     pub(super) fn damaged(&self, what: impl Into<String>) -> BackupError {
-        BackupError::Damaged { position: self.latest, what: what.into() }
+        BackupError::Damaged { position: self.piece_start, what: what.into() }
     }
 
     /// Reads the magic and the format. Returns false if they have not arrived yet.
     fn read_head(&mut self) -> Result<bool, BackupError> {
-        let known = self.buffer.len().min(MAGIC.len());
-        if self.buffer[..known] != MAGIC[..known] {
+        let magic_len = self.buffer.len().min(MAGIC.len());
+        if self.buffer[..magic_len] != MAGIC[..magic_len] {
             return Err(BackupError::Foreign);
         }
-        let Some(&format) = self.buffer[known..].first_chunk::<4>() else { return Ok(false) };
+        let Some(&format) = self.buffer[magic_len..].first_chunk::<4>() else { return Ok(false) };
         let found = u32::from_le_bytes(format);
         if found < FORMAT || (found > NEWEST_FORMAT && !self.accepts_later_formats) {
             return Err(BackupError::Format { found, known: NEWEST_FORMAT });
         }
-        let head = self.buffer.split_to(known + 4);
+        let head = self.buffer.split_to(magic_len + 4);
         self.hash.update(&head);
         self.taken += head.len() as u64;
         (self.stage, self.format) = (DecoderStage::Description, found);

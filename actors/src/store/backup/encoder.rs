@@ -1,4 +1,7 @@
 //! Encodes a backup as a sequence of byte strings, called parts.
+//!
+//! A part is one `Piece` of the backup with its length and checksum. The first part also has the magic bytes and the
+//! data format. The parent module describes the file.
 
 use bytes::Bytes;
 use protocol::archive::FilePart;
@@ -28,8 +31,8 @@ impl Encoder {
         (encoder, [head, first].concat().into())
     }
 
-    /// Returns the part with the next chunk of the snapshot image. It must come from an image or from a message, which
-    /// both limit its size.
+    /// Returns the part with the next chunk of the snapshot image. The chunk must come from an image or from a
+    /// message, because both keep it within the size limit of a piece.
     #[must_use]
     pub fn chunk(&mut self, chunk: Bytes) -> Bytes {
         self.piece(&Piece::Chunk(chunk)).into()

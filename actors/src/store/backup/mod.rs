@@ -17,7 +17,8 @@
 //!
 //! * A truncated backup is never mistaken for a complete one, because only the last piece has the hash.
 //! * A backup has the data format of its cluster, like a data directory. So the same releases can read both.
-//! * The frames, the description and the end keep their encoding, so that an earlier release can save a later backup.
+//! * The header of a piece, the description and the end keep their encoding in all formats. So an earlier release can
+//!   check a later backup while it saves it to a file.
 //! * Arbitrary input causes no panic, and makes the decoder hold at most one piece and the bytes that were just added.
 
 use std::io::{self, Read};

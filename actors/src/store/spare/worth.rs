@@ -79,9 +79,9 @@ impl Worth {
         }
         let directory = data.join(self.folder());
         let files = self.candidates(&directory, urgency);
-        let (least, mut count) = (if self < Self::History { files.len() / BATCH_SHARE } else { 0 }, 0);
+        let (min_count, mut count) = (if self < Self::History { files.len() / BATCH_SHARE } else { 0 }, 0);
         for file in files {
-            if (shortage.exists() || count < least) && file.remove() {
+            if (shortage.exists() || count < min_count) && file.remove() {
                 shortage.bytes = shortage.bytes.saturating_sub(file.space);
                 shortage.files = shortage.files.saturating_sub(1);
                 count += 1;
@@ -115,7 +115,9 @@ impl Worth {
         }
         files.order_by(|left, right| left.path.cmp(&right.path));
         if urgency == Urgency::Short {
-            // The newest segment of a series is kept, because it tells a restarted node where the series ends.
+            // The history's segments form several *series*, such as `common-1`, `common-2` and `dead-0`. The newest
+            // segment of each series is kept, because it tells a restarted node where the series ends. A segment is
+            // closed if the next file belongs to the same series.
             let is_closed = Vec::from_iter(files.windows(2).map(|pair| pair[0].series() == pair[1].series()));
             let mut is_closed = is_closed.into_iter();
             files.retain(|_| is_closed.next() == Some(true));
@@ -124,7 +126,7 @@ impl Worth {
     }
 
     fn report(self, directory: &Path, count: usize) {
-        // On a small disk, logs are evicted all the time.
+        // On a small disk, task logs are evicted all the time, so only their first eviction is logged.
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
         if self > Self::Log || (self == Self::Log && !HAS_WARNED.swap(true, Ordering::Relaxed)) {
             tracing::warn!(count, "the disk is short of space, so files are removed from {}", directory.display());
@@ -155,7 +157,7 @@ impl RemovableFile {
     }
 }
 
-/// Returns true for a name such as `t42-1-0`.
+/// Returns true for the name of a piece of an attempt's log, such as `t42-1-0`.
 fn is_piece(name: &str) -> bool {
     let is_number = |part: &str| part.parse::<u64>().is_ok();
     name.strip_prefix('t').is_some_and(|rest| rest.split('-').map(is_number).eq([true; 3]))

@@ -26,20 +26,22 @@ impl HistoryStore {
 
     /// Removes the erased tasks from one of the noted segments. Returns false if there is none.
     pub(in crate::task_history) fn erase_next(&mut self) -> io::Result<bool> {
-        let Some(name) = self.unchecked.pop() else { return Ok(false) };
-        let series = &mut self.series[name.0 as usize];
-        let Some(segment) = series.starting_after(name.1) else { return Ok(true) };
+        let Some((class, after)) = self.unchecked.pop() else { return Ok(false) };
+        let series = &mut self.series[class as usize];
+        let Some(segment) = series.starting_after(after) else { return Ok(true) };
+        // If the disk has no space for the rewritten segment, the whole segment is removed.
         let result = series.repair(segment, &self.erased).or_else(|error| match error.kind() {
             ErrorKind::StorageFull | ErrorKind::QuotaExceeded => series.remove(segment),
             _ => Err(error),
         });
         // A file that fails is tried last the next time, so that it does not keep the others from being rewritten.
-        result.map(|()| true).inspect_err(|_| self.unchecked.insert(0, name))
+        result.map(|()| true).inspect_err(|_| self.unchecked.insert(0, (class, after)))
     }
 }
 
 /// Returns true if a range has an id that only the new set has. Without this test, each erasure would read the files of
-/// all earlier ones again.
+/// all earlier erasures again. The sets are only asked if they overlap a range, so a range that both overlap is halved
+/// until they differ.
 fn has_grown(old: &TaskSet, new: &TaskSet, (first, last): (TaskId, TaskId)) -> bool {
     let middle = first.0.midpoint(last.0);
     let halves = || [(first, TaskId(middle)), (TaskId(middle + 1), last)].into_iter();

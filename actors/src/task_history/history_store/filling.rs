@@ -21,7 +21,9 @@ use crate::task_history::{Excerpt, HistoryReply, Wanted, frames};
 impl HistoryStore {
     /// Returns the gaps that are worth filling, the most valuable first.
     pub(in crate::task_history) fn wanted(&self) -> Vec<Wanted> {
-        // Requests twice the limit, because a full segment exceeds it by one record and should not be split.
+        // A reply may have twice the size of a segment, because a full segment exceeds that size by one record, and
+        // should not be split. Gaps below a series' `floor` are skipped: its limits of age and size have removed those
+        // tasks.
         let (bytes, mut wanted) = (2 * self.segment_max, Vec::new());
         for series in self.series.iter().rev().filter(|_| self.has_joined) {
             for gap in series.gaps().take_while(|gap| gap.last.serial > series.floor.serial) {
@@ -34,6 +36,7 @@ impl HistoryStore {
     /// Returns the newest part of another node's gap that this store has.
     pub(in crate::task_history) fn fetch(&mut self, wanted: Wanted) -> io::Result<HistoryReply> {
         let series = &mut self.series[wanted.class as usize];
+        // Narrows the range of a segment to the wanted gap.
         let clip = |it: Segment| Segment { after: it.after.max(wanted.after), last: it.last.min(wanted.last), ..it };
         for _ in 0..REPAIRS_MAX {
             let newest = series.segments().copied().rfind(|it| clip(*it).after.serial < clip(*it).last.serial);
@@ -69,8 +72,8 @@ impl HistoryStore {
                 series.insert(gap, Excerpt::new(head, frames::bodies(&records), &self.erased))?;
                 self.trim()
             }
-            // The other node lacks these tasks, too. Its cause explains the gap better than the late start of this node
-            // does.
+            // The other node lacks these tasks, too. This node only knows that they finished before its history began
+            // (`Earlier`), so it adopts the other node's more exact cause.
             HistoryReply::Missing(Some(cause @ (GapCause::Removed | GapCause::Recovery)))
                 if gap.cause == GapCause::Earlier =>
             {

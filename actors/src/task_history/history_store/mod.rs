@@ -1,5 +1,7 @@
 //! The history store: the three series of files of the task history, and their limits of age and size.
 //!
+//! A *series* has the files of one class of tasks, and each file is called a *segment*.
+//!
 //! # Invariants
 //!
 //! * Ages are in cluster time, which never runs faster than real time. So a wrong date removes nothing.
@@ -32,10 +34,11 @@ pub(super) struct HistoryStore {
     /// The length of the records at which a segment is closed, in bytes.
     segment_max: u64,
     now: ClusterTime,
-    /// True if the files were compared with the state of the replica. A node without the log has none.
+    /// True if the files were checked to belong to the replica's cluster (`Series::join`). That needs a replicated
+    /// state, which a node without the log does not have.
     has_joined: bool,
     erased: TaskSet,
-    /// The segments that may still have erased tasks, by the numbers in their names.
+    /// The segments that may still have erased tasks, each given by its class and the serial number in its name.
     unchecked: Vec<(HistoryClass, u64)>,
 }
 
@@ -129,6 +132,7 @@ impl HistoryStore {
         let Self { now, keep_ms, .. } = *self;
         let age_ms = |time: ClusterTime| now.0.saturating_sub(time.0);
         for series in &mut self.series {
+            // `times.0` is the time of a segment's first record, and `times.1` is the time of its last.
             if series.open.len > 0 && age_ms(series.open.times.0) > keep_ms / PARTS {
                 series.rotate(now);
             }
@@ -146,5 +150,6 @@ impl HistoryStore {
     }
 }
 
-/// A segment covers at most the allowed age and size divided by this number, because only whole segments are removed.
+/// A segment covers at most the allowed age and size divided by this number. Only whole segments are removed, so
+/// smaller ones keep the history closer to its limits.
 const PARTS: u64 = 32;

@@ -1,6 +1,7 @@
-"""Places orders beside hanging tasks, during a deployment and restarts of the nodes. Each order's task must run once.
+"""Checks the Django example `orders` from end to end.
 
-Then the database restarts and the master is killed, and each order must still get one invoice.
+It places orders while other tasks hang, during a deployment, and during restarts of the nodes. Each order's task must
+run once. Then the database restarts and the master is killed, and each order must still get one invoice.
 
 Usage: ``python check.py TENURE``, with the path of the binary. Needs Linux, pgrep, psycopg, and the server programs of
 PostgreSQL, in PATH or where Debian has them.
@@ -45,6 +46,7 @@ class Shop:
     def __init__(self, binary: str, folder: Path, stack: ExitStack) -> None:
         self.binary, self.folder, self.stack = binary, folder, stack
         self.dev = self.start(binary, "dev", "-o", "json", stdout=subprocess.PIPE)
+        # `tenure dev` prints one JSON document and keeps running, so this reads up to the closing brace.
         self.nodes = json.loads(b"".join(takewhile(b"}\n".__ne__, self.dev.stdout)) + b"}")["nodes"]
         django.setup()
         call_command("migrate", run_syncdb=True, verbosity=0)
@@ -87,6 +89,7 @@ class Shop:
         subprocess.check_output([self.binary, "status", "--exit-when-ready", "--node", address, "--timeout", "2m"])
 
     def finish(self, event: str) -> None:
+        """Wait until all orders have been handled, and check that no result was counted twice."""
         until(lambda: self.handled.value >= len(self.ids), f"some orders were not handled after {event}")
         assert self.handled.value == len(self.ids), "a result was recorded twice"
         print(f"{len(self.ids)} invoices after {event}", flush=True)

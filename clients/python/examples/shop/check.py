@@ -74,6 +74,7 @@ def ask(port: int, order: int) -> Any:
 
 
 def first_document(process: subprocess.Popen[bytes]) -> Any:
+    """Return the JSON document that a process prints first, without waiting for the process to end."""
     text = b""
     for line in process.stdout or ():
         text += line

@@ -67,10 +67,12 @@ from .worker import Worker
 
 __version__ = "0.10.0"
 
+# The modules are layered, and `tasks` may not import `defaults` from a higher layer. So its functions are set here.
 _DefaultClient.submit, _DefaultClient.submit_async = _defaults.submit, _defaults.submit_async
 _DefaultClient.is_default = _defaults.is_default
 
-# A function that is called directly has no worker to give it steps, and their engine lies above attempts.
+# A task function that is called directly has no worker to run its steps, and uses `SingleStep`. That class is in a
+# higher layer than `Steps`, so it is set here, too.
 _Steps.single = _SingleStep
 
 __all__ = [

@@ -46,7 +46,7 @@ class Ends:
         self._pinned: Ends | None = None
 
     def pinned(self) -> Ends:
-        """Return an instance that is pinned to the current cluster: see :meth:`Transport.pinned`."""
+        """Return an instance that uses only the current cluster, and no later one: see :meth:`Transport.pinned`."""
         http, pinned = self.http.pinned(), self._pinned
         if http is self.http:
             return self
@@ -97,6 +97,7 @@ class _Watcher:
             (one for one, size in self._in_flight.items() if size < GROUP_MAX // 4), key=self._in_flight.__getitem__
         )
         ended = small[: SMALL_MAX // 2] if len(small) >= SMALL_MAX else []
+        # All threads are busy, so the oldest request frees its thread for the new tasks.
         if not ended and self._threads == THREADS_MAX and not self._idle:
             ended = list(self._in_flight)[:1]
         for request in ended:
@@ -178,7 +179,7 @@ def check_kind(view: Any, kind: str | None) -> None:
 
 
 def _is_open(future: Future[Any]) -> bool:
-    """Return true if a future is not done. Each request checks a whole group, so this takes no lock."""
+    """Return true if a future is not done. This runs for each future of each poll, so it avoids the future's lock."""
     return future._state in (PENDING, RUNNING)
 
 
@@ -210,7 +211,7 @@ MERGE_PAUSE = 0.002
 WAIT = LONG_POLL
 CROWDED_WAIT = 0.25
 
-#: Pause in seconds after a response, for each unfinished task. The next request costs the node work for each.
+#: Pause in seconds after a response, for each unfinished task. The node's work for a poll grows with their number.
 PAUSE_PER_TASK = 0.00005
 
 #: Time in seconds for which a thread waits for new tasks. It keeps the connections of a dropped client open.

@@ -55,7 +55,7 @@ class PerProcess(Generic[T]):
 
 @contextmanager
 def ending_children() -> Iterator[None]:
-    """End a process that is forked in the block when it leaves the block. Only its parent reports the attempt."""
+    """End a process that is forked in the block when it leaves the block. Only its parent may report a result."""
     own, code = process(), 1
     try:
         yield

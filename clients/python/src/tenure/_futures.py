@@ -26,12 +26,13 @@ class Futures:
     """Turns calls into futures. Each process has its own sender, which calls ``on_end`` after its last task."""
 
     def __init__(self, ends: Ends, options: Mapping[str, Any], on_end: Callable[[], None] | None = None) -> None:
-        first = process()
+        creator = process()
         self._http, self._nodes = ends.http, ends.http.place.nodes
         self._options = options
         self._is_closed = False
-        self._sender = PerProcess(lambda: Sender(ends, on_end=on_end, is_forked=process() != first))
+        self._sender = PerProcess(lambda: Sender(ends, on_end=on_end, is_forked=process() != creator))
         self._sender.get().start()
+        # Lets the sender's thread end when this object is garbage collected. At exit, the sender cleans up itself.
         weakref.finalize(self, lambda sender: sender.get().release(), self._sender).atexit = False
 
     def add(self, call: Call[Any]) -> TaskFuture[Any]:
@@ -45,7 +46,10 @@ class Futures:
     def map(
         self, fn: Any, rows: Iterable[Sequence[Any]], open_max: int | None, timeout: float | None = None
     ) -> Iterator[Any]:
-        """Submit a task for each row of arguments, and return the results in their order."""
+        """Submit a task for each row of arguments, and return the results in their order.
+
+        ``open_max`` limits the submitted tasks whose results have not been taken. ``None`` submits all immediately.
+        """
         end = None if timeout is None else time.monotonic() + timeout
         calls: Iterator[Call[Any]] = (Call(fn, args) for args in rows)
         futures = deque(self.add(call) for call in islice(calls, open_max))

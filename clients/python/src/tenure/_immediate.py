@@ -1,4 +1,8 @@
-"""The immediate mode, in which a submission runs its task without a cluster and returns when the task has finished."""
+"""The immediate mode, in which a submission runs its task without a cluster and returns when the task has finished.
+
+A ``Finish`` is a function that runs a coroutine to its end and returns its result. ``new`` is the description of a
+task, as it would be sent to a cluster.
+"""
 
 from __future__ import annotations
 

@@ -45,6 +45,7 @@ class TaskFuture(OwnFuture[T]):
         self._sender = sender
         self._kind = kind
         self._function = function
+        #: The header that names the submitting task as the parent, if this code runs in a task.
         self._parent = parent_header()
         #: The id of the task, as soon as it is recorded.
         self._id: str | None = None
@@ -52,8 +53,8 @@ class TaskFuture(OwnFuture[T]):
         self._is_sent = False
         #: True if the task should be cancelled unless it has started.
         self._wants_cancel = False
-        # If this code runs in a task, that task lends its slot while it has unfinished futures. There are too many ways
-        # to wait for a future to detect the wait itself.
+        # If this code runs in a task, that task lends its worker's slot to other tasks while it has unfinished futures.
+        # There are too many ways to wait for a future to detect the wait itself.
         self._wait = Wait()
         if self._wait.is_reported:
             self.add_done_callback(self._wait.end)
@@ -115,10 +116,11 @@ class Sender:
     """Submits the tasks that one process has given to an executor, and tracks their futures."""
 
     def __init__(self, ends: Ends, *, on_end: Callable[[], None] | None, is_forked: bool) -> None:
-        #: The waiter and the transport for new tasks. They follow ``tenure dev`` if it restarts as another cluster.
+        #: Waits for results, and has the transport for new tasks. It follows a restarted ``tenure dev``.
         self._ends_for_new_tasks = ends
-        #: The same for the tasks that are already submitted. They stay with the cluster that has recorded these tasks.
+        #: The same for the tasks that are already submitted. It stays with the cluster that has recorded these tasks.
         self._ends = ends
+        #: Warns about tasks that no worker can run.
         self._unserved = Unserved()
         self._on_end = on_end
         self._is_forked = is_forked

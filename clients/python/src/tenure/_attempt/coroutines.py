@@ -31,6 +31,7 @@ class Coroutines:
 
     def refuse_unawaited(self) -> None:
         """Raise :class:`Mistake` if a step coroutine was created, but was neither awaited nor scheduled."""
+        # `self` is true while a coroutine has not started: see `__bool__`.
         if self and asyncio._get_running_loop():
             for scheduled in _scheduled():
                 self._calls.pop(scheduled, None)

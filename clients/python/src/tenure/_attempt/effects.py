@@ -18,8 +18,9 @@ class Effects:
     def __init__(self, lock: PerProcess[threading.Lock], steps: Steps) -> None:
         self._lock = lock
         self._steps = steps
+        #: The effects that are committed with the result, as opposed to a step's value.
         self.of_result: list[dict[str, Any]] = []
-        #: The keys that effects have named.
+        #: The keys that any effect has set or removed. Only for these can there be an earlier write to replace.
         self._keys: set[str] = set()
         #: The process that may add effects, or ``None`` after :meth:`seal`.
         self._collector: tuple[int, int] | None = process()

@@ -1,4 +1,7 @@
-"""The services that an attempt gets from the code that runs it."""
+"""The services that an attempt gets from the code that runs it.
+
+In this package, the *host* of an attempt is that code: a worker, a test without a cluster, or a direct call.
+"""
 
 from __future__ import annotations
 
@@ -27,7 +30,7 @@ class Host:
         """Add a line to the log of the task."""
 
     def lend(self, is_waiting: bool) -> None:
-        """Lend the slot of the attempt, or take it back."""
+        """Lend the attempt's slot to other tasks while it waits for them, or take the slot back."""
 
     def has_lease(self) -> bool:
         """Return true if the attempt may begin the code of a step."""
@@ -45,11 +48,11 @@ class Host:
         """Fetch the result of :meth:`has_retry` in advance, so that it does not block the event loop."""
 
     def open_steps(self, attempt: Attempt) -> Workflow | None:
-        """Return the steps of the task. This is called at their first use, so that other tasks pay nothing."""
+        """Return the engine that stores the task's steps. It is opened lazily, so tasks without steps pay nothing."""
         return None
 
     def pass_time(self, names: Sequence[str], seconds: float) -> None:
-        """Simulate the events that these steps have awaited for ``seconds``. A real cluster needs no simulation."""
+        """In a test, let ``seconds`` of simulated time pass for these waiting steps. A real worker does nothing."""
 
     def asyncio_tasks(self, attempt: Attempt) -> Iterable[asyncio.Task[Any]]:
         """Return the asyncio tasks that the function has started."""

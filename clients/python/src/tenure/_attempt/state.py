@@ -1,4 +1,8 @@
-"""The parts of an attempt that applications do not see."""
+"""The parts of an attempt that applications do not see.
+
+The *host* of an attempt is the code that runs it, such as a worker or a test. A framework such as Django may wrap the
+arguments and the result in data of its own, called an *envelope*. Hooks are *shown* the values without it.
+"""
 
 from __future__ import annotations
 
@@ -64,7 +68,7 @@ class State:
         self._arguments: tuple[list[Any], dict[str, Any]] | None = None
 
     def assign(self, host: Host, assignment: Assignment, *, has_steps: bool = False) -> None:
-        """Give a new attempt to the host that runs it."""
+        """Connect a new attempt to its host. ``has_steps`` is true if the task has stored steps already."""
         self.host, self.assignment, self.steps.are_stored = host, assignment, has_steps
 
     @property

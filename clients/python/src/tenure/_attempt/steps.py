@@ -34,6 +34,7 @@ class RunningStep:
     mistake: Mistake | None = None
 
 
+# The class reports the public module as its origin.
 RunningStep.__module__ = "tenure.attempts"
 
 
@@ -52,7 +53,7 @@ class Steps:
         self.coroutines = Coroutines()
         #: The engine, from its first use on.
         self.workflow: Workflow | None = None
-        #: The steps whose code runs, once for each block of :meth:`within`.
+        #: The steps whose code runs. A step appears once for each of its active blocks of :meth:`within`.
         self.running: list[RunningStep] = []
         #: The asyncio task of an ``async`` function.
         self.root: asyncio.Task[Any] | None = None
@@ -70,7 +71,11 @@ class Steps:
         return self.workflow
 
     def accept_result(self, attempt: Attempt, host: Host) -> None:
-        """Prepare for the result of the function. A deployment may have removed all of its steps."""
+        """Tell the engine that the function has returned.
+
+        The engine is opened if the task has stored steps or unstarted step coroutines. It may not be open yet, because
+        a deployment may have removed all steps from the function.
+        """
         if workflow := self.open(attempt, host) if self.are_stored or self.coroutines else self.workflow:
             workflow.accept_result()
 
@@ -89,7 +94,8 @@ class Steps:
     def present(self) -> RunningStep | None:
         """Return the step that the calling code runs in.
 
-        A thread without a context is taken to belong to the only running step. If several run, that is a mistake.
+        A thread that the function has started without copying its context variables has no ``STEP``. It is taken to
+        belong to the only step that runs on another thread. If there are several, that is a mistake.
         """
         try:
             return step if (step := STEP.get()) in self.running else None
@@ -116,7 +122,7 @@ class Steps:
         finally:
             if self.workflow is not None:
                 await self.workflow.close(error)
-            del error  # Its traceback has this frame.
+            del error  # Its traceback has this frame, which would be a reference cycle.
 
 
 #: The step in whose code the context was made, or ``None`` in the rest of the function.

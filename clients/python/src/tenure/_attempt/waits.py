@@ -13,7 +13,7 @@ if TYPE_CHECKING:
 
 
 class Waits:
-    """The waits in progress. While there are any, the host lends the slot of the attempt."""
+    """The waits in progress. While there are any, the worker lends the attempt's slot to other tasks."""
 
     __slots__ = ("_lock", "_open")
 
@@ -22,7 +22,7 @@ class Waits:
         self._open: set[Wait] = set()
 
     def note(self, wait: Wait, host: Host, *, lasts: bool) -> None:
-        """Note the beginning or the end of a wait."""
+        """Note the beginning of a wait if ``lasts`` is true, and otherwise its end."""
         with self._lock.get():
             was_waiting = bool(self._open)
             if lasts:

@@ -18,6 +18,7 @@ def wrapped_by(wrapper: object, cls: type[T]) -> Iterator[T]:
     The wrappers need not use ``functools.wraps``. A lazy object of a framework is not made to load itself.
     """
     layers = [wrapper]
+    # The list grows during the loop. `type(layer)` avoids `isinstance`, which would make a lazy object load itself.
     for layer in layers:
         if issubclass(type(layer), cls):
             yield layer  # type: ignore[misc]
@@ -44,6 +45,8 @@ def only_passes_on(wrapper: Any, *, also_positional: bool = False) -> bool:
         return False
     wrapped = vars(wrapper).get("__wrapped__")
     callees = [name for name, value in zip(code.co_freevars, _enclosed(wrapper)) if value is wrapped]
+    # The call is recognised by the operands of its five instructions. If the watched names appear nowhere else, the
+    # wrapper only passes them on.
     # The operands of: load the callee, load `args`, build an empty dictionary, load `kwargs`, merge.
     calls = [[callee, args, 0, kwargs, 1] for callee in callees]
     operands = [one.argval for one in dis.get_instructions(code) if one.opname != "PUSH_NULL"]
@@ -64,6 +67,7 @@ def is_same_code(first: object, second: object) -> bool:
 
 
 def _held_by(wrapper: Any) -> list[object]:
+    """Return the objects that a wrapper may wrap: its ``__wrapped__``, or else its attributes and closure."""
     if type(wrapper) is not FunctionType and inspect.getattr_static(wrapper, "_self_wrapper", None):
         return [wrapper.__wrapped__]  # The package `wrapt` keeps it outside of the attributes.
     attributes = {}
@@ -76,6 +80,7 @@ def _held_by(wrapper: Any) -> list[object]:
 
 
 def _enclosed(function: object) -> Iterator[object]:
+    """Yield the values in the closure of a function."""
     if type(function) is FunctionType:
         for cell in function.__closure__ or ():
             try:

@@ -1,6 +1,9 @@
 """Waits that end no later than a lease, for threads and for coroutines.
 
 A lease is given as a function that returns the number of seconds for which it is certain to last.
+
+:func:`run_during` runs a coroutine, called the *work*, and cancels it when the lease is about to end. One such call is
+a *run*.
 """
 
 from __future__ import annotations
@@ -66,6 +69,7 @@ class _Run:
         self.held = held
         #: The task that waits for the work.
         self.caller = asyncio.current_task()
+        #: True if the work has released ``held`` itself, so that the end of the lease does not cancel it.
         self.is_given_up = False
 
 
@@ -130,7 +134,8 @@ _ENCLOSING: ContextVar[tuple[_Run, ...]] = ContextVar("tenure_runs", default=())
 #: context.
 _BY_TASK: dict[asyncio.Future[Any], _Run] = {}
 
-#: The longest wait between two checks of the lease, in seconds. A wait does not count a suspend of the machine.
+#: The longest wait between two checks of the lease, in seconds. The timer of a wait stops while the machine is
+#: suspended, but the lease keeps running out.
 SPAN_MAX = 1.0
 
 #: Time in seconds by which work is cancelled before its lease ends.

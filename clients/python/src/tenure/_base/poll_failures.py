@@ -31,6 +31,8 @@ class PollFailures:
         """Return true if a remedy is due: polls have failed for half a lease, and a heartbeat has succeeded meanwhile.
 
         ``renewed_at`` is the time at which the last successful heartbeat was sent.
+
+        ``moves`` is the number of times that the worker has moved to another node. A move begins a new series.
         """
         self._last_failure = now()
         if self._since is None or moves != self._moves:

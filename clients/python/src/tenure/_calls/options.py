@@ -74,7 +74,11 @@ def given(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def merged(general: Mapping[str, Any], specific: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the options of both. The specific ones win, also over another option that would defeat them."""
+    """Return the options of both. The specific ones win.
+
+    They also win over a general option that would defeat them: a specific ``backoff`` raises a general
+    ``backoff_max``, and a specific ``at_most_once`` replaces the general ``retries``.
+    """
     found = {**general, **_with_implied(specific)}
     if general.get("resources") and specific.get("resources") is not None:
         found["resources"] = {**amounts_of(general["resources"]), **amounts_of(specific["resources"])}
@@ -89,6 +93,7 @@ def fields_of(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _with_implied(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options with ``retries=0`` as the default for an at-most-once task."""
     return {"retries": 0, **options} if options.get("at_most_once") else dict(options)
 
 

@@ -1,4 +1,9 @@
-"""The result and the effects of an attempt, in the form in which they are sent and read."""
+"""The result and the effects of an attempt, in the form in which they are sent and read.
+
+The *view* of a task is its JSON document from the HTTP API. A framework such as Django may wrap a result in an
+*envelope*, which the function's ``_shown_result`` removes. *Remarks* are warnings about values that do not match their
+annotations.
+"""
 
 from __future__ import annotations
 

@@ -50,6 +50,7 @@ def verdict(error: BaseException, retry_on: tuple[type[BaseException], ...] | No
 
     A group of exceptions allows another attempt if each of its members does, and asks for their longest delay.
     """
+    # If `retry_on` names the class of the error itself, which may be a group, its members need not be named, too.
     is_named = retry_on is not None and isinstance(error, retry_on)
     verdicts = [_single_verdict(member, None if is_named else retry_on) for member in members_of(error)]
     if not all(may_retry for may_retry, _ in verdicts):

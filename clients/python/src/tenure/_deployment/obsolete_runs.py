@@ -70,6 +70,7 @@ class ObsoleteRuns:
             query["after"] = page.get("next")
 
     def _is_obsolete(self, run: View) -> bool:
+        # `no-label` is the cluster's reason for a task whose labels or resources no worker has.
         demands = ((run["options"].get(name) or {}, self._task.get(name) or {}) for name in ("needs", "resources"))
         if any(old != new for old, new in demands) and "no-label" in self._reasons(run):
             return True
@@ -88,7 +89,8 @@ class ObsoleteRuns:
             return True
         if functions or run["kind"] != self._task.get("kind"):
             return False
-        # The schedule has only the name of its task type, so only a worker can judge the input.
+        # The schedule has only the name of its task type, so only a worker can judge the input. The run counts as
+        # accepted unless it has paused with another input than the schedule's new one.
         return not run.get("pause") or payload.strip() == self._task["payload_text"].encode().strip()
 
     def _cancel(self, run: View) -> bool:

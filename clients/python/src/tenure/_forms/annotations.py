@@ -22,7 +22,10 @@ from .values import decoder_of
 
 
 def returned_by(function: object) -> Any:
-    """Return the type of the value of a function, also of an ``async`` one. ``None`` says that no code uses it."""
+    """Return the type of the value of a function, also of an ``async`` one.
+
+    The annotation ``None`` says that no code uses the value, so it gives ``Any``.
+    """
     while isinstance(function, partial):
         function = function.func
     try:
@@ -55,7 +58,7 @@ def fitted(value: Any, wanted: Any) -> Any:
 
 @lru_cache(maxsize=1024)
 def _evaluated(annotation: str, module: str) -> Any:
-    # The annotations of the parameters may name types that only a type checker imports.
+    # Evaluates only the return annotation: the parameters may name types that only a type checker imports.
     only = types.SimpleNamespace(__annotations__={"return": annotation})
     try:
         return get_type_hints(only, vars(sys.modules[module]))["return"]
@@ -69,7 +72,7 @@ def _fitted_to_any(value: Any, union: Any) -> Any:
     for member in sorted(get_args(union), key=lambda member: plain_type(value) not in (member, get_origin(member))):
         with suppress(ValueError):
             fit = fitted(value, member)
-            # A list of strings also fits `list[date]`, if they look like dates.
+            # Prefers a member that leaves the value unchanged: a list of strings may also fit `list[date]`.
             if get_origin(member) is plain_type(value) and (fit is value or fit == value):
                 return fit
             converted.append(fit)

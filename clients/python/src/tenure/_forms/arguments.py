@@ -12,6 +12,10 @@ Any other named argument is sent at the position of its parameter, and its name 
 
 An input without marks is from another language, or for a task that was submitted by its name. If it is a JSON object
 that cannot be the first argument, for example because that parameter is an ``int``, its keys name the arguments.
+
+Further terms: *claims* tell the receiver which arguments did not match the caller's own annotations (:mod:`.claims`). A
+*shape* is a parsed annotation. *Remarks* are warnings that are collected and then logged. An input is *foreign* if it
+shows no sign of coming from a call of a function in this package.
 """
 
 from __future__ import annotations
@@ -51,7 +55,7 @@ class Parameters:
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
         self._signature = _signature(function)
-        # A decorator may supply some arguments.
+        #: The signature of the outermost decorator, if there is one. A decorator may supply some arguments.
         self._outer = _own_signature(function) if hasattr(function, "__wrapped__") else None
         by_position = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
         self._positional = [one for one in self._signature.parameters.values() if one.kind in by_position]
@@ -76,7 +80,9 @@ class Parameters:
             text, objects = with_objects(partial(self._encode, sent_args, sent_kwargs))
             warn(remarks)
             claims = self.claims(unchecked, objects)
+        # `ending` has the marks that the text still lacks. `Input` keeps them apart from the text.
         ending = "" if text[-1] in (GIVEN, DEFAULT) else MARK if text.startswith(_CALL) else MARK + GIVEN
+        # Without marks, the receiver would take this dictionary for named arguments, or refuse it.
         if not is_unchanged and text[-1] == "}" and self._would_misread(args, kwargs):
             text, ending = text + ending, ""
         names = self._names(kwargs) if kwargs else {}
@@ -174,7 +180,7 @@ class Parameters:
 
     @cached_property
     def result(self) -> Expected:
-        """The annotation of the result. ``None`` says that no code uses it."""
+        """The annotation of the result. The annotation ``None`` means an unused result, and accepts any value."""
         shape = Reader().shape_of(self._signature.return_annotation, scope_of(self._function))
         inner = inspect.unwrap(self._function, stop=lambda layer: not hasattr(type(layer), "_is_transparent"))
         subject = f"the result of `{self._name}`"
@@ -334,6 +340,7 @@ class Parameters:
         raise ValueError(f'the list could mean 1 or {len(value)} arguments; send {{"{TAG}": "call", "args": […]}}')
 
     def _takes(self, count: int) -> bool:
+        """Return true if the function accepts this number of positional arguments."""
         try:
             self._signature.bind(*range(count))
         except TypeError:

@@ -1,6 +1,8 @@
 """The form of a numpy array: its dtype, its shape, and its bytes in C order or its list of objects.
 
 Nothing is compressed, so a decoded array is no larger than its text. Only decoding imports numpy.
+
+A *form* is the encoding of a value: a tag that names its type, and its parts.
 """
 
 from __future__ import annotations
@@ -60,6 +62,7 @@ def _parts_of(array: Any) -> dict[str, Any]:
     if _extent(shape) > SIZE_MAX:
         check_size("the array", array.size)
         raise refusal(f"the empty array has the shape {array.shape}", "pass its shape")
+    # The kind `O` has Python objects, and `T` has strings of variable length.
     if dtype.kind == "O":
         return {"dtype": "O", "shape": shape, "items": [*map(cell, array.flat)]}
     if dtype.kind == "T" and dtype == type(dtype)():
@@ -75,6 +78,7 @@ def _is_portable(dtype: Any) -> bool:
     if dtype.metadata or dtype.hasobject or not 0 < dtype.itemsize <= SIZE_MAX:
         return False
     if dtype.names is None:
+        # Booleans, numbers, times, strings and raw bytes. The long doubles `g` and `G` differ between machines.
         return dtype.kind in "biufcmMSUV" and dtype.char not in "gG" and dtype.isbuiltin != _USER_DEFINED
     fields = [dtype[name] for name in dtype.names]
     return sum(field.itemsize for field in fields) == dtype.itemsize and all(_is_portable(it.base) for it in fields)

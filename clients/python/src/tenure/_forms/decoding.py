@@ -6,6 +6,9 @@ An array or a table imports numpy or pandas.
 
 A class that has moved is found by :mod:`.classes`. The constructor of a dataclass does not run again, and fields that
 the sender lacks get their defaults.
+
+A *form* is an object with two keys: ``TAG``, which names the type, and ``value``. A *shape* is a parsed annotation.
+*Claims* are the sender's statements about its own annotations and classes: see :mod:`.claims`.
 """
 
 from __future__ import annotations
@@ -129,11 +132,13 @@ class _Decoder:
         return model
 
     def split_model(self, parts: Any, shape: Shape) -> Any:
+        """Decode a pydantic model of which some fields were sent as pydantic's own JSON, in ``texts``."""
         name, state, texts = parts
         return self._model(self._class(name, shape, models.is_model), state, texts)
 
     def _model(self, cls: Any, state: dict[str, Any], texts: dict[str, str]) -> Any:
         data = entries_of(state["fields"])
+        # `own` maps each sent name to this class's name for the field. `given` has the fields that were set explicitly.
         own = models.field_names(cls, [*data, *texts])
         texts, given = {own[name]: it for name, it in texts.items()}, {own.get(name, name) for name in state["set"]}
         sent = {**{own[name]: it for name, it in data.items()}, **dict.fromkeys(texts)}
@@ -165,12 +170,15 @@ class _Decoder:
         return found
 
     def _may_replace(self, name: str) -> bool:
-        """Return false for an argument whose sender has not ruled out that it has two classes with this name."""
+        """Return true if a class that has moved may stand in for this missing one.
+
+        For an input, the sender's claims must show that it had no second class with the same qualified name.
+        """
         return not self._is_input or (self._claims is not None and name not in self._claims.get("namesakes", ()))
 
 
 def _tuple(items: list[Any]) -> tuple[Any, ...]:
-    if not isinstance(items, list):  # An array without items can have any number of rows.
+    if not isinstance(items, list):  # An empty numpy array could have very many rows to iterate over.
         raise ValueError("the value of a tuple must be a list")
     return tuple(items)
 

@@ -21,6 +21,7 @@ from .values import TAG, find_class, is_imported, name_of, to_json
 
 def dump_error(error: BaseException) -> str | None:
     """Return the JSON of an error, in at most ``SIZE_MAX`` bytes. Large parts and deep causes are dropped first."""
+    # Tries smaller and smaller limits for the depth of causes and for the length of each argument or attribute.
     for depth, part_max in ((5, 4096), (5, 256), (1, 256), (0, 256), (0, 0)):
         with suppress(Exception):  # The methods of the error are foreign code.
             text = masked(json_text({"python": _described(error, depth, part_max)}))
@@ -35,7 +36,8 @@ def load_error(text: str | None) -> BaseException | None:
         return None
     try:
         form = json.loads(text)["python"]
-        # After a renaming, `except` would take another branch than in earlier attempts.
+        # The module is imported, so the class was renamed. With a stand-in, `except` could take another branch than in
+        # earlier attempts.
         if is_imported(own := form["classes"][0]) and find_class(own) is None:
             raise ValueError(f"the class `{own}` does not exist")
         return _restored(form)
@@ -101,7 +103,7 @@ def _described(error: BaseException, depth: int, part_max: int) -> dict[str, Any
 
 
 def _restored(form: dict[str, Any]) -> BaseException:
-    # This process may lack the class of a part, which most handlers never read.
+    # An argument or attribute whose class this process lacks is skipped, because most handlers never read it.
     args, attributes = [None] * len(form["args"]), {}
     for place, part in enumerate(form["args"]):
         with suppress(ValueError):

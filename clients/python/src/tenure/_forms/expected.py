@@ -3,6 +3,10 @@
 A value that does not match its annotation, such as a string for an ``int``, is passed on as it is, with a warning: many
 functions work although their annotations are imprecise. It is refused if it has matched the sender's annotation, which
 must then be from another version of the code (see :mod:`.claims`). Invalid JSON for a class is always refused.
+
+A *shape* is a parsed annotation. It *restores* the types that JSON loses, such as a tuple that arrives as a list, and
+records its findings in ``Notes``. A *misfit* is a value that the annotation does not describe. *Remarks* are the
+warnings that are collected for the log.
 """
 
 from __future__ import annotations
@@ -50,6 +54,7 @@ class Expected:
         loss = notes.loss or (notes.misfit and not self._is_certain and loss_in(value))
         if loss and not notes.is_ambiguous:
             remarks.append(f"{self.subject} changes on its way: {loss}; {KEEP_TYPES}")
+        # If the annotation alone cannot restore the value, `Exact` makes the encoder send all its types.
         return Exact(value) if notes.is_ambiguous else value, not (notes.misfit or notes.has_inexact_members)
 
     def received(self, value: Any, remarks: Remarks, *, is_strict: bool = False) -> Any:

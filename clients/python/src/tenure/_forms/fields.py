@@ -29,7 +29,7 @@ def record(cls: type[R], document: Mapping[str, Any], **converted: Any) -> R:
 
 
 def decoded(document: Mapping[str, Any], field: str) -> bytes:
-    """Return the bytes of a field that has its encoding beside it."""
+    """Return the bytes of a field. It is plain text, unless the field ``FIELD_encoding`` says ``base64``."""
     text = document.get(field) or ""
     return base64.b64decode(text) if document.get(f"{field}_encoding") == "base64" else text.encode()
 

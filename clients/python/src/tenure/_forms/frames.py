@@ -2,6 +2,10 @@
 
 A column or an index is a list of the name of its kind and its parts. Each has all its values in the text, except for a
 range, which can only be an axis. So decoding allocates a bounded multiple of the text. Only decoding imports pandas.
+
+A *form* is the encoding of a value. Each function that ends in ``_form`` encodes one part of a table, and most have a
+decoder of the same name without that ending. ``cell`` wraps the scalars in a name or an attribute, so that they keep
+their classes.
 """
 
 from __future__ import annotations
@@ -37,6 +41,7 @@ def form_of(value: Any) -> tuple[str, Any] | None:
 
 
 def _named_form(name: Any, column: Any) -> list[Any]:
+    """Return the form of a column. An error gets the column's name."""
     try:
         return _values_form(column)
     except TypeError as error:
@@ -136,6 +141,7 @@ def _index_form(index: Any) -> list[Any]:
 
 
 def _has_name(frequency: Any) -> bool:
+    """Return true if pandas can rebuild a frequency from its name alone."""
     try:
         return bool(sys.modules["pandas"].tseries.frequencies.to_offset(frequency.freqstr) == frequency)
     except ValueError:

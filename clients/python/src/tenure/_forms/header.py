@@ -49,6 +49,7 @@ def seal_for(payload: bytes, claims: Claims) -> str:
     if not claims:
         return f'{{"input":"{checksum(payload)}"}}'  # Encoding would take much of the time of a job's task.
     seal = json.dumps({"input": checksum(payload), **claims}, separators=(",", ":"), sort_keys=True)
+    # `header_in` takes the last "(" for the end of the task type, so the seal must not contain one.
     return seal.replace("(", "\\u0028")
 
 
@@ -58,7 +59,10 @@ def checksum(data: bytes) -> str:
 
 
 def headers_for(kind: str, names: Names, seal: str = "", seal_place: int = 0) -> dict[str, str]:
-    """Return the header for these names and this seal, if there are any."""
+    """Return the header for these names and this seal, if there are any.
+
+    ``seal_place`` is the position in the list of names at which the seal is written. No argument may have it.
+    """
     entries = [UNNAMED] * (seal_place if seal else max(names, default=-1) + 1)
     for place, name in names.items():
         entries[place] = name
@@ -78,6 +82,7 @@ def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
 def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str]:
     """Add the header of a new task to the application's headers. The seal is dropped if it exceeds the limits."""
     headers = {**own, **new.get("headers", {})}
+    # A character has at most four bytes, so a short header fits without being measured.
     if "headers" not in new or (not own and len(headers[HEADER]) < HEADER_BYTES_MAX // 4):
         return headers
     size = sum(len(f"{name}{value}".encode(errors="replace")) for name, value in headers.items())

@@ -66,7 +66,9 @@ def _mapping_fields(cls: type) -> dict[str, Callable[[Any], Any]]:
 
 
 def _value_of(node: ast.expr, scope: Scope, unresolved: list[ast.expr]) -> Any:
+    """Evaluate a part of an annotation. If that fails, add it to ``unresolved`` and return ``Any``."""
     try:
+        # The only operator in an annotation is `|`.
         if isinstance(node, ast.BinOp):
             return Union[_value_of(node.left, scope, unresolved), _value_of(node.right, scope, unresolved)]
         if isinstance(node, ast.Tuple):

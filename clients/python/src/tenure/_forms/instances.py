@@ -5,6 +5,9 @@ class may lack one of them or give it another type. The sender makes the same co
 
 A field is converted only if the claims prove that the code has changed. Otherwise it keeps the value that the
 application has put there, whatever the annotation says.
+
+A *model* is a class of pydantic. A *shape* is a parsed annotation, which can restore a value to the annotated type. A
+*misfit* is a value that its annotation does not describe. *Remarks* are the warnings that are collected for the log.
 """
 
 from __future__ import annotations
@@ -47,6 +50,7 @@ class Layout:
             if reader.unresolved:
                 self._unresolved.add(name)
         self._defaults = {name: field.default for name, field in fields.items()}
+        #: The treatment of unknown fields, in pydantic's terms: "allow", "ignore" or "forbid".
         self._extra = config.get("extra") or "ignore"
         self._has_enum_values = bool(config.get("use_enum_values"))
 
@@ -57,18 +61,21 @@ class Layout:
         """
         if self._extra == "allow":
             return True
-        text, is_open = f"`{self._cls.__name__}` has no field `{name}`", not self._is_model and self._cls.__dictoffset__
+        text = f"`{self._cls.__name__}` has no field `{name}`"
+        # The instances of a dataclass without slots have a `__dict__`, and so can take further attributes.
+        has_dict = not self._is_model and self._cls.__dictoffset__
         # The application may add an attribute to an instance of a class that is the same on both sides.
-        is_added = bool(is_open) if claims is None else self._claim_key(name) in claims.get("attributes", ())
+        is_added = bool(has_dict) if claims is None else self._claim_key(name) in claims.get("attributes", ())
         if may_refuse and self._extra == "forbid" and not is_added:
             raise ValueError(text)
-        is_kept = is_added and bool(is_open)
+        is_kept = is_added and bool(has_dict)
         if not is_kept or (claims is None and not name.startswith("_")):
             remarks.append(f"{text}, so its value {'becomes a plain attribute' if is_kept else 'is dropped'}")
         return is_kept
 
     def revised(self, name: str, value: Any, claims: Claims | None, remarks: Remarks) -> Any:
         """Return a received field as annotated. Raises :class:`ValueError` for a mismatch that the claims rule out."""
+        # If the field has matched the sender's annotation, a mismatch here proves that the code has changed.
         is_strict = has_matched(claims, self._claim_key(name), self._texts[name])
         try:
             annotated = self._annotated(name, value)
@@ -126,6 +133,7 @@ class Layout:
             restored = self._validated(name, value, notes.mismatched_part)
         elif notes.misfit:
             raise (_Doubt if notes.is_doubtful else ValueError)(notes.misfit)
+        # A distance of zero means that every part had exactly its annotated type.
         return value if not notes.distance or _is_same(restored, value) else restored
 
     def _validated(self, name: str, value: Any, mismatched_part: Any) -> Any:

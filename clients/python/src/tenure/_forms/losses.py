@@ -15,6 +15,7 @@ from .values import SCALARS, TAG, as_builtin, decoder_of, is_plain_object
 
 #: The classes that JSON has, other than its containers.
 PLAIN: frozenset[type] = frozenset(SCALARS)
+#: The only class of keys that JSON preserves.
 TEXT: frozenset[type] = frozenset({str})
 
 

@@ -3,8 +3,9 @@
 For example, ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. Released workers and workers in other
 languages must still read the same JSON, so the difference is encoded in white space around it:
 
-* ``MARK`` follows the JSON, and then ``GIVEN`` or ``DEFAULT`` for each value. They tell a list that is one argument
-  from several arguments, and ``null`` from no argument.
+* ``MARK`` follows the JSON, and then ``GIVEN`` or ``DEFAULT`` for each value, which says whether the caller has
+  passed it or it is the parameter's default. They tell a list that is one argument from several arguments, and ``null``
+  from no argument.
 * A space before the JSON stands for empty :mod:`.claims`. Any other claims travel in the :mod:`.header`.
 
 The bytes of an input identify a task of a job, and are part of the idempotency key of a child, so they must stay the
@@ -31,12 +32,16 @@ class Input(NamedTuple):
     ending: str
     claims: Claims | None
     names: Names
-    #: A position that no argument or parameter has. The header puts the seal there.
+    #: A position that no argument or parameter has. The header puts its seal, which has the claims, there.
     free_place: int
 
     def sent(self, kind: str, *, keeps_bytes: bool = False) -> tuple[str, dict[str, str]]:
-        """Return the text and the headers of the task."""
+        """Return the text and the headers of the task.
+
+        With ``keeps_bytes``, the text gets no further marks, because its bytes identify the task.
+        """
         text = (" " if self.claims == {} else "") + self.text + self.ending
+        # A character has at most four bytes, so a short text need not be encoded to be measured.
         if keeps_bytes or (len(text) > INPUT_MAX // 4 and len(text.encode()) > INPUT_MAX):
             text, is_sealed = self.text, True
         else:

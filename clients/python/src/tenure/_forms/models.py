@@ -1,7 +1,7 @@
 """Encodes and restores the models of pydantic 2. This module never imports pydantic; only the application does.
 
 A model with a field of an unknown type, such as ``HttpUrl``, travels as pydantic's JSON and is validated again. That
-JSON has all fields, so the names of those that were set travel beside it.
+JSON has all fields, so the names of the *set* fields, which the application has given explicitly, travel beside it.
 
 If that JSON would change the model, for example by excluding a field, only the fields of unknown types travel as
 pydantic's JSON. Release 0.9.0 cannot read this form. If even that changes a field, as it does a ``SecretStr``, the
@@ -132,9 +132,10 @@ def restored(cls: Any, fields: dict[str, Any], given: set[str], private: dict[st
         if name not in fields and field.is_required():
             raise ValueError(f"the field `{name}` of `{cls.__name__}` is missing")
     model = cls.model_construct(_fields_set=set(given), **fields)
-    # That has called `model_post_init`, whose changes the fields have already.
+    # `model_construct` has run `model_post_init` a second time, after the sender did. This undoes its changes.
     vars(model).update({name: fields[name] for name in cls.model_fields if name in fields})
     for name, field in cls.model_fields.items():
+        # The field's own setting overrides the model's.
         own = field.validate_default
         if name not in fields and (cls.model_config.get("validate_default") if own is None else own):
             with suppress(ValueError):  # Only a validator of the model may understand the default.

@@ -51,6 +51,7 @@ def _numbered(member: Enum) -> dict[str, int]:
         return {}
     if not isinstance(member, Flag):
         return {member.name: value} if member.name in members else {}
+    # The members that are no aliases and have at most one bit.
     bits = {name: it.value for name, it in members.items() if it.name == name and it.value & (it.value - 1) == 0}
     return {name: bit for name, bit in bits.items() if bit & value}
 
@@ -70,7 +71,12 @@ def _counterparts(
     claimed: Collection[str],
     names_of: Callable[[Any], Collection[str]],
 ) -> list[type]:
-    """Return the classes of this process that may be the caller's class ``name``, perhaps moved or renamed."""
+    """Return the classes of this process that may be the caller's class ``name``, perhaps moved or renamed.
+
+    ``names`` are the members or fields in the caller's claim, and ``names_of`` returns them for a class of this
+    process. ``claimed`` has all classes that the caller has named. A class counts as renamed if the caller has not
+    named it, and it shares one of the ``names``.
+    """
     alike = [cls for cls in annotated if names_of(cls)]
     if same := [cls for cls in alike if name_of(cls) == name]:
         return same
@@ -103,6 +109,7 @@ def _check_enum(claim: EnumClaim, cls: Any) -> Remarks:
             raise ValueError(f"a member of `{cls.__name__}` has another number than in the caller's code")
         if name not in own and (other := next((it for it in own if own[it].value == value), None)):
             renamed[other] = name
+    # If the members were only renamed, putting the old names back gives the caller's checksum.
     if renamed and _checksum(renamed.get(name, name) for name in own) != claim["checksum"]:
         raise ValueError(f"`{cls.__name__}` lacks a member of the caller's code, and has given its number to another")
     return [_renamed(cls, old, new) for new, old in renamed.items()]

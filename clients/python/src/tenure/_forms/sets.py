@@ -14,6 +14,7 @@ from numbers import Number
 from typing import Any
 from uuid import UUID
 
+#: The sort key for members other than strings. :mod:`.values` sets it, because it imports this module.
 _text_of: Callable[[Any], str]
 
 
@@ -36,6 +37,7 @@ def plain_type(value: object) -> type:
 
 
 def _stable_result(name: str) -> Callable[..., Any]:
+    """Return a method that calls the plain set's method of this name, and makes its result stable."""
     return lambda self, *others: stable(getattr(plain_type(self), name)(self, *others))
 
 
@@ -83,19 +85,20 @@ def _sorted(members: Iterable[Any]) -> list[Any]:
     def key(member: Any) -> tuple[int, str]:
         try:
             return (0, member) if type(member) is str else (1, _text_of(member))
-        except TypeError:  # The function has added it.
+        except TypeError:  # A member that cannot be encoded, which the task's function has added.
             return 2, repr(member)
 
     return sorted(members, key=key)
 
 
 def _has_fixed_hash(value: Any) -> bool:
+    """Return true if a value has the same hash in every process."""
     if isinstance(value, (tuple, frozenset)):
         return all(map(_has_fixed_hash, value))
     if dataclasses.is_dataclass(value) and type(value).__hash__ is not object.__hash__:
         return all(_has_fixed_hash(getattr(value, field.name)) for field in dataclasses.fields(value) if field.compare)
     if isinstance(value, datetime):
-        return value.utcoffset() is not None
+        return value.utcoffset() is not None  # Without a zone, it hashes its bytes, with the salt.
     if isinstance(value, int):
         return hash(value) == int.__hash__(value)  # An enum may hash its name.
     return isinstance(value, (Number, UUID, timedelta)) and value == value  # NaN hashes its address.

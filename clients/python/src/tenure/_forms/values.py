@@ -43,7 +43,7 @@ class _Type(NamedTuple):
 
 
 class Objects:
-    """The application's objects in an encoded value."""
+    """The application's objects in an encoded value. They are collected for the :mod:`.claims` of a call."""
 
     def __init__(self) -> None:
         #: The dataclasses and models that travel as their attributes, each as its class and these attributes.
@@ -137,7 +137,7 @@ def with_sorted_sets(text: str) -> str:
 
 
 def without_set_fields(data: dict[str, Any]) -> dict[str, Any]:
-    """Return a JSON object without the names of the set fields, if it is the form of a model."""
+    """If a JSON object is an encoded pydantic model, return it without the list of its explicitly set fields."""
     if data.get(TAG) != "tenure:model":
         return data
     name, state, _ = model_parts(data["value"])
@@ -315,6 +315,7 @@ def _model_to_json(model: Any) -> dict[str, Any]:
 
 
 def _noted(cls: type, attributes: dict[str, Any], form: dict[str, Any]) -> dict[str, Any]:
+    """Record an instance for :func:`with_objects`, and return its encoded form."""
     if (objects := _OBJECTS.get()) is not None:
         objects.instances.append((cls, attributes))
     return form
@@ -330,6 +331,7 @@ def _tagged(name: str, value: Any) -> dict[str, Any]:
 
 
 def _sent_name(cls: type) -> str:
+    """Return the name of a class, and record that this process has sent it."""
     name = name_of(cls)
     _SENT[name] = cls
     if (objects := _OBJECTS.get()) is not None:
@@ -368,7 +370,8 @@ def model_parts(parts: Any) -> tuple[str, Any, list[Any]]:
 def _datetime_text(moment: datetime | time) -> str:
     """Return a date or a time of day, with the name of its zone in brackets (RFC 9557)."""
     if isinstance(moment, datetime) and type(moment) is not datetime:
-        # Without the zone, since a time in an hour that the clocks repeat equals none of another zone.
+        # Checks that a subclass loses nothing. It compares without the zone, because Python considers a time in an hour
+        # that the clocks repeat unequal to every time of another zone.
         local = moment.replace(tzinfo=None)
         _check_same(local, datetime.combine(datetime.date(local), datetime.time(local)))
     zone = moment.tzinfo.key if isinstance(moment.tzinfo, ZoneInfo) else None
@@ -423,7 +426,7 @@ _BY_CLASS: dict[type, _Type] = {
     bytearray: _Type("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
     set: _Type("set", list, lambda members: stable(set(members))),
     frozenset: _Type("frozenset", list, lambda members: stable(frozenset(members))),
-    # Applications may have registered these names without a prefix.
+    # These names have a prefix, because applications may have registered the plain names themselves.
     Path: _Type("tenure:path", str, Path),
     PurePosixPath: _Type("tenure:posix-path", str, PurePosixPath),
     PureWindowsPath: _Type("tenure:windows-path", str, PureWindowsPath),

@@ -46,6 +46,7 @@ class SessionId(str):
 
 def cluster_of(session: object) -> str | None:
     """Return the id of the cluster that has opened a ``Session`` or an ``AsyncSession``, if its node has named it."""
+    # An `AsyncSession` keeps its blocking session in `_session`.
     http = getattr(getattr(session, "_session", session), "_http", None)
     return http._cluster.get(CLUSTER_ID) if isinstance(http, SessionTransport) else None
 

@@ -34,6 +34,7 @@ class Dev(NamedTuple):
     nodes: tuple[str, ...]
 
     def runs(self) -> bool:
+        """Return true if the process exists and has not removed its file."""
         try:
             os.kill(self.pid, 0)
         except ProcessLookupError:
@@ -78,6 +79,8 @@ class Follower:
     def refresh(self, ask_for_id: Callable[[tuple[str, ...]], str | None]) -> str | None:
         """Move on to a later ``tenure dev`` if this one has ended. Returns the id of its cluster, if that is certain.
 
+        ``ask_for_id`` requests the id of the cluster from the nodes at the given addresses.
+
         An earlier one is never chosen. It may belong to another project, and the client would stay there.
         """
         dev, id = self._known
@@ -87,7 +90,8 @@ class Follower:
             newest = newest_dev(self._directory)
             if newest and newest.runs() and (dev is None or (not dev.runs() and newest.written >= dev.written)):
                 dev = newest
-            # With fixed ports, the next cluster responds before it writes its file.
+            # The nodes are asked even without a new file: with fixed ports, the next cluster responds before it writes
+            # its file.
             id = ask_for_id(dev.nodes) if dev else None
             if id is None:
                 return None
@@ -99,6 +103,6 @@ class Follower:
 #: No ``tenure dev`` restarts faster than this, in seconds. Requests within this time skip the check.
 RESTART_MIN = 0.02
 
-#: Time in seconds after a request in which a new handle is assumed to come from its response, even if ``tenure dev``
-#: has ended.
+#: Time in seconds after a request during which :meth:`Follower.cluster_id` still returns the id, even if ``tenure dev``
+#: has ended. A handle that is created in this time, such as a task, is assumed to come from that request's response.
 RESPONSE_AGE_MAX = 0.5

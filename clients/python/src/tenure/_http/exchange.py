@@ -2,6 +2,8 @@
 
 ``http.client`` makes the connections, but its requests cost more CPU time than all the rest of a task: it reads headers
 with the email parser, and sends the head and the body of a request separately.
+
+A ``Line`` is a socket with a time limit: see :mod:`.line`.
 """
 
 from __future__ import annotations
@@ -52,6 +54,7 @@ class _Reader:
 
     def response(self) -> Response:
         status = 100
+        # Skips interim responses, such as `100 Continue`.
         while status < 200:
             first, *lines = self._until(b"\r\n\r\n").split("\r\n")
             if not _STATUS.match(first):

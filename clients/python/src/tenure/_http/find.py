@@ -71,11 +71,13 @@ def find(
         return _find(nodes, token, ca, context)
     except TenureError as error:
         why, hint = error.message, error.hint
-    # The frames and the causes of the first error may hold a token, or the whole file with the contexts.
+    # A new error is raised outside the `except` block, because the frames and the causes of the first one may hold a
+    # token, or the whole file with the contexts.
     raise _unusable(why, hint)
 
 
 def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, context: str | None) -> Place:
+    # A context that is given as an argument overrides TENURE_NODES.
     listed = _addresses(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
     context = context or (os.environ.get(WORKER_CONTEXT) if nodes is None else None)
     saved = _saved(context) if context or not listed else {}
@@ -110,7 +112,7 @@ def _token(text: str | None) -> Hidden | None:
 
 
 def _own_file(name: str | None) -> Path | None:
-    """Return the file of a context, unless another user could have put it there."""
+    """Return the path of a context's CA file, if this user or root owns that file."""
     try:
         return _path(name) if name and _path(name).stat().st_uid in (0, os.geteuid()) else None
     except OSError:
@@ -217,6 +219,7 @@ def _value(text: str, at: int) -> tuple[Any, int]:
 
 
 def _as_json(found: re.Match[str]) -> str:
+    """Return the JSON spelling of an escape sequence, a quote or a control character in a TOML string."""
     sign = found.group()
     if sign.startswith("\\U"):
         return json.dumps(chr(int(sign[2:], 16)))[1:-1]

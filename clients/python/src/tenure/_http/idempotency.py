@@ -1,7 +1,9 @@
 """Makes it safe to retry a write at another node, by giving it a random idempotency key.
 
 Nodes and clusters of earlier releases ignore the key, and would execute a write twice. So the transport first asks each
-node for a recent revision, which only a node that supports the key returns. The command line has the same rules.
+node for a recent revision, which only a node that supports the key returns. The write carries that revision, so that
+the cluster can refuse it with ``compacted`` if it may have forgotten the key since. The command line has the same
+rules.
 
 Invariants:
 
@@ -22,9 +24,11 @@ class WriteIdentity:
 
     def __init__(self) -> None:
         self._key = os.urandom(16).hex()
+        #: The revision that is sent with the key, or ``None`` if the write is sent without a key.
         self._since: int | None = None
         #: True if a try may have been executed. That includes the try in progress.
         self.is_in_doubt = False
+        #: The value of ``is_in_doubt`` before the try in progress.
         self._was_in_doubt = False
 
     @property

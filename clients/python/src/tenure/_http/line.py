@@ -45,14 +45,19 @@ class Line:
         self._limit = limit
         self._is_alive = is_alive
         self._begin = time.monotonic()
+        #: The numbers of bytes to send, and of bytes received.
         self._size = self._received = 0
+        #: The bytes in the kernel's send queue at the last check.
         self._queued: int | None = None
         #: The times of the last byte and of the last sign of life, in seconds since the start of the exchange.
         self._progress_at = self._alive_at = 0.0
 
     @property
     def gained(self) -> float:
-        """The time in seconds for which the transfer has made progress. It does not count towards any timeout."""
+        """The time in seconds for which the transfer has made progress. It does not count towards any timeout.
+
+        Each ``RATE_MIN`` bytes earn at most one second, so a trickle cannot extend the limit forever.
+        """
         return min(max(self._progress_at, self._alive_at), (self._size + self._received) // RATE_MIN)
 
     def sendall(self, data: bytes) -> None:
@@ -68,7 +73,8 @@ class Line:
         return data
 
     def _call(self, function: Callable[[A], R], argument: A) -> R:
-        # The last call is short. It finds a response that has arrived while this thread was not running.
+        # Even if no time is left, one short call is made. It finds a response that has arrived while this thread was
+        # not running.
         while True:
             left = self._time_left()
             timeout = max(0.001, round(min(left, self._limit / CHECKS_PER_LIMIT, CHECK_INTERVAL_MAX), 3))
@@ -90,10 +96,13 @@ class Line:
         if before not in (None, self._queued):
             self._progress_at = self._elapsed()
         left = self._time_left()
+        # A proxy may still be forwarding a large request. Then the node is probed once a quarter of the limit has
+        # passed.
         may_be_buffered = self._elapsed() < min(self._size // BUFFERED_RATE_MIN, self._progress_at + BUFFERED_MAX)
         if may_be_buffered and 0 < left <= 0.75 * self._limit and self._is_alive(left):
             self._alive_at = self._elapsed()
         left = self._time_left()
+        # After half of the limit, a node that reaches the master gets more time, unless `longest` is reached.
         if self._has_master and 0 < left <= self._limit / 2 and self._elapsed() + left < self._longest - 0.001:
             if self._has_master(left):
                 self._extended_to = min(self._elapsed() + self._limit, self._longest)

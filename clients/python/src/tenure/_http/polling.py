@@ -79,7 +79,8 @@ def poll(
         yield PENDING
 
 
-#: Time in seconds for which one request waits. The end of a program waits for the request of a cancelled coroutine.
+#: Time in seconds for which one request waits. It is short, because the end of a program waits for the request of a
+#: cancelled coroutine.
 WAIT = LONG_POLL
 
 #: The shortest wait in seconds. A node gathers results into larger pages only for a request that waits.

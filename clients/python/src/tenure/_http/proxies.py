@@ -21,7 +21,7 @@ class Unreached(Exception):
         self.sent = sent
         #: The remedy, if a server responds that this client does not accept as a node.
         self.hint = hint
-        #: The time in seconds in which the transfer made progress.
+        #: The time in seconds in which the transfer made progress. It does not count towards the timeout.
         self.gained = gained
 
 
@@ -44,6 +44,7 @@ def is_from_node(path: str, response: Response) -> bool:
 def failure(node: str, response: Response) -> Unreached | TenureError:
     """Return the error for a response that is not from a node."""
     status = response.status
+    # The proxy demands a login or refuses access, so it has not forwarded the request.
     if status in (401, 403, 407, 511):
         return NotANode(_description(response), sent=False, hint=REMEDY)
     if status == 408 or status >= 500:

@@ -179,7 +179,11 @@ async def in_own_thread(function: Callable[[], T], discard: Callable[[T], object
 
 
 async def release_in_own_thread(release: Callable[[], object]) -> None:
-    """Release something after the watches that are being opened have begun, so that they report the effects."""
+    """Release something after the watches that are being opened have begun, so that they report the effects.
+
+    Watches are opened with :meth:`Pool.start_first`. Without this wait, a watch that was requested before the release
+    could begin after it, and miss it.
+    """
     earlier = _all_first.get().copy()
     await in_own_thread(lambda: (wait(earlier), release()))
 
@@ -191,7 +195,7 @@ async def each_in_own_thread(items: Iterator[T]) -> AsyncIterator[T]:
 
 
 def own_hangup() -> Hangup:
-    """Return the hangup for a request that waits. Raises ``HungUp`` if the thread's coroutine was cancelled."""
+    """Return the ``Hangup`` that can end this thread's request. Raises ``HungUp`` if its coroutine was cancelled."""
     hangup = _HANGUP.get() or Hangup()
     hangup.use(None)
     return hangup

@@ -2,6 +2,9 @@
 
 A request that may have been executed is sent again only if it is safe to repeat: a read, or a write with an
 idempotency key.
+
+In this module, a *span* is the time limit of one try at one node, in seconds. The ``Follower`` tracks ``tenure dev``
+through its restarts, and ``Place`` has the addresses and credentials of the cluster.
 """
 
 from __future__ import annotations
@@ -153,7 +156,7 @@ class Transport:
 
     #: The cluster of ``tenure.testing``, while there is one.
     test_place: ClassVar[Place | None] = None
-    #: Functions that may refuse a request which submits or changes work.
+    #: Functions that may refuse a request which submits or changes work. They are unrelated to the guards of locks.
     guards: ClassVar[list[Callable[[Transport], None]]] = []
 
     def __init__(self, place: Place, timeout: float = 10.0, *, is_default: bool = False) -> None:
@@ -282,7 +285,8 @@ class Transport:
                 if left <= 0:
                     break
                 span = _time_per_node(left, wait, len(nodes)) if repeatable else left
-                # Later tries get the usual time, so that a slow cluster still responds.
+                # The first try of a long poll is cut short, so that a frozen node delays it only briefly. Later tries
+                # get the usual time, so that a slow cluster still responds.
                 if is_first_round and not step and len(nodes) > 1 and not is_write and 0 < wait <= LONG_POLL:
                     span = min(span, wait + LONG_POLL_GRACE)
                 try:
@@ -300,14 +304,16 @@ class Transport:
                             span = max(end - time.monotonic(), 0.001)
                         reply = self._ask(nodes[index], method, path, body, headers or {}, span, wait, hangup)
                 except Unreached as why:
-                    # Only in the first round, so that a line that breaks again and again ends the request.
+                    # The time in which a transfer made progress extends the timeout. That holds only in the first
+                    # round, so that a connection that breaks again and again ends the request.
                     end += why.gained if is_first_round else 0.0
                     reached = reached or (why.sent and not why.hint)
                     may_come_back |= self.has_responded or not (why.hint or self.place.is_guess)
                     maybe_applied |= is_write and why.sent
                     failure = failure if failure and failure.code != "unreachable" else _unreachable(nodes, why)
                     if not node:
-                        # A node is not at fault if it had less time than it was asked to wait.
+                        # The next request begins at the following node, unless this one is not at fault, because it
+                        # had less time than it was asked to wait.
                         self._first, self._last_responder = (index + (span > wait)) % len(nodes), None
                     if why.sent and not (identity.may_repeat if identity else repeatable):
                         message = f"no answer from {nodes[index]}: {why}"
@@ -521,6 +527,7 @@ class Transport:
             except TenureError as refusal:  # A plain variable would form a cycle with the traceback.
                 if not (is_unknown_field(refusal) or needs_upgrade(refusal)) or (older := without_names(body)) == body:
                     raise
+            # The cluster is too old for the header with the names of the arguments, so the body is sent without it.
             return self._ask(node, method, path, older, headers, span, wait, hangup, longest)
         return reply
 

@@ -41,6 +41,7 @@ class Poller:
         with suppress(HungUp):
             for step in steps:
                 yield step
+                # Raises `HungUp` if the client was closed meanwhile.
                 self._hangup.use(None)
                 if step is not PENDING:
                     self._end = end_of(self._timeout)
@@ -97,7 +98,7 @@ class Poller:
 
 
 class Batch(Generic[T]):
-    """A step with several values, which saves a thread for each of them. Closing the client does not cut it short."""
+    """A step with several values, which need no thread each. All are delivered, even if the client closes meanwhile."""
 
     def __init__(self, values: Iterable[T]) -> None:
         self.values = deque(values)

@@ -45,7 +45,7 @@ def send_transaction(
     except Lost as error:
         if refusal is None or error.code != "no-session" or error.maybe_applied:
             raise
-        raise refusal from None  # It gives the reason, whereas this error names the placeholder.
+        raise refusal from None  # It gives the reason, whereas this error names only `NO_SESSION`.
 
 
 def _fields_in(cluster: str | None, part: Condition | Operation) -> Mapping[str, Any]:

@@ -5,6 +5,9 @@ Each long poll begins where the last response ended, at any node. The node check
 
 Each page of a snapshot is read at its own revision. The snapshot therefore continues with the changes that the earlier
 pages lack, up to the revision of the last page. Only then do its entries add up to a state that has existed.
+
+The *markers* are the events :class:`SnapshotEnd` and :class:`Resync`. A watch yields them only if its caller asks for
+them.
 """
 
 from __future__ import annotations
@@ -137,7 +140,7 @@ class KeyWatcher:
         end = self._page_revisions[-1]
         later: list[Change] = []
         while (begin := self._revision) < end:
-            changes = self._lacking((yield from self._poll(may_wait=False)))
+            changes = self._not_in_pages((yield from self._poll(may_wait=False)))
             yield from _batch([replace(change, more=True) for change in changes if change.revision <= end])
             later = [change for change in changes if change.revision > end]
             # A node that has no further changes may leave the position where it is.
@@ -151,7 +154,7 @@ class KeyWatcher:
     def _changes(self) -> Batches[WatchEvent]:
         while True:
             changes = yield from self._poll(may_wait=True)
-            yield from _batch(self._lacking(changes))
+            yield from _batch(self._not_in_pages(changes))
             if not changes and self._poller.is_expired():
                 return
             yield PENDING
@@ -166,7 +169,7 @@ class KeyWatcher:
             self._cluster = {CLUSTER_ID: reply.headers[CLUSTER_ID]}
         return list(page["changes"])
 
-    def _lacking(self, changes: list[Any]) -> list[Change]:
+    def _not_in_pages(self, changes: list[Any]) -> list[Change]:
         """Return the changes of one response that the pages do not contain."""
         kept = [change for change in changes if not self._is_in_pages(change)]
         following = [change["revision"] for change in kept[1:]]

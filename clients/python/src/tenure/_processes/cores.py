@@ -31,6 +31,7 @@ def quotas(root: Path) -> Iterator[int]:
     with suppress(OSError, ValueError):
         for line in (root / "proc/self/cgroup").read_text().splitlines():
             _, controllers, path = line.split(":", 2)
+            # A line without controllers belongs to cgroup v2, and the others to v1.
             if not controllers:
                 mount, files = root / "sys/fs/cgroup", ["cpu.max"]
             elif "cpu" in controllers.split(","):

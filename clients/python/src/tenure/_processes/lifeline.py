@@ -18,8 +18,8 @@ from .._fork import PerProcess
 class Tied:
     """A child process that is tied to the life of this one. It has its own process group.
 
-    The process holds one end of a pipe, and this process the other one. When that is closed, Linux sends a signal to
-    the whole group. That needs no code in the process, which may be stuck in a call.
+    The child holds one end of a pipe, and this process the other one. When that is closed, Linux sends the signal
+    ``ending`` to the whole group. That needs no code in the child, which may be stuck in a call.
     """
 
     def __init__(self, command: Sequence[str], ending: int, *, pass_fds: Sequence[int] = (), **options: Any) -> None:
@@ -66,7 +66,10 @@ class Tied:
         return code
 
     def _reap_group(self) -> None:
-        """Collect the orphans of the group, which process 1 inherits, until its leader has ended or it is empty."""
+        """Collect the orphans of the group until its leader has ended or it is empty.
+
+        This is needed only if this process has the id 1, as in a container, and so inherits all orphans.
+        """
         if os.getpid() == 1:
             _reap(os.P_PGID, self.process.pid)
 
@@ -103,7 +106,7 @@ def _close(*ends: int) -> None:
         os.close(end)
 
 
-#: Time in seconds for which the owner of a tied process is left to collect it.
+#: Pause in seconds between two rounds of :func:`reap_orphans`. In it, the owner of a tied process can collect it.
 REAP_PAUSE = 0.1
 
 #: The ids of the tied processes, and the lock that is held until a new one is among them.

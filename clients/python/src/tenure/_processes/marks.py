@@ -29,7 +29,8 @@ class Janitor:
         self._mark = mark
         command = [sys.executable, "-I", "-S", __file__, str(pid), str(mark)]
         self._process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
-        set_mark(self._process.pid, UNLIMITED)  # The worker may be a command that a node kills by its mark.
+        # The janitor must not inherit a mark: the worker may be a command that a node kills by its mark.
+        set_mark(self._process.pid, UNLIMITED)
 
     def finish(self) -> None:
         """Kill the descendants, wait for their ends, and end the janitor."""
@@ -44,6 +45,7 @@ class Janitor:
 
 def give_mark(pid: int) -> int | None:
     """Give a process a new mark, and return it. Returns ``None`` if the system has no marks."""
+    # A large even number, so that `mark + 1` is no other mark.
     mark = 1 << 62 | int.from_bytes(os.urandom(7), "big") << 1
     set_mark(pid, mark)
     return mark if has_proc() and _runs_with(pid, {mark}) else None
@@ -69,7 +71,10 @@ def has_proc() -> bool:
 
 
 def process_ids() -> Iterator[int]:
-    """Yield all ids, and then the new ones. A process can fork and exit before the caller looks at it."""
+    """Yield the ids of all processes, and then list them again until there are no new ones.
+
+    One listing is not enough, because a process can fork and exit before the caller looks at it.
+    """
     seen: set[str] = set()
     for _ in range(SEARCHES_MAX):
         if not (new := set(filter(str.isdecimal, os.listdir("/proc"))) - seen):
@@ -95,6 +100,7 @@ def _is_tracker(pid: int) -> bool:
 
 
 def _runs_with(pid: int, marks: Collection[int]) -> bool:
+    """Return true if a process runs and has one of these marks."""
     with suppress(OSError, ValueError, IndexError), open(f"/proc/{pid}/limits", "rb") as limits:
         if int(limits.read().partition(b"Max file locks")[2].split()[0]) in marks:
             with open(f"/proc/{pid}/status", "rb") as file:
@@ -112,6 +118,7 @@ def _kill(pid: int) -> bool:
 
 
 def _watch(pid: int, mark: int) -> None:
+    """Run the janitor: wait until the marked process has ended, and then kill its descendants."""
     for kind in (signal.SIGTERM, signal.SIGINT):
         signal.signal(kind, signal.SIG_IGN)
     while _runs_with(pid, {mark, mark + 1}):

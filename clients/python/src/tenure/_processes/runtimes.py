@@ -40,6 +40,7 @@ def advise_memory(pid: int, env: Mapping[str, str]) -> None:
 
 
 def _java_options(given: str | None, memory: int, cpus: str | None) -> str:
+    """Return the options for Java. The ``given`` ones come last and so win. An empty ``given`` turns ours off."""
     if given == "" or (given is None and not memory):
         return ""
     heap = max(_usable(memory) - BESIDE_JAVA_HEAP, memory // 2)
@@ -54,6 +55,7 @@ def _memory(env: Mapping[str, str]) -> int:
 
 
 def _usable(memory: int) -> int:
+    """Return the part of an attempt's memory that a runtime is told to use."""
     return memory // 8 * 7
 
 

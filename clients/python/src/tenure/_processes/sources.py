@@ -1,7 +1,8 @@
 """The source files of an application, which a worker watches for changes.
 
-Each child names the files that it has imported, and the supervisor compares their modification times and sizes. The
-files of Python and of installed packages are left out, unless the worker was given their modules.
+A worker consists of a *supervisor* process and its *children*, which run the tasks. Each child names the files that it
+has imported, and the supervisor compares their modification times and sizes. The files of Python and of installed
+packages are left out, unless the worker was given their modules.
 """
 
 from __future__ import annotations
@@ -23,7 +24,7 @@ Version = Optional[tuple[int, int]]
 
 
 class Imports:
-    """Finds the files of the application in a child."""
+    """Finds the files of the application in a child. ``named`` has the modules and files that the worker was given."""
 
     def __init__(self, named: Iterable[str]) -> None:
         self._named = list(named)

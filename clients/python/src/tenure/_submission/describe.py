@@ -1,4 +1,9 @@
-"""The description of a new task, for all ways to submit one."""
+"""The description of a new task, for all ways to submit one.
+
+The *description* of a task, usually called ``new``, is the dictionary that is sent to the HTTP API. The ``way`` says
+how it is submitted: alone, in a job, by a schedule, as an undo task or as a failure hook. ``adapt`` recognises the task
+objects of other frameworks.
+"""
 
 from __future__ import annotations
 
@@ -42,10 +47,11 @@ def describe(
         # A token may be restricted to a prefix, so the key begins with the task type, which has that prefix.
         new["once_key"] = f"{new['kind'][:400]}#auto-{os.urandom(16).hex()}"
     if way == "on_failure":
-        own["on_failure"] = None  # A hook has no hook, but its decorator also serves other calls.
+        own["on_failure"] = None  # A failure hook cannot have a hook, even if its decorator names one.
     fields = sent_fields({**merged(declared, own), "headers": with_header(headers, new)})
     new = {**new, "queue": True, **fields}
     if SUBMITTED_HOOKS and way == "task":
+        # `Followed` carries the submission along, for the hooks that run when the cluster has recorded the task.
         new = Followed(new)
         new.submission = Submission(new["kind"], shown.args, shown.kwargs, headers, way)
     return new

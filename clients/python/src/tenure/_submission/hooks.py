@@ -123,7 +123,11 @@ def around(attempt: Attempt) -> AbstractContextManager[object]:
 
 @asynccontextmanager
 async def around_async(attempt: Attempt, *, only_async: bool = False) -> AsyncIterator[None]:
-    """Surround a coroutine with the hooks. With ``only_async``, it comes from a function within :func:`around`."""
+    """Surround a coroutine with the hooks.
+
+    ``only_async`` is for a coroutine that a plain function has returned: :func:`around` has already entered the hooks
+    that are not ``async``.
+    """
     async with AsyncExitStack() as stack:
         for manager, is_async in tuple(ATTEMPT_HOOKS.values()):
             if is_async:

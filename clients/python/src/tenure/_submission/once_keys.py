@@ -24,7 +24,9 @@ def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
     session = new.get("attached_to")
     headers = cluster_header(session.cluster if isinstance(session, SessionId) else None)
     recorded = http.send("POST", "/v1/tasks", new, headers=headers, repeatable=True).json()
+    # `own` is the type of the new task, and `found` the type of the task that has the key.
     id, own = recorded["id"], new["kind"]
+    # `fresh` is false if the key belonged to an earlier task already.
     found = own if recorded.get("fresh", True) else recorded.get("kind") or _kind_of(http, id)
     if found in (own, None):
         if recorded.get("state") in ("failed", "lost", "cancelled") and "note" in recorded:

@@ -5,8 +5,9 @@ options. The overloads with ``Ts`` infer the result of a call with options and o
 accept any arguments beside an option. Each of them requires one option, because a single overload with optional ones
 would also accept every wrong call.
 
-The last overloads cannot check positional arguments either. With ``Ts`` or ``Concatenate``, a type checker infers the
-type of a literal before it looks at the parameter, and so refuses ``{"a": 1}`` for a ``dict[str, object]``.
+These last overloads, one for each option, do not check positional arguments either. They avoid ``Ts`` and
+``Concatenate``, with which a type checker infers the type of a literal before it looks at the parameter, and so refuses
+``{"a": 1}`` for a ``dict[str, object]``.
 """
 
 # mypy wrongly concludes that the overload with `P` accepts every call.

@@ -20,6 +20,7 @@ def warning_of_repeats(http: Transport, id: str, known: Collection[str | None]) 
                 names.append(step["name"])
             else:
                 in_children += step.get("repeated_in_children", ())
+        # A task that has been replayed already needs no warning.
         if not (names or in_children) or http.send("GET", path).json().get("replay"):
             return None
     except TenureError as error:

@@ -15,15 +15,24 @@ from .describe import describe, sent_fields
 
 
 def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType({})) -> dict[str, Any]:
-    """Return the description of an undo task. Its decorator also serves other calls, and may have unfit options."""
+    """Return the description of an undo task.
+
+    The function's decorator also serves other calls, so it may set options that an undo task cannot have. These are
+    dropped with a warning.
+    """
     new, chosen = describe(call, options=options, way="undo"), sent_fields(options)
     unfit = [name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in chosen]
     return _without(new, unfit, "undo tasks do not support these options")
 
 
 def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dict[str, Any]], object]) -> None:
-    """Send the undo task of an attempt. A node before release 0.9.0 takes few options of its decorator."""
+    """Send the undo task of an attempt.
+
+    A node before release 0.9.0 accepts only the fields in ``_SHORT_FORM``. For such a node, the other options of the
+    decorator are dropped with a warning. Options that the caller has given explicitly are never dropped.
+    """
     new = describe_undo(call, options)
+    # A call without arguments is sent with an empty input.
     if new["payload_text"].lstrip() in ("null", f"null{MARK}"):
         new["payload_text"] = ""
     try:

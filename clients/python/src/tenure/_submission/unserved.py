@@ -16,6 +16,7 @@ class Unserved:
 
     def __init__(self) -> None:
         self._check_at = 0.0
+        #: The id of the oldest task of each type at the last check.
         self._oldest: Mapping[str, str] = {}
         #: The tasks among them that have had their warning.
         self._reported: set[str] = set()

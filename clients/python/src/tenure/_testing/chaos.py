@@ -49,6 +49,7 @@ def run(
     """Call the workload until the schedule has ended, and return the faults."""
     seed = _seed_from_environment() if seed is None else seed
     order = " ".join(["chaos", f"{round(duration * 1000)}ms", str(seed), *" ".join(faults).split()])
+    # The time at which each call of the workload began.
     starts: list[float] = []
     timeline.note(f"to repeat this schedule, set TENURE_SEED={seed}")
 
@@ -61,7 +62,8 @@ def run(
         has_hung.set()
         timeline.note(f"{_HUNG}; it is at:\n{''.join(traceback.format_stack(sys._current_frames()[caller]))}")
         timeline.print()
-        # That ends a call which waits for a copy. Any other call can be interrupted only in the main thread.
+        # Stopping the cluster ends a call that waits for a copy of the program under test. Any other call can be
+        # interrupted only in the main thread.
         dev.interrupt()
         if not workload_ended.wait(INTERRUPT_AFTER) and caller == threading.main_thread().ident:
             signal.pthread_kill(caller, signal.SIGINT)

@@ -110,7 +110,7 @@ class Cluster(Client):
                 self.faults._end()
 
     def _end_programs(self) -> None:
-        """Shut the copies of the program down, and raise an error if one has failed unnoticed, or fails now."""
+        """Shut down the program under test beside each node. Raise an error if a copy has failed, or fails to stop."""
         if not self._dev.has_failed:
             self.faults._end()
             self._dev.order("end")

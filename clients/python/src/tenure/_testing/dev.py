@@ -1,4 +1,8 @@
-"""The process ``tenure dev``, which runs the nodes of a test cluster and carries out orders for faults."""
+"""The process ``tenure dev``, which runs the nodes of a test cluster and carries out orders for faults.
+
+An *order* is a line of text, such as ``kill n1``, that ``tenure dev --control`` reads from its standard input. ``tenure
+dev`` can also run a copy of the *program* under test beside each node.
+"""
 
 from __future__ import annotations
 

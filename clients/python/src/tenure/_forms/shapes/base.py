@@ -1,4 +1,9 @@
-"""The base class of shapes, and the shapes of ``None``, unions and recursive annotations."""
+"""The base class of shapes, and the shapes of ``None``, unions and recursive annotations.
+
+A *shape* is a parsed annotation. It restores the types that a value loses as JSON: for example, the shape of
+``tuple[int, date]`` turns a list with a number and a string back into a tuple with a date. The sender runs the same
+pass before it encodes a value, to find out what the receiver could not restore.
+"""
 
 from __future__ import annotations
 
@@ -194,6 +199,7 @@ class OneOf(Shape):
                 return tried[-1]
         if errors and all(found.misfit for _, _, found in tried):
             raise errors[0]
+        # Prefers a member that fits, then one that only a part of the value does not fit, then the lowest distance.
         closest = min(tried, key=lambda it: (bool(it[2].misfit), it[2].mismatched_part is value, it[2].distance))
         closest[2].is_doubtful = bool(closest[2].misfit) and any(found.is_doubtful for _, _, found in tried)
         return closest

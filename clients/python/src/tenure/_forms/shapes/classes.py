@@ -1,4 +1,9 @@
-"""The shapes of classes that are not containers, and of literals."""
+"""The shapes of classes that are not containers, and of literals.
+
+A *shape* is a parsed annotation that restores the types of a decoded value: see :mod:`.base`. It adds to
+``notes.distance`` for each value that does not have exactly the annotated type. A mismatch is *doubtful* if it can
+arise although sender and receiver have the same code.
+"""
 
 from __future__ import annotations
 
@@ -86,6 +91,7 @@ class Subclass(Instance):
         self.is_scalar = base not in (list, tuple, dict, set, frozenset)
         self._base = base
         self._is_restored = cls.__module__.partition(".")[0] in ("numpy", "pandas")
+        # An abstract class such as `numpy.floating` cannot be instantiated.
         self._is_abstract = cls.__module__ == "numpy" and bool(cls.__subclasses__())
 
     def restore(self, value: Any, notes: Notes) -> Any:
@@ -126,6 +132,7 @@ class Dataclass(Instance):
                 raise ValueError(found.misfit)
         except ValueError as error:
             raise ValueError(f"in the field `{name}` of `{self.name}`, {error}") from None
+        # The only misfit that gets here is `None` for a field with that default, which is accepted.
         found.misfit = None
         notes.add(found)
         return restored
@@ -145,12 +152,13 @@ class Model(Instance):
         if not (notes.converts and (isinstance(value, dict) or is_root)):
             return self._reject(value, notes)
         model = models.validated(self._cls, as_received(value))
+        # Each key that the model has ignored counts against it in a union.
         notes.distance += 0 if is_root else max(0, len(value) - len(model.model_fields_set))
         return model
 
 
 class LiteralValues(Shape):
-    """The values of a ``Literal`` that have one class."""
+    """The values of a ``Literal`` that share one class. A ``Literal`` with several classes is a union of these."""
 
     unchanged = frozenset()
     is_scalar = True

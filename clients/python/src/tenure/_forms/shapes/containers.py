@@ -1,4 +1,8 @@
-"""The shapes of lists, tuples, sets and dictionaries."""
+"""The shapes of lists, tuples, sets and dictionaries.
+
+A *shape* is a parsed annotation that restores the types of a decoded value, and records its findings in ``Notes``: see
+:mod:`.base`.
+"""
 
 from __future__ import annotations
 
@@ -41,6 +45,7 @@ class Homogeneous(Container):
     def __init__(self, cls: type, item: Shape) -> None:
         super().__init__(cls)
         self._item = item
+        #: The concrete class that is built for the annotated one, such as ``list`` for ``Sequence``.
         self._built: type = next(it for it in (list, tuple, set, frozenset) if issubclass(it, cls))
 
     @property
@@ -50,6 +55,8 @@ class Homogeneous(Container):
     def restore(self, value: Any, notes: Notes) -> Any:
         if plain_type(value) not in (set, frozenset) or not isinstance(value, self._cls):
             return super().restore(value, notes)
+        # A set travels with the types of its members. So the sender only notes whether they match the annotation, and
+        # the receiver converts them only if `converts_members` asks for it.
         if notes.is_sending:
             notes.has_inexact_members |= not self._are_exact([*value], notes)
         if notes.is_sending or not notes.converts_members:
@@ -155,6 +162,7 @@ class Dictionary(Container):
         restored = [self._restore_key(key, found) for key in keys]
         if not found.misfit and len(set(restored)) < len(keys):
             found.reject(keys, f"{self.name} with distinct keys")
+        # JSON has only string keys, so the receiver may take a key for another member of the union.
         if notes.is_sending and not found.misfit and isinstance(self._key, OneOf):
             received = (self._restore_key(key_text(key), found.fresh()) for key in keys)
             found.is_ambiguous = any(type(it) is not type(key) for it, key in zip(received, restored))

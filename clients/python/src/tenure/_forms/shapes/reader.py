@@ -3,6 +3,8 @@
 For example, ``list[tuple[int, date]]`` becomes a ``Homogeneous`` list of a ``FixedTuple``, whose items are an
 ``Instance`` of ``int`` and a ``Parsed`` date. An annotation that is not understood becomes ``ANY``, which accepts all
 values.
+
+A *shape* is a parsed annotation that restores the types of a decoded value: see :mod:`.base`.
 """
 
 from __future__ import annotations
@@ -123,6 +125,7 @@ class Reader:
             shape = ANY
             with suppress(Exception):
                 shape = read()
+            # An annotation that refers only to itself says nothing, and would recurse forever.
             self._named[key] = ANY if shape is self._named[key][0] else shape, owner
         return self._named[key][0]
 
