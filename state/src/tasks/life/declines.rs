@@ -89,15 +89,17 @@ impl Tasks {
         if self.version < Version::V11 {
             return;
         }
+        // The grant of an external worker names only the node through which the worker has fetched the task.
+        let worker = self.runners.worker_of(id, grant.number).unwrap_or(grant.node);
         let mut options = self.records[&id].record().options.unpack();
         // A task that returns to a worker may have tried them all. It then forgets the workers that have passed it on,
         // because a task that avoids every worker has no preference left.
-        let has_returned = options.declines.iter().any(|decline| decline.worker == grant.node);
+        let has_returned = options.declines.iter().any(|decline| decline.worker == worker);
         if has_returned || options.declines.len() >= MAX_PAUSED_ON {
             options.declines.retain(|decline| !decline.could_run && decline.session != grant.session);
         }
         if options.declines.len() < MAX_PAUSED_ON {
-            options.declines.push(Decline { worker: grant.node, session: grant.session, could_run: true });
+            options.declines.push(Decline { worker, session: grant.session, could_run: true });
         }
         self.records.set_options(id, options.into());
     }
