@@ -1,4 +1,6 @@
 //! Golden bytes of the small files in the data directory, the tags of members, and the messages to the process watch.
+//!
+//! The test compares these encodings ("forms") with `forms.txt`, so that no change breaks what other releases read.
 
 use std::collections::BTreeSet;
 use std::fs;

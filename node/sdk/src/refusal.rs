@@ -1,4 +1,7 @@
 //! The messages for the codes with which the cluster rejects requests.
+//!
+//! A `Refusal` has a code and a few fields whose meaning depends on the code. For example, `number` may be a task id, a
+//! count or a size, and `quota` is the quota that the request would need, in bytes.
 
 use api::parse::memory_text;
 use api::text::quoted;
@@ -167,8 +170,8 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
 /// Returns the hint for a submission that was rejected because the records of tasks fill their share of the quota.
 /// Returns `None` for any other refusal.
 ///
-/// The message of this refusal is stored in the replicated state and cannot change, so the hint explains it. Its number
-/// of ended tasks leaves out the members of jobs.
+/// The message of this refusal is stored in the replicated state and cannot change, so the hint explains it. The hint
+/// depends on whether the message mentions ended tasks. That count leaves out the members of jobs.
 pub(crate) fn hint_for_full_task_share(message: &str) -> Option<String> {
     if message.starts_with("the cluster is full: finished tasks cannot leave memory") {
         let hint = "if the archive has used up its budget, remove results with `tenure task purge --ended --all`, or add \

@@ -57,12 +57,13 @@ impl Client {
     /// Connects a process that is not a node to a cluster. `nodes` are the `listen` addresses of nodes, not their HTTP
     /// addresses.
     ///
-    /// The function returns before a connection exists. The first call waits for one, within its timeout. A host name is
-    /// looked up again while the client has no connection to it, so a node may come back at another address.
+    /// The function returns before a connection exists. The first call waits for one, within its timeout. A host name
+    /// is looked up again while the client has no connection to it, so a node may come back at another address.
     ///
     /// # Errors
     ///
-    /// [`StartError`] if an address is invalid, if no host name resolves, or if the operating system refuses a resource.
+    /// [`StartError`] if an address is invalid, if no host name resolves, or if the operating system refuses a
+    /// resource.
     pub async fn connect<A: Into<String>>(
         cluster: impl Into<String>,
         nodes: impl IntoIterator<Item = A>,
@@ -140,12 +141,12 @@ struct RemoteBackend {
 
 impl Backend for RemoteBackend {
     fn call(&self, work: CallWork, timeout: Duration) -> BoxFuture<'_, Result<Answer, Error>> {
-        async move { self.explain(self.remote.client().call(work, timeout).await) }.boxed()
+        async move { self.convert_error(self.remote.client().call(work, timeout).await) }.boxed()
     }
 
     fn keep(&self, opening: OpenSession, timeout: Duration) -> BoxFuture<'_, Result<KeptSession, Error>> {
         async move {
-            let kept = client::kept(self.explain(self.remote.client().keep(opening, timeout).await)?)?;
+            let kept = client::kept(self.convert_error(self.remote.client().keep(opening, timeout).await)?)?;
             self.watch_client.name(kept.id, kept.validity.clone());
             Ok(kept)
         }
@@ -178,7 +179,8 @@ impl Backend for RemoteBackend {
 }
 
 impl RemoteBackend {
-    fn explain<T>(&self, result: Result<T, CallError>) -> Result<T, Error> {
+    /// Converts the error of a call. If nodes have refused this client, their reason replaces a plain lack of a quorum.
+    fn convert_error<T>(&self, result: Result<T, CallError>) -> Result<T, Error> {
         match (result.map_err(Error::from), self.remote.refusal()) {
             // No node has ever accepted this client, so the client could wait forever. The refusal is the better error.
             (Err(Error::NoQuorum { maybe_applied: false, .. }), Some(why)) => Err(Error::NotLetIn(why)),

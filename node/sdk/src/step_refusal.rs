@@ -44,7 +44,7 @@ pub enum StepRefusal {
     ManySignals,
     /// The task cannot be resumed, because it is not paused.
     NotPaused,
-    /// The remedy cannot be applied to the step that it names.
+    /// The remedy, which is an operator's correction for a paused task, cannot be applied to the step that it names.
     UnfitRemedy,
     /// The request would change the input of a child task or of a task that belongs to a job.
     MemberInput,
@@ -91,7 +91,8 @@ impl StepRefusal {
     }
 }
 
-/// A limit comes with its remedy, because the message also becomes the error of a task, which has no hint.
+/// The message about an exceeded limit also says how to stay within it, because the message also becomes the error of a
+/// task, which has no hint.
 impl fmt::Display for StepRefusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

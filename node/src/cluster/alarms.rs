@@ -30,8 +30,8 @@ pub(crate) struct Alarms {
     pub(crate) disk_use: Option<DiskUse>,
     /// The number of days within which the certificate expires, if there are few. Zero if it is not valid.
     pub(crate) certificate_days: Option<u8>,
-    /// The number of nodes that a voter lists as unreachable, if they are many. A node that has started since does not
-    /// list them.
+    /// The number of nodes that a voter lists as unreachable, if they are many. Voters publish it, because a node that
+    /// has started after the loss never knew these nodes.
     pub(crate) nodes_down: Option<u16>,
     /// Set by the master: the voters that do not respond to it, or that accept no log entries.
     pub(crate) unheard_voters: BTreeSet<VoterProcess>,
@@ -39,7 +39,7 @@ pub(crate) struct Alarms {
     pub(crate) sole_outputs: Option<u32>,
     /// The needed outputs that this node has found nowhere.
     pub(crate) lost_outputs: Option<LostOutputs>,
-    /// The reason why this node cannot use its store.
+    /// The reason why this node cannot use the output store.
     pub(crate) store: Option<StoreFault>,
     /// True if this node stores the log, and cannot read or write its copy of the archive.
     pub(crate) is_archive_failing: bool,
@@ -164,6 +164,7 @@ pub(crate) fn shown_sole_outputs(membership: &Membership) -> usize {
 pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, shown_before: usize) {
     let shown = [shown_before, shown_sole_outputs(membership)];
     let has_others = membership.members().active().any(|it| it.node != membership.members().me.node);
+    // No wait is needed if the tag had the final number both earlier and at this moment.
     if has_others && shown != [files.sole_outputs(); 2] {
         tokio::time::sleep(GOSSIP_SPREAD_TIME).await;
     }
@@ -174,6 +175,7 @@ fn measure_disk(directory: &Path) -> Option<(DiskUse, Option<u8>)> {
     let disk = platform::conditions::measure_disk(directory).ok()?;
     let percent = used_blocks_percent(disk.f_blocks, disk.f_bfree, disk.f_bavail);
     let is_tight = is_nearly_full(percent, disk.f_bavail.saturating_mul(disk.f_frsize));
+    // The disk is also short if it lacks the reserve for the log's next snapshot, or the space for further outputs.
     let is_short = DiskShortage::of(directory, 0).exists() || spare::is_short(directory);
     let alarm = (is_tight || is_short).then(|| percent.max(used_percent(disk.f_favail, disk.f_files)));
     Some((DiskUse { percent, total_mib: disk.f_blocks.saturating_mul(disk.f_frsize) >> 20 }, alarm))

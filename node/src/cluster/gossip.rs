@@ -1,5 +1,6 @@
-//! Connects membership with the rest of the node. Membership events become updates for the actors and rows for users.
-//! The replica's state is sent to the other members as tags.
+//! Connects membership with the rest of the node. Membership events become updates for the actors, and entries of the
+//! member list that users see. This node's cluster, role and alarms are sent to the other members as tags, which are
+//! pairs of strings that gossip spreads. A node's role in the log is its `Part`: voter, learner, or outside the log.
 //!
 //! # Invariants
 //!
@@ -79,12 +80,12 @@ pub(crate) async fn follow_names(
     }
 }
 
-/// Returns the tags that this node sends to the other members. `ids` lists the public ids of its secrets.
+/// Returns the tags that this node sends to the other members. `secret_ids` lists the public ids of its secrets.
 pub(crate) fn tags(
     identity: &NodeIdentity,
     cluster: ClusterId,
     part: Part,
-    ids: Option<String>,
+    secret_ids: Option<String>,
 ) -> BTreeMap<String, String> {
     let mut tags = BTreeMap::from([(NAME.to_owned(), identity.name.clone())]);
     if let Some(http) = identity.http {
@@ -102,8 +103,8 @@ pub(crate) fn tags(
     if identity.is_observer {
         tags.insert(OBSERVER.to_owned(), String::new());
     }
-    if let Some(ids) = ids {
-        tags.insert(secrets::TAG.to_owned(), ids);
+    if let Some(secret_ids) = secret_ids {
+        tags.insert(secrets::TAG.to_owned(), secret_ids);
     }
     tags
 }
@@ -254,7 +255,7 @@ pub(crate) async fn publish_tags(
     membership: Membership,
 ) {
     let mut published = tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
-    let mut announced = None;
+    let mut announced_epoch = None;
     loop {
         let now = *mastership.borrow_and_update();
         let mut tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
@@ -275,7 +276,7 @@ pub(crate) async fn publish_tags(
         if now.is_removed {
             membership.remove(identity.node);
         }
-        if now.is_master(identity.node) && announced.replace(now.epoch) != Some(now.epoch) {
+        if now.is_master(identity.node) && announced_epoch.replace(now.epoch) != Some(now.epoch) {
             membership.announce_master(now.epoch, identity.node);
         }
         tokio::select! {
@@ -308,7 +309,8 @@ pub(crate) fn ephemeral(membership: &Membership) -> BTreeSet<NodeId> {
     all.filter(|member| member.tags.contains_key(EPHEMERAL)).map(|member| member.node).collect()
 }
 
-/// Returns a hash of the name, which is the same within one process.
+/// Returns a hash of a node's name, by which the actors recognise nodes with equal names. It is stable only within one
+/// process.
 fn hash(name: &str) -> u64 {
     let mut hasher = DefaultHasher::new();
     name.hash(&mut hasher);

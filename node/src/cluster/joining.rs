@@ -37,6 +37,7 @@ use crate::cluster::{member_tags, secrets};
 /// The credentials of a worker.
 pub(crate) struct JoinCredentials {
     pair: KeyPair,
+    /// The certificate and the keys that a member has issued.
     grant: IssuedCredentials,
     /// The [`token_fingerprint`] of the token that the worker has used.
     used: Option<String>,
@@ -86,10 +87,10 @@ pub(crate) async fn open(
         // Another token replaces credentials that cannot be renewed: they are too old, or the worker was removed.
         let is_other =
             |token: &Option<JoinToken>| token.as_ref().is_some_and(|token| used != Some(token_fingerprint(token)));
-        let is_needed = token.as_ref().is_ok_and(is_other);
+        let has_unused_token = token.as_ref().is_ok_and(is_other);
         let (file, name) = (file.clone(), name.clone());
         let credentials = JoinCredentials { pair, grant, used, file, name, addresses: Vec::new() };
-        if !is_needed {
+        if !has_unused_token {
             return Ok(Some(credentials));
         }
         earlier = Some(credentials);
@@ -108,6 +109,7 @@ pub(crate) async fn open(
             pair
         }
     };
+    // The earlier certificate can stay in use if the new token comes from an authority that the worker trusts already.
     let has_fallback = earlier.as_ref().is_some_and(|earlier| earlier.grant.knows(&token));
     let timeout = if has_fallback { SHORT_TIMEOUT } else { TIMEOUT };
     let grant = match (exchange_token(cluster, &pair, &token, &name, timeout).await, earlier) {
@@ -158,6 +160,7 @@ impl JoinCredentials {
         let own = keyring.keys().ids().join(",");
         let is_other =
             gossiped.current.iter().any(|ids| *ids != own) || gossiped.checks_without_members >= SILENT_CHECKS;
+        // A difference in the secrets causes only one renewal, until gossip shows other secrets again.
         self.grant.is_due(unix_time()) || is_other && gossiped.accepted.as_ref() != Some(&gossiped.current)
     }
 

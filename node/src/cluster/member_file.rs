@@ -153,12 +153,14 @@ impl SavedMembers {
         let mut holders: Vec<&GossipedMember> = ours().filter(|seen| seen.holds_log()).collect();
         holders.retain(|seen| seen.is_active || !is_taken(seen.known.link));
         let mut lines: Vec<SavedMember> = holders.iter().map(|seen| seen.known).collect();
-        let mut active = 0;
+        let mut sample_size = 0;
         for line in &self.lines {
+            // An old line is dropped if its node is in another cluster, is listed above already, has lost its address
+            // to another node, or had no log and is forgotten by gossip.
             match find(line.node) {
                 Some(seen) if seen.is_foreign || seen.holds_log() => {}
                 Some(seen) if seen.is_active => {
-                    active += 1;
+                    sample_size += 1;
                     lines.push(seen.known);
                 }
                 None if self.without_log.contains(&line.node) => {}
@@ -168,7 +170,7 @@ impl SavedMembers {
         }
         let is_listed = |node: NodeId| self.lines.iter().any(|line| line.node == node);
         let others = ours().filter(|seen| seen.is_active && !seen.holds_log() && !is_listed(seen.known.node));
-        lines.extend(others.take(SAMPLE.saturating_sub(active)).map(|seen| seen.known));
+        lines.extend(others.take(SAMPLE.saturating_sub(sample_size)).map(|seen| seen.known));
         if lines.is_empty() {
             // A line shows that this node was not alone, so it creates no cluster after the loss of its log.
             lines.extend(self.lines.iter().find(|line| find(line.node).is_none()));

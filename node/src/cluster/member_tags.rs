@@ -1,4 +1,5 @@
-//! The tags that members send by gossip: their names, and the functions that read them. `gossip` writes them.
+//! The tags that members send by gossip, such as a node's name and role: their keys, and the functions that read them.
+//! `gossip` writes them. A *row* is a member in the form that users see, the public type `Member`.
 
 use api::types::short;
 use membership::{MemberState, View};

@@ -165,6 +165,7 @@ impl StreamState {
             }
             let received = match &mut self.events {
                 Some(events) => events.recv().await,
+                // A new stream is treated like one that has fallen behind, so it begins with a snapshot.
                 None => Err(RecvError::Lagged(0)),
             };
             match received {

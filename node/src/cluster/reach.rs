@@ -38,7 +38,8 @@ impl Reachability {
     pub(crate) fn may_be_cut_off(&self, voters: &[NodeId], members: &[Member]) -> bool {
         let silent =
             voters.iter().filter(|voter| !self.answers(**voter, members) && !self.has_stopped(**voter, members));
-        // After a restart, this node knows some voters only by the addresses of its join list.
+        // After a restart, this node knows some voters only by the addresses of its join list. Each refusing address
+        // that belongs to no known member is therefore taken for one such voter that has stopped.
         let unseen = silent.clone().filter(|voter| find(members, **voter).is_none()).count();
         let unclaimed = self.refusing.iter().filter(|addr| members.iter().all(|member| member.link != **addr)).count();
         silent.count() - unseen.min(unclaimed) > voters.len() / 2

@@ -94,8 +94,8 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
     checks
 }
 
-/// Checks the quorum. A follower that hears a fresh master knows that the master has a quorum. Only the master knows
-/// whether the disks of the voters keep up, so it counts the responding voters itself.
+/// Checks the quorum. A follower that has recently heard from the master (`master_fresh`) knows that the master has a
+/// quorum. Only the master knows whether the disks of the voters keep up, so it counts the responding voters itself.
 fn quorum(status: &Status) -> ReadinessCheck {
     if status.role != Role::Leader {
         return ReadinessCheck::require(
@@ -148,6 +148,7 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
             )),
         );
     }
+    // The master has given this node a role, but the node does not know that yet.
     if view.roster.voters.contains(&own.node) || (view.roster.learners.contains(&own.node) && !own.is_observer) {
         return Some(unready("this node has been chosen as a voter, but has not received the log yet".into()));
     }
@@ -200,8 +201,9 @@ fn vacancy(
     let silent: Vec<NodeId> = staying.difference(&present).copied().collect();
     let missing = usize::from(roster.target).saturating_sub(staying.len() - silent.len());
     let is_preferred = roster.preferred.contains(&own.node);
-    // If all voters store data on disk, a node that does not can become a voter only if an operator promotes it.
+    // If all voters store data on disk, an ephemeral node can become a voter only if an operator promotes it.
     let is_eligible = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
+    // The nodes that an operator has promoted (`preferred`) get the vacancies first. An `excluded` node must not vote.
     let may_fill_vacancy = is_eligible && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
     if own.never_votes || (!is_preferred && !may_fill_vacancy) {
         return None;

@@ -14,10 +14,11 @@ use crate::cluster::symptoms::SLOW_DISK_HINT;
 
 /// The readiness state of a running node.
 pub(crate) struct Readiness {
+    /// True once the node has had its final role, as a voter or as a member that no vacancy needs.
     pub(crate) has_been_ready: AtomicBool,
     /// True while the port for ZooKeeper's clients takes all requests.
     pub(crate) serves_zookeeper: AtomicBool,
-    /// `None` if the node has no actor types.
+    /// The progress of this node in becoming a host of its actor types. `None` if it has no actor types.
     pub(crate) actors: Option<Joining>,
     disk: DiskProbe,
 }
@@ -64,6 +65,7 @@ impl DiskProbe {
             if checks.last.is_some_and(|last| last.elapsed() < DISK_PERIOD) {
                 return None;
             }
+            // `sign` asks the store for a sign of life: a commit, which is empty if nothing is queued.
             let ask = || (Instant::now(), store.sign().map(|sign| sign.is_ok()).boxed().shared());
             checks.next.get_or_insert_with(ask).clone()
         };

@@ -1,4 +1,5 @@
-//! The secrets of a node: their files, and the members that know them.
+//! The gossip tag with the public ids of a node's secrets. While a secret is being replaced, a node has several, and
+//! the tags show an operator which members know each of them.
 
 use std::sync::Arc;
 
@@ -24,6 +25,7 @@ pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<S
         };
         let unknown_to: Vec<String> =
             others.iter().filter(|member| !knows(member)).map(|member| member_tags::row(member).name).collect();
+        // A node sends with its first secret, and only accepts the others. The `+ 1` counts this node.
         Secret { is_sending: position == 0, known_by: others.len() + 1 - unknown_to.len(), unknown_to, id }
     };
     ids.map(secret).collect()

@@ -114,7 +114,8 @@ impl dyn NodeAccess {
         let message =
             format!("no quorum: {} of {} voters answer{names}; need {quorum_size}", responding.len(), voters.len());
         let is_beside_another = foreigners.keys().any(|node| presence(*node) == Some(Presence::Alive));
-        // This node looks for the others at the addresses of its last run.
+        // A voter that this node has never seen may have moved: this node looks only at the addresses from before its
+        // restart.
         let is_unseen = |node: &NodeId| !members.iter().any(|member| member.node == *node);
         let remedy = if reach.may_be_cut_off(&voters, &members) {
             format!("{MAY_BE_CUT_OFF}; if they are down, {START_VOTERS}")

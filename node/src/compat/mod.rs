@@ -1,4 +1,5 @@
-//! The work of a node in a cluster of an earlier version.
+//! Compatibility with clusters of an earlier version: the checks of whether the cluster version has a feature, and the
+//! work that a node does in its place.
 
 pub(crate) mod schedule_ticker;
 
@@ -9,8 +10,8 @@ use protocol::version::Version;
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 
-/// Waits until a new cluster has left the first version, in which tasks have no dates. It does so just after its
-/// election. A cluster that stays at an old version is no error.
+/// Waits until a new cluster has version 4, from which the log records the wall-clock date. A new cluster begins at the
+/// first version, and raises it just after its first election. A cluster that stays at an old version is no error.
 pub(crate) async fn await_dates(client: &Client) {
     if client.has_reached(Version::V4).await == Ok(false) {
         let _ = client.await_newest_version().await;
@@ -55,7 +56,8 @@ pub(crate) async fn has_idempotent_writes(client: &Client) -> Result<bool, Error
     client.has_reached(Version::V11).await
 }
 
-/// Returns true if an idempotency key of such a write is ignored, as the older nodes of the cluster do.
+/// Returns true if the idempotency key of a claim or of a write to a key is ignored, as the older nodes of the cluster
+/// do.
 ///
 /// A new cluster has the first version until all its voters have been up together. That is no reason to ignore a key,
 /// so the write waits for the version, or fails.
@@ -76,7 +78,7 @@ pub(crate) fn has_archive(version: Version) -> bool {
     version >= Version::V10
 }
 
-/// Returns true if the keys in the state of this node form no tree.
+/// Returns true if this node's state is of a version without the tree view of keys, which ZooKeeper clients need.
 pub(crate) fn lacks_tree(status: &Status) -> bool {
     status.version < Version::TREE
 }

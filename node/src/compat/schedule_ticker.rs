@@ -1,5 +1,5 @@
-//! Schedules in a cluster of version 3: the master's node writes the current date to the log, and proposes the ticks of
-//! schedules.
+//! Schedules in a cluster of version 3: the master's node writes the current date, which is its wall-clock time, to the
+//! log, and proposes the ticks of schedules.
 //!
 //! This works only while a node of release 0.3.0 is in the cluster. From version 4 on, the log has the date, and the
 //! state decides about schedules.
@@ -51,6 +51,7 @@ impl ScheduleTicker {
     /// Does everything that is due. Returns the time until the next check.
     async fn run_due_work(&mut self) -> Result<Duration, Error> {
         let Agenda { has_dates, ticks } = self.client.read_if_known::<Agenda>(Query::Agenda).await?.unwrap_or_default();
+        // The date is written only while the state has something that depends on it.
         if has_dates {
             self.write_date().await?;
         }

@@ -1,7 +1,7 @@
 //! The driver of the node's [`FileReplica`]: it gives the machine its inputs, its time and its environment.
 //!
-//! Any thread may step the machine, which takes no longer than a lookup in memory or a pass over the ledger. One task
-//! on the runtime of the files carries out the effects.
+//! Any thread may step the machine, which takes no longer than a lookup in memory or a pass over its ledger, the list
+//! of the files that are still needed. One task on the runtime of the files carries out the effects.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -33,7 +33,7 @@ pub(super) struct Driver {
     last_call: AtomicU64,
     /// Notified when the machine's deadline has become earlier.
     earlier_deadline: Notify,
-    /// Changes with each step.
+    /// Notifies the callers of `wait_until` after each step.
     steps: watch::Sender<()>,
 }
 
@@ -109,11 +109,12 @@ impl Files {
 
     /// Carries out the effects, and tells the machine of deadlines and events, for as long as the node runs.
     pub(super) async fn drive(self: Arc<Self>, mut effects: EffectReceiver) {
-        let (mut running, mut mastership, mut is_in_log) = (JoinSet::new(), self.mastership.clone(), false);
+        let (mut running, mut mastership, mut holds_log_with_leader) = (JoinSet::new(), self.mastership.clone(), false);
         loop {
             let idle = self.machine().next_deadline().since(self.driver.now());
-            let is_changed =
-                move |known: &KnownMaster| is_in_log != (known.part != Part::Outside && known.leader.is_some());
+            let is_changed = move |known: &KnownMaster| {
+                holds_log_with_leader != (known.part != Part::Outside && known.leader.is_some())
+            };
             let has_role_changed = async { mastership.wait_for(is_changed).await.is_ok() };
             tokio::select! {
                 Some(effect) = effects.recv() => drop(running.spawn(self.clone().carry_out(effect))),
@@ -125,8 +126,8 @@ impl Files {
                 _ = timeout(idle, self.driver.earlier_deadline.notified()) => self.step(Input::Tick),
                 () = self.outputs.shortage() => self.step(Input::Shortage),
                 true = has_role_changed => {
-                    is_in_log = !is_in_log;
-                    if is_in_log {
+                    holds_log_with_leader = !holds_log_with_leader;
+                    if holds_log_with_leader {
                         self.step(Input::JoinedLog);
                     }
                 }

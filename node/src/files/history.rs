@@ -200,8 +200,8 @@ impl ClusterHistory {
 
     async fn search_voters(&self, asker: Option<NodeId>, search: &HistorySearch, page: &mut HistoryPage) {
         let voters = self.peers.voters().await;
-        // A voter completes its own results. Its request may come from this same function, so forwarding it could cause
-        // an endless loop.
+        // If a voter asks, it queries the other voters itself. Its request may come from this same function on that
+        // node, so querying the voters here could cause an endless loop.
         if asker.is_some_and(|asker| voters.contains(&asker)) {
             return;
         }

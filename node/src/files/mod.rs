@@ -3,6 +3,8 @@
 //! The state machine [`FileReplica`](protocol::files::FileReplica) decides which files are copied, handed over, evicted
 //! and deleted. The modules here carry out its effects and serve readers: [`driver`] runs the machine, and [`requests`]
 //! performs its requests. The [`history`] has a replication of its own (O7 in `docs/internals/rules.md`).
+//!
+//! Despite its name, `OutputStore` is this node's own directory of files. The shared output store is `Store`.
 
 mod claims;
 mod driver;
@@ -168,7 +170,8 @@ impl Files {
         }
     }
 
-    /// Sweeps whenever a test requests it. After an error, the request stays pending, so the sweep is retried.
+    /// Runs a sweep, which deletes the files that are not needed any more, whenever a test requests it. After an error,
+    /// the request stays pending, so the sweep is retried.
     async fn sweep_on_order(self: Arc<Self>) {
         loop {
             conditions::sweep_ordered().await;

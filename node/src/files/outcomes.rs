@@ -1,4 +1,5 @@
-//! The files of an attempt that has just ended. Its outcome waits for their copies (O1 in `docs/internals/rules.md`).
+//! The files of an attempt that has just ended. The worker reports the outcome only after it has tried to copy them to
+//! a second location (O1 in `docs/internals/rules.md`).
 
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;

@@ -2,6 +2,8 @@
 //!
 //! For example, a new voter asks all nodes to repair their missing copies. A pass can take longer than one request may.
 //! So the caller chooses a random id, the *round*, and repeats the request with that id until the pass has ended.
+//!
+//! A pass reports its `Backlog`: the files that it has not dealt with, and the obstacle if there is one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -29,11 +29,13 @@ impl Files {
         let mut mastership = self.mastership.clone();
         let is_voter = mastership.wait_for(|now| now.part == Part::Voter && now.leader.is_some()).await.is_ok();
         if is_voter && self.peers.exchanges_files().await {
-            // The history is filled only when the erasures are known.
+            // The history is filled only when the list of erased tasks is known. This input makes the machine read that
+            // list.
             self.step(Input::JoinedLog);
             let history = timeout(FIRST_FILES_TIMEOUT, poll_until(|| self.history.is_filled()));
             let _ = tokio::join!(history, self.run_pass_everywhere(MaintenancePass::Repair, FIRST_FILES_TIMEOUT));
-            // This has no time limit, because a large archive takes long, and its results are guaranteed.
+            // This has no time limit, because a large archive takes long, and the cluster promises not to lose the
+            // results in it.
             poll_until(|| self.archive.has_caught_up()).await;
         }
         self.is_settled.store(true, Ordering::Relaxed);

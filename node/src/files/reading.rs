@@ -60,6 +60,7 @@ impl Files {
                 } else if self.peers.exchanges_files().await {
                     let found = self.read_elsewhere(Some(named), id, offset, own).await;
                     if !is_part(&found) {
+                        // Tells the machine that no location has supplied the output.
                         self.step(Input::Missed(attempt.task));
                     }
                     stored_answer(found)
@@ -127,10 +128,12 @@ impl Files {
         loop {
             let next = sources.next();
             if let Some(source) = next {
+                // A location counts as not responding until its result replaces this error.
                 answers.insert(source, Err(self.no_response_message(source)));
                 pending.push(async move { (source, self.read_from(source, id, offset).await) });
             }
             let until = if next.is_some() { deadline.min(Instant::now() + SLOW_AFTER) } else { deadline };
+            // The last three arms mean that no further result has arrived. The search ends only if no location is left.
             match (timeout_at(until, pending.next()).await, next) {
                 (Ok(Some((_, found))), _) if is_part(&found) => return found,
                 (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
@@ -217,15 +220,17 @@ impl Files {
         if !self.peers.exchanges_files().await {
             return vec![Copies::One; files.len()];
         }
-        let mut for_all = self.peers.voters().await;
-        for_all.push(self.peers.me);
-        let nodes = BTreeSet::from_iter(files.iter().map(|(named, _)| *named).chain(for_all.iter().copied()));
+        let mut asked_for_all_files = self.peers.voters().await;
+        asked_for_all_files.push(self.peers.me);
+        let nodes =
+            BTreeSet::from_iter(files.iter().map(|(named, _)| *named).chain(asked_for_all_files.iter().copied()));
         let lookups = Vec::from_iter(nodes.into_iter().map(|node| {
-            let asked = files.iter().filter(|(named, _)| *named == node || for_all.contains(&node));
+            let asked = files.iter().filter(|(named, _)| *named == node || asked_for_all_files.contains(&node));
             self.locate_at(node, asked.map(|(_, file)| *file).collect())
         }));
         let mut copies = BTreeMap::new();
         for (id, held) in join_limited(CONCURRENT_NODES, lookups).await.into_iter().flatten() {
+            // A file is safe if it is in the output store, or if this is the second node that has it.
             let is_safe = held == FileLocation::Stored || copies.contains_key(&id);
             copies.insert(id, if is_safe { Copies::Safe } else { Copies::One });
         }

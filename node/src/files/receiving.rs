@@ -1,6 +1,10 @@
 //! The handlers for other nodes' requests about files. The state machine decides which files this node accepts and
 //! confirms.
 //!
+//! A node that holds the second copy of a file is the sender's *partner* for that file. Each request has an `Intent`:
+//! `Look` only counts copies, `Pair` makes the two nodes partners, and `Leave` comes from a node that hands over its
+//! files, which may then have any size. `caller.is_member` is false for a worker that has joined with a token.
+//!
 //! # Invariants
 //!
 //! * A worker that has joined with a token can send and query only the files of its own attempts. These files get only
@@ -70,6 +74,7 @@ impl Files {
         let received = self.on_disk(move |disk| disk.receive(caller.node, file, age, granted, offset, &part)).await;
         drop(permit);
         match received {
+            // `receive` returns true when the file is complete.
             Ok(false) => Ok(FileAnswer::Taken),
             Ok(true) => self.confirm(caller, vec![file], intent).await.map(FileAnswer::Held),
             Err(error) if error.kind() == ErrorKind::WouldBlock => Ok(FileAnswer::Busy),

@@ -1,4 +1,7 @@
 //! The requests of the state machine, carried out on the disk, in the store, at other nodes and in the cluster.
+//!
+//! Two kinds of log occur here. The *whole log* of an attempt is in `TaskLogs`. For a failed attempt, the end of its
+//! log is also kept as a separate file, which is copied like an output.
 
 use std::time::Duration;
 

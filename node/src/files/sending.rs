@@ -1,4 +1,7 @@
 //! The requests that a node sends to other nodes and to the store, to give them files or to ask which they have.
+//!
+//! Each request has an `Intent`: `Look` only counts copies, `Pair` asks the other node to be the second location of the
+//! files, and `Leave` hands them over.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -32,7 +35,8 @@ impl Files {
         }
     }
 
-    /// Returns the nodes that respond and are not leaving.
+    /// Returns the nodes that respond and are not leaving. It offers each node an empty list of files, which a leaving
+    /// node refuses.
     pub(super) async fn probe(&self, nodes: Vec<NodeId>, stops_at_first: bool) -> BTreeSet<NodeId> {
         let probe = |node| async move { self.have(node, Vec::new(), Intent::Pair).await.is_ok().then_some(node) };
         let probes = Vec::from_iter(nodes.into_iter().map(probe));

@@ -1,4 +1,5 @@
-//! The files in the shutdown of a node. The state machine hands them over, and this module limits the time for that.
+//! The handling of files while a node shuts down. The state machine hands them over to other voters or to the output
+//! store, and this module limits the time for that.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,7 +27,8 @@ impl Files {
         }
     }
 
-    /// Removes the files of an ephemeral node, which no erasure could reach later.
+    /// Removes the files of an ephemeral node, because the erasure of a task could not reach them after the node has
+    /// stopped.
     pub(crate) async fn remove_temporary(&self) {
         let _ = timeout(REMOVAL_MAX, self.on_disk(OutputStore::remove_temporary)).await;
     }

@@ -37,7 +37,8 @@ pub(crate) async fn open_upload(files: Weak<Files>, hash: UploadHash) -> Result<
 }
 
 impl Files {
-    /// Receives a part of an upload from a client. The last part starts the copy to a second location.
+    /// Receives a part of an upload from a client. The last part starts the copy to a second location. `transfer`
+    /// distinguishes concurrent transfers of the same file.
     ///
     /// # Errors
     ///
@@ -53,18 +54,19 @@ impl Files {
             return Err(ErrorKind::WouldBlock.into());
         }
         let is_needed = self.machine().needed_file(file.id) == Some(file);
-        let is_known = is_needed && self.on_disk(move |disk| disk.find(file.id)).await.is_some();
+        let is_already_here = is_needed && self.on_disk(move |disk| disk.find(file.id)).await.is_some();
         let mut progress = UploadProgress::default();
-        progress.is_complete = is_known || self.write_upload(file, NodeId(transfer), offset, part).await?;
+        progress.is_complete = is_already_here || self.write_upload(file, NodeId(transfer), offset, part).await?;
         if !progress.is_complete {
             return Ok(progress);
         }
-        progress.is_copying = if is_known {
+        progress.is_copying = if is_already_here {
             !self.wait_until(COPY_WAIT, |machine| !machine.is_transferring(file.id)).await
         } else {
             let copy = self.call(|call| Input::Written { call, files: vec![file], failed_log: None });
             timeout(COPY_WAIT, copy).await.is_err()
         };
+        // The partner of a file is the location of its second copy.
         let lacks_partner = self.machine().lacks_partner(file.id);
         progress.lacks_copy = !progress.is_copying && lacks_partner && !self.peers.voters().await.is_empty();
         Ok(progress)
@@ -76,6 +78,7 @@ impl Files {
         self.delete_if_damaged(file.id).await?;
         let began = Instant::now();
         loop {
+            // `Intent::Leave`, as in a hand-over, lets the disk accept a file of any size.
             let part = part.clone();
             match self
                 .on_disk(move |disk| disk.receive(sender, file, Duration::ZERO, Intent::Leave, offset, &part))
@@ -95,6 +98,7 @@ impl Files {
             return Ok(opened);
         }
         let file = self.find_upload(hash).await?;
+        // Waits until no other attempt is fetching this upload. That attempt may have succeeded, so check again.
         let _claim = self.fetches.claim(file.id).await;
         if let Some(opened) = self.open_checked(hash).await {
             return Ok(opened);

@@ -5,8 +5,8 @@
 //! Every `GET` of cluster data accepts `?stale`: the node then responds from its own state, even without a quorum. Such
 //! a response is marked (`stale`, `X-Stale`).
 //!
-//! A request can set its time limit with `X-Timeout-Ms`, which `HttpState::client` reads (in `explain`). Any node
-//! accepts requests, and forwards the requests that need the master.
+//! A request can set its time limit with `X-Timeout-Ms`, which `HttpState::client` reads (in `server/explain.rs`). Any
+//! node accepts requests, and forwards the requests that need the master.
 //!
 //! Where a client needs a token, it sends `Authorization: Bearer TOKEN`. Without a valid one, the response is 401. If
 //! the token does not allow a request, the response is 403 and names the role that does. Streams and waits end with

@@ -42,6 +42,7 @@ use crate::error::Error;
 #[derive(Clone, Debug)]
 pub struct Tree {
     client: Client,
+    /// The identity against which the cluster checks the ACLs.
     caller: Caller,
 }
 

@@ -26,21 +26,22 @@ use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
 /// Raises the soft limit of this process to its hard limit. Where the kernel refuses that, the limit stays as it is.
 ///
-/// Only the binary calls this. So all files of this process are for Tenure.
+/// Only the binary calls this, so the call also records that no application needs files in this process.
 pub fn raise() {
-    IS_OWN.store(true, Ordering::Relaxed);
+    IS_TENURE_BINARY.store(true, Ordering::Relaxed);
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return };
-    // Without a bound, tables that grow with the limit would take all memory.
+    // Tries the higher limit first. Even that one is bounded, because tables that grow with the limit would otherwise
+    // take all memory.
     let mut wanted =
         [WANTED_MAX, ALWAYS_ALLOWED].into_iter().map(|limit| hard.min(limit)).filter(|limit| soft < *limit);
     if wanted.any(|limit| setrlimit(Resource::RLIMIT_NOFILE, limit, hard).is_ok()) {
-        let _ = BEFORE.set(soft);
+        let _ = SOFT_LIMIT_BEFORE.set(soft);
     }
 }
 
 /// The soft limit from before [`raise`], if that has changed it.
 pub fn before() -> Option<u64> {
-    BEFORE.get().copied()
+    SOFT_LIMIT_BEFORE.get().copied()
 }
 
 /// Returns the number of files that this process may open.
@@ -50,7 +51,7 @@ pub fn limit() -> u64 {
 
 /// Returns the number of files that HTTP connections may take.
 pub fn for_http() -> u64 {
-    share(limit(), IS_OWN.load(Ordering::Relaxed))
+    share(limit(), IS_TENURE_BINARY.load(Ordering::Relaxed))
 }
 
 /// Returns the number of files that connections of ZooKeeper's clients may take: half of those that HTTP leaves.
@@ -58,7 +59,7 @@ pub fn for_zookeeper() -> u64 {
     limit().saturating_sub(for_http()) / 2
 }
 
-/// Returns the advice for a limit that follows from the number of files.
+/// Returns the hint on how to allow more open files, for an error about a limit that is derived from that number.
 pub fn advice() -> String {
     format!(
         "this node may open {} files: a higher `ulimit -n`, or `LimitNOFILE=` in its systemd unit, allows more",
@@ -67,20 +68,21 @@ pub fn advice() -> String {
 }
 
 /// Returns the share of HTTP connections in `limit`. The application around an embedded node needs files, too, so such
-/// a node uses only half of them.
-fn share(limit: u64, is_own: bool) -> u64 {
+/// a node uses only half of them. The binary leaves a quarter for other uses, but at least `NON_HTTP_FILES_MIN` and at
+/// most half.
+fn share(limit: u64, is_tenure_binary: bool) -> u64 {
     let half = limit / 2;
-    if is_own { limit - half.min(KEPT_MIN.max(limit / 4)) } else { half }
+    if is_tenure_binary { limit - half.min(NON_HTTP_FILES_MIN.max(limit / 4)) } else { half }
 }
 
-static BEFORE: OnceLock<u64> = OnceLock::new();
+static SOFT_LIMIT_BEFORE: OnceLock<u64> = OnceLock::new();
 
 /// True if [`raise`] was called.
-static IS_OWN: AtomicBool = AtomicBool::new(false);
+static IS_TENURE_BINARY: AtomicBool = AtomicBool::new(false);
 
 /// Minimum number of files that are kept from HTTP connections, if that is not more than half. It is enough for 60
 /// concurrent commands, or for 30 commands and 40 other nodes on the same machine.
-const KEPT_MIN: u64 = 384;
+const NON_HTTP_FILES_MIN: u64 = 384;
 
 /// An upper bound: a node never opens as many files.
 const WANTED_MAX: u64 = 1 << 20;

@@ -22,7 +22,8 @@ use actors::links::rebind::retry_while_in_use;
 pub struct BoundPort {
     /// The address of both sockets.
     pub address: SocketAddr,
-    /// The socket for UDP. It alone keeps the port from other searches.
+    /// The socket for UDP. While it is open, other searches cannot take the port, even if the rest of this value is
+    /// dropped.
     pub datagrams: UdpSocket,
     _stream: TcpListener,
     marker: UdpSocket,
@@ -38,9 +39,10 @@ pub struct Reserved {
 
 /// Finds a free port and binds it.
 pub fn hold(ip: IpAddr) -> io::Result<BoundPort> {
-    let low = platform::system().first_ephemeral_port().unwrap_or(USUAL_EPHEMERAL).clamp(FIRST + 1000, 60_000);
+    // The search stays below the kernel's range for outgoing connections, but has at least 1,000 ports to choose from.
+    let search_end = platform::system().first_ephemeral_port().unwrap_or(USUAL_EPHEMERAL).clamp(FIRST + 1000, 60_000);
     for _ in 0..TRIES {
-        let port = 2 * rand::random_range(FIRST / 2..low / 2);
+        let port = 2 * rand::random_range(FIRST / 2..search_end / 2);
         let address = SocketAddr::from((ip, port));
         let Ok(marker) = UdpSocket::bind((ip, port + 1)) else { continue };
         let Ok(stream) = TcpListener::bind(address) else { continue };
@@ -60,6 +62,7 @@ pub fn reserve(count: usize) -> io::Result<Vec<Reserved>> {
     (0..count).map(|_| hold(Ipv4Addr::LOCALHOST.into()).map(reserved)).collect()
 }
 
+/// The lowest port that a search returns.
 const FIRST: u16 = 10_000;
 
 /// The first port for outgoing connections, if the system does not tell it.
@@ -67,7 +70,8 @@ const USUAL_EPHEMERAL: u16 = 32_768;
 
 const TRIES: usize = 10_000;
 
-/// Listens at an address. `[::]` stands for all addresses of IPv6 and IPv4, also on a machine that has only one of them.
+/// Listens at an address. `[::]` stands for all addresses of IPv6 and IPv4, also on a machine that has only one of
+/// them.
 ///
 /// # Errors
 ///

@@ -59,9 +59,10 @@ impl Drop for ServiceThread {
     }
 }
 
-/// Runs a task on a service thread, and stops the node if the task panics. `name` is the subject of the reason.
+/// Runs a task on a service thread, and stops the node if the task panics. The reported reason is then "`name` has
+/// panicked".
 ///
-/// All such tasks have one type, because tokio's code for a task is compiled for each type.
+/// The future is boxed, because tokio's code for a task would otherwise be compiled once for each type of future.
 pub fn vital(name: &'static str, task: impl Future<Output = ()> + Send + 'static) -> BoxFuture<'static, ()> {
     Box::pin(guarded(name, Box::pin(task)))
 }

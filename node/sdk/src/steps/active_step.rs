@@ -8,6 +8,10 @@
 //! A step that is waiting for the cluster, such as a sleep, is **parked**. A step that cannot continue at all, for
 //! example because its stored value is unreadable, **halts** the handler: it records the error with which the attempt
 //! ends, and never returns. The driver then drops the handler's future, so the handler cannot catch that error.
+//!
+//! The **journal** (`handler::journal`) holds what the attempt knows about its steps, and `journal.open()` gives access
+//! to the steps that have begun and not yet returned. A step **loses a race** if the handler drops it because another
+//! step has returned first, as in `select!`.
 
 use std::fmt::Display;
 use std::future::{Pending, pending, poll_fn};
@@ -46,7 +50,9 @@ pub(super) struct ActiveStep<'a> {
     pub(super) cx: &'a TaskCx,
     pub(super) name: String,
     kind: StepKind,
+    /// The key of this step among the journal's open steps.
     ticket: StepTicket,
+    /// True if the step only starts a child or a timer; see [`Self::open_start`].
     is_start: bool,
     /// Set when the code of the step begins.
     pub(super) began_code: OnceLock<()>,
@@ -59,7 +65,8 @@ pub(super) struct ActiveStep<'a> {
 }
 
 tokio::task_local! {
-    /// The step that is polled.
+    /// The step whose work is being polled. If it is set when another step opens, the two are nested, which is not
+    /// allowed.
     static POLLED: StepTicket;
 }
 
@@ -92,6 +99,7 @@ impl<'a> ActiveStep<'a> {
             let why = format!("the step {inner} began inside the step {outer}; await it before or after that one");
             journal.halt(interrupted(&running, why));
         }
+        // The handler has continued after a race that the next attempt may decide differently; see `abandon`.
         if let Some(mistake) = journal.lost_race.get() {
             journal.halt(mistake.clone());
         }
@@ -139,12 +147,15 @@ impl<'a> ActiveStep<'a> {
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
             self.wait_in_phase(StepPhase::Beginning).await;
         }
+        // New work follows. First withdraw the waits that the handler has dropped, so that they take no further signal.
         if known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record)) {
             withdraw_waits(self.cx).await;
         }
         known
     }
 
+    /// Claims the name, and returns the step's record if an earlier attempt has begun the step. Halts the handler if
+    /// the name is used twice, if it belongs to another kind of step, or if the cluster would refuse a new step.
     async fn find(&self) -> Option<StepRecord> {
         let journal = self.cx.journal();
         if !journal.claim(&self.name) {
@@ -187,14 +198,15 @@ impl<'a> ActiveStep<'a> {
     /// If the cluster is full, the outcome of a step's code waits for free space, because a pause would run the code
     /// again.
     pub(super) async fn send(&self, action: StepAction) -> StepRecord {
-        // Code that has begun a step inside this one stores nothing.
+        // The step is halted if its code has opened a nested step. Its outcome must then not be stored.
         if self.phase() == Some(StepPhase::Halted) {
             return pending().await;
         }
         if let Some(why) = compat::steps::why_unsupported(self.cx.client(), &action).await {
             return self.pause(&why).await;
         }
-        let has_run = matches!(action, StepAction::Store { .. } | StepAction::Fail { .. } | StepAction::Retry { .. });
+        let carries_outcome =
+            matches!(action, StepAction::Store { .. } | StepAction::Fail { .. } | StepAction::Retry { .. });
         if matches!(action, StepAction::AwaitSignal { .. } | StepAction::First { .. }) {
             self.may_take_signal.get_or_init(|| ());
         }
@@ -203,8 +215,8 @@ impl<'a> ActiveStep<'a> {
         loop {
             let answer = until_answered(self.cx.client(), CallWork::Write(operation.clone())).await;
             let cause = match answer.and_then(record_in).inspect(|record| self.cx.journal().note_answer(record)) {
-                Err(Error::Quota(cause)) if has_run => cause,
-                Err(error) if has_run => return self.refuse_outcome(error).await,
+                Err(Error::Quota(cause)) if carries_outcome => cause,
+                Err(error) if carries_outcome => return self.refuse_outcome(error).await,
                 result => return self.value_or_halt(result).await,
             };
             if pause == NO_SPACE_BACKOFF.first {
@@ -233,8 +245,9 @@ impl<'a> ActiveStep<'a> {
         poll_fn(|_| journal.open().take_ready(self.ticket).map_or(Poll::Pending, Poll::Ready)).await
     }
 
-    /// Sets the signals that the step is about to wait for. A later wait for one of them is held back until this list
-    /// is empty again.
+    /// Sets the names of the events that the step is about to wait for, until the cluster has recorded the wait. A
+    /// later wait for one of them is held back meanwhile, so that waits get their signals in the order of their
+    /// opening.
     pub(super) fn set_unsent_sources(&self, sources: Vec<String>) {
         self.cx.journal().open().set_unsent_sources(self.ticket, sources);
     }
@@ -348,6 +361,8 @@ impl<'a> ActiveStep<'a> {
             let open = journal.open();
             (open.has_lost_race(self.ticket), open.is_order_stored(), open.is_overtaken_addition(self.ticket))
         };
+        // An addition is a step that a deployment has inserted in front of stored steps. Those steps may have won the
+        // race in an earlier attempt, and the new step has held them up.
         if has_lost_race && is_addition {
             let why = format!(
                 "the new step {name} has lost a race that an earlier attempt decided otherwise; deploy code that skips \
@@ -355,6 +370,7 @@ impl<'a> ActiveStep<'a> {
             );
             journal.halt(TaskError::suspended(Suspension::pause("", &why)));
         } else if has_lost_race && is_order_stored {
+            // Every attempt decides this race alike. If the loser is a wait for a signal, it must be withdrawn.
             self.may_take_signal.get().into_iter().for_each(|()| journal.note_cancelled(&self.name));
         } else if has_lost_race {
             let why = format!(
@@ -368,6 +384,7 @@ impl<'a> ActiveStep<'a> {
             let why = format!("the step {name} was dropped before its end; use its own `timeout`, not one around it");
             journal.halt(TaskError::retry(why));
         } else if self.cx.is_cancelled() {
+            // The handler has dropped a wait because the attempt must stop. The task simply continues to wait.
             journal.halt(TaskError::suspended(Suspension::any(journal.open().awaited())));
         } else {
             journal.halt(pause_beside_wait(&format!("a timeout around the wait {name} has ended it")));

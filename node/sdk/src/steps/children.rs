@@ -1,4 +1,7 @@
 //! Children: the tasks that a step submits and waits for.
+//!
+//! The children of one step are the members of a job that belongs to the step. `upload` submits them, `stored` reads
+//! them back, `inputs` matches them with the inputs of this attempt, and `outcomes` decodes their results.
 
 mod commands;
 mod fingerprint;
@@ -185,6 +188,8 @@ impl<'a, T: Send + 'a> Children<'a, T> {
         self
     }
 
+    /// Sets if the children are sorted before they are submitted. That is needed if the inputs come from a hash
+    /// collection.
     fn sorted_if(mut self, needs_sorting: bool) -> Self {
         self.upload.needs_sorting = needs_sorting;
         self
@@ -305,6 +310,7 @@ fn key_of_detached(kind: &str, step_key: &str) -> String {
     Sha256::digest(step_key).iter().fold(format!("{kind}/"), |key, byte| format!("{key}{byte:02x}"))
 }
 
+/// Prepares children of the handler `H`, whose inputs and outputs are JSON.
 fn typed<H>(cx: &TaskCx, name: String, inputs: Vec<H::Input>) -> Children<'_, H::Output>
 where
     H: TaskHandler<Input: Serialize, Output: DeserializeOwned>,
@@ -320,7 +326,8 @@ fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Childre
     Children { cx, name, upload, decode: Ok, is_reordered: |_| false }
 }
 
-/// Returns the position of the input of each stored child. The task pauses if a child has none.
+/// Returns, for each stored child, the position of its input among this attempt's inputs. Pauses the task if a child
+/// matches no input.
 async fn places(active: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredChildren) -> Vec<usize> {
     match inputs.places_of(&stored.inputs) {
         Ok(places) => places,
@@ -328,6 +335,7 @@ async fn places(active: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredCh
     }
 }
 
+/// Pauses the task, because this attempt gives the step other children than an earlier one did.
 fn other_children<T>(active: &ActiveStep<'_>, difference: &str) -> Pending<T> {
     let remedy = format!("give it the same inputs in each attempt, or use {}", active.rerun_command());
     active.pause(&format!("the step has begun with {difference}; {remedy}"))

@@ -1,4 +1,4 @@
-//! The steps whose code a handler runs.
+//! Steps that run a piece of the handler's code and store its value, as opposed to steps that only wait.
 
 use std::future::IntoFuture;
 use std::panic::AssertUnwindSafe;
@@ -52,6 +52,7 @@ pub struct Step<'a, T> {
     code: StepCode<'a, T>,
     undo: Option<Result<TaskDefinition, Error>>,
     tries: Option<Tries>,
+    /// True if the step stores the answer of [`TaskCx::patched`].
     is_patch: bool,
 }
 
@@ -83,10 +84,10 @@ impl TaskCx {
     ///   128 bytes and must be unique within the task; in a loop, add the index to the name. A task can have up to
     ///   1,000 steps.
     /// * Await every step in the handler itself, not inside another step or in a spawned task.
-    /// * Steps run concurrently in `join!`, `try_join!`, `join_all` and `select!`. The cluster stores the order in which
-    ///   they finish, so every attempt sees the same order, and the same winner of a `select!`.
-    /// * `select!` drops the steps that have lost, and `try_join!` drops the other steps when one fails. Their code stops
-    ///   where it is, and does not run again. Their undo tasks stay recorded.
+    /// * Steps run concurrently in `join!`, `try_join!`, `join_all` and `select!`. The cluster stores the order in
+    ///   which they finish, so every attempt sees the same order, and the same winner of a `select!`.
+    /// * `select!` drops the steps that have lost, and `try_join!` drops the other steps when one fails. Their code
+    ///   stops where it is, and does not run again. Their undo tasks stay recorded.
     /// * Code outside of steps runs again in every attempt, so read clocks and generate random numbers only inside
     ///   steps. [Effects](TaskCx::effects) that are added outside of steps are committed only by the attempt that
     ///   returns the result.
@@ -165,8 +166,8 @@ impl<T> Step<'_, T> {
     /// have up to 64 steps with undo tasks.
     ///
     /// The undo task may run more than once, and it may run although the side effect never happened. Its input should
-    /// therefore identify the side effect, for example by the key from [`TaskCx::once_key_of`]. It can read the value of
-    /// the step with [`TaskCx::undone_value`].
+    /// therefore identify the side effect, for example by the key from [`TaskCx::once_key_of`]. It can read the value
+    /// of the step with [`TaskCx::undone_value`].
     pub fn undo<H: TaskHandler<Input: Serialize>>(self, input: H::Input) -> Self {
         Self { undo: Some(undo_task::<H>(&input)), ..self }
     }
@@ -236,6 +237,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     /// Returns the stored outcome. Runs the code if there is none.
     async fn outcome(self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
         let known = match active.claim_record().await {
+            // An earlier try has failed, and the delay before the next one has not passed yet.
             Some(record) if record.is_resting => Some(active.park(StepPhase::Parked).await),
             known => known,
         };
@@ -243,6 +245,8 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
             Some(record) if is_finished(&record) => record,
             open => self.try_once(active, open.map(|record| record.tries)).await,
         };
+        // The step's writes are newer than effects on the same keys that the handler has added before it, so those are
+        // dropped.
         active.cx.effects().supersede(&record.written);
         match active.wait_for_outcome(record).await.outcome {
             Some(StepOutcome::Value(value)) => match decode::<T>(&value) {
@@ -275,6 +279,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
             async move { code(step).await }.boxed(),
             tries.and_then(|tries| tries.timeout),
         );
+        // Effects that the code adds through the task's context belong to this step, too.
         let returned = cx.effects().divert(&step.effects, running).await.map(encode);
         let (took, effects) = (began.elapsed(), step.effects().take());
         match returned {
@@ -284,7 +289,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
             Ok(Ok(value)) => {
                 let written: Vec<u64> = effects.iter().filter_map(TaskEffect::key).map(key_hash).collect();
                 let mut record = active.send(StepAction::Store { fence, value: value.into(), effects, took }).await;
-                // A cluster before version 9 does not store them.
+                // A cluster before version 9 does not store the hashes of the written keys.
                 record.written = written;
                 record
             }
@@ -368,6 +373,8 @@ async fn handle_failed_try(
     if active.cx.is_cancelled() {
         return active.halt(revoked()).await;
     }
+    // The code has exceeded a limit or broken a rule of Tenure. That pauses the task, instead of becoming the step's
+    // outcome.
     if error.fault() == ErrorCause::Rule && is_in_workflow(active.cx) {
         return active.halt(error.caused_by(ErrorCause::Outcome).at(&active.name)).await;
     }
@@ -389,7 +396,7 @@ fn encode<T: Serialize + DeserializeOwned>(value: T) -> Result<Vec<u8>, Error> {
     Ok(value)
 }
 
-/// The length of an error that is sent, in characters. The cluster stores as many bytes.
+/// The length of an error that is sent, in characters. The cluster stores at most this number of bytes.
 const MESSAGE_MAX: usize = 4 * 1024;
 
 /// The time between two checks of a lease that has expired.

@@ -7,6 +7,10 @@
 //!
 //! The handler is **at rest** if a poll has not woken it again, and **busy** if it awaits anything other than steps.
 //!
+//! A **wait** is a step that only waits for the cluster, such as a sleep. While it does so, it is **parked**, and the
+//! driver reads its record periodically. Steps return in the order in which the cluster saw them end, and a step's
+//! position in that order is its **end number** (see `handler::open_steps`).
+//!
 //! # Invariants
 //!
 //! * Steps return one at a time, and only while the handler is at rest.
@@ -49,6 +53,8 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         Poll::Pending => Box::pin(WorkflowDriver::new(cx, handler).run()).await,
     };
     let Some(journal) = cx.begun_journal() else { return returned };
+    // A halt replaces whatever the handler has returned. A race that the next attempt may decide differently replaces
+    // only a result.
     let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
     let ending = journal.halted_by().or(lost_race).cloned().map_or(returned, Err);
     let task_continues = |error: &TaskError| {
@@ -58,6 +64,7 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         Box::pin(withdraw_waits(cx)).await;
     }
     if ending.as_ref().is_err_and(|error| error.suspension().is_some() || error.is_retryable()) {
+        // Another attempt follows, so leave the steps in the worker's cache for it.
         journal.hand_on(cx.client(), cx.task());
     }
     ending
@@ -71,6 +78,7 @@ struct WorkflowDriver<'a> {
     restless_polls: u32,
     /// The timer for the periodic check of the open steps, and for the next read of parked steps.
     tick: WorkflowTimer,
+    /// The read of the task's steps that is in flight.
     reading: Option<BoxFuture<'a, ()>>,
     /// The time that is left for a busy handler to reach the stored steps that ended before an open one.
     catching_up: Option<WorkflowTimer>,
@@ -81,11 +89,12 @@ type WorkflowTimer = Pin<Box<Sleep>>;
 
 /// A period in which all steps wait, but the handler may be busy.
 struct Standstill {
-    /// The number of changes of the steps at its beginning.
+    /// The number of times that a step had begun or returned when the period began. A further change ends the period.
     changes: u64,
     began: Instant,
     timer: WorkflowTimer,
-    /// The slot, once it is lent. The awaited children may need it.
+    /// Set once the attempt has offered its slot to other tasks, because the awaited children may need it. The inner
+    /// value is `None` if there was no slot to lend.
     lent: Option<Option<SlotWait>>,
 }
 
@@ -96,8 +105,9 @@ enum OtherWork {
     /// Unknown, because a set of futures with its own wakers, such as a large `join_all`, hides what it awaits. It may
     /// contain only steps.
     Hidden,
-    /// One other future, which may be only [`TaskCx::cancelled`].
+    /// Exactly one other future. It may be just [`TaskCx::cancelled`], which is no real work.
     Doubtful,
+    /// At least one future that is neither a step nor the wait for a cancellation.
     Certain,
 }
 
@@ -119,6 +129,7 @@ impl<'a> WorkflowDriver<'a> {
     fn poll_parked_steps(&mut self, context: &mut Context<'_>) {
         while self.tick.as_mut().poll(context).is_ready() {
             self.tick.as_mut().reset(Instant::now() + TICK);
+            // Wakes all steps, to find those that the handler holds without polling them.
             self.cx.journal().open().call_roll();
             if self.cx.journal().open().has(StepPhase::Parked) {
                 self.begin_read(Duration::ZERO, |_| true);
@@ -162,7 +173,8 @@ impl<'a> WorkflowDriver<'a> {
         }
         self.restless_polls = 0;
         journal.open().note_rest();
-        // `probe` and `waker` count, too.
+        // The local variables `probe` and `waker` hold two of the references. A handler that keeps waking itself counts
+        // as one further clone.
         let other_work = self.other_work(&waker, Arc::strong_count(&probe) - 2 + usize::from(is_woken));
         ready!(self.poll_turns(other_work, context));
         let ending = ready!(self.poll_suspension(other_work, context));
@@ -172,6 +184,7 @@ impl<'a> WorkflowDriver<'a> {
 
     /// Tells what the handler awaits beside its steps, from the number of clones of the last poll's waker.
     fn other_work(&self, waker: &Waker, clones: usize) -> OtherWork {
+        // `direct` steps hold a clone of this waker. `indirect` steps hold another waker, so a combinator polls them.
         let (direct, indirect) = self.cx.journal().open().holders_of(waker);
         match clones.saturating_sub(direct) {
             0 => OtherWork::None,
@@ -185,6 +198,8 @@ impl<'a> WorkflowDriver<'a> {
     fn poll_turns(&mut self, other_work: OtherWork, context: &mut Context<'_>) -> Poll<()> {
         let journal = self.cx.journal();
         let next = journal.open().next();
+        // The end number of the event. New work comes after all stored steps, and zero means that there is no order to
+        // keep.
         let order = match next {
             NextStepEvent::Nothing => return Poll::Ready(()),
             NextStepEvent::Return(_, order) => order,
@@ -199,6 +214,8 @@ impl<'a> WorkflowDriver<'a> {
                 return Poll::Pending;
             }
         };
+        // If a stored step has ended earlier and the busy handler has not reached it yet, give the handler time to do
+        // so.
         let is_behind = || journal.open().lacks_end_before(order);
         let has_active = journal.open().has_active();
         if other_work == OtherWork::Certain && !has_active && is_behind() {

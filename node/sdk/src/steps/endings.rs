@@ -21,7 +21,8 @@ use crate::handler::task::RawHandler;
 use crate::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use crate::handler::task_error::{ErrorCause, TaskError};
 
-/// Runs a handler, and returns what the worker shall report. `is_relayed` is true if another program does the work.
+/// Runs a handler, and returns what the worker shall report. `is_relayed` is true if the handler only passes the task
+/// on to an external worker, which may store steps without this attempt's knowledge.
 pub async fn run_handler(
     handler: &dyn RawHandler,
     cx: &TaskCx,
@@ -40,7 +41,8 @@ pub async fn run_handler(
     Err(if cx.is_cancelled() { error } else { Box::pin(prepare_report(cx, error, is_relayed)).await })
 }
 
-/// Returns true if a broken rule pauses the task, as far as the attempt knows its steps.
+/// Returns true if the task is part of a workflow: it has steps that the attempt knows of, is a child, or undoes a
+/// step. Such a task pauses instead of failing if it breaks a rule or exceeds a limit.
 pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
     has_known_steps(cx) || cx.is_child() || cx.undoes_step()
 }
@@ -49,6 +51,8 @@ pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
 /// says so, because a plain pause would run that code again each minute.
 fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
     let journal = cx.begun_journal();
+    // `cut_off` names a step whose code was dropped midway, and `ErrorCause::Outcome` marks code that has run without a
+    // stored outcome.
     match (journal.and_then(StepJournal::halted_by), journal.and_then(|journal| journal.cut_off.get())) {
         (Some(halt), _) if halt.fault() == ErrorCause::Outcome => halt.clone(),
         (_, Some(step)) => panic.caused_by(ErrorCause::Outcome).at(step),
@@ -80,6 +84,7 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
 /// Returns true if an error pauses the task instead of failing the attempt.
 async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool {
     match error.fault() {
+        // A pause needs a further attempt, which an at-most-once task must not have.
         _ if !cx.may_repeat => false,
         _ if cx.pauses_on_errors() && error.is_retryable() && error.delay().is_none() => true,
         ErrorCause::Work => false,
@@ -88,6 +93,8 @@ async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool 
     }
 }
 
+/// Returns the pause for an error. If a step's code would run again, the task waits for an operator (`hold`). Otherwise
+/// it also tries again periodically.
 fn pause_for(cx: &TaskCx, error: &TaskError) -> Suspension {
     let (task, step, why) = (cx.task(), error.step().unwrap_or_default(), abridged(error.message(), CAUSE_MAX));
     let resume = format!("{why}; correct that and use `tenure task resume {task}`");

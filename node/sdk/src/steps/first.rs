@@ -108,6 +108,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
     /// Runs the race as a step, and returns the winner's event, or `None` after the timeout.
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
         let active = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
+        // `new` remembers how far the handler has come, for the check that this wait does not replace a renamed one.
         let (cx, new, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
         active.set_unsent_sources(sources.clone());
         let work = async {
@@ -154,6 +155,7 @@ impl<'a, E: Send + 'a> IntoFuture for First<'a, E> {
 /// Returns the record of a wait for these sources, and begins the wait if it has none.
 async fn find_or_begin_wait(active: &ActiveStep<'_>, sources: &[String], new: NewWait, until: When) -> StepRecord {
     let fence = active.cx.fence();
+    // A race whose only source has the name of the wait is a plain wait for that signal.
     let action = if sources == [active.name.as_str()] {
         StepAction::AwaitSignal { fence, until }
     } else {

@@ -32,7 +32,8 @@ fn entries(map: Map<String, Value>, is_found: &Cell<bool>) -> impl Iterator<Item
     map.into_iter().map(move |(key, value)| (TypeProbe { value: key.into(), is_found }, TypeProbe { value, is_found }))
 }
 
-/// Defines the methods for the types that JSON quotes if they are keys.
+/// Defines the methods for integers and booleans. As keys of a JSON object they are strings, which must be parsed
+/// first.
 macro_rules! keys {
     ($($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {

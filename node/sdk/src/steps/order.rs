@@ -20,7 +20,8 @@ pub(super) fn warn_if_reordered(active: &ActiveStep<'_>, is_reordered: impl FnOn
     }
 }
 
-/// Returns true if the JSON of the value has the stored bytes in another order.
+/// Returns true if the JSON of the value has the stored bytes in another order: the two differ, but contain each byte
+/// equally often.
 pub(super) fn is_reordered(value: &impl Serialize, stored: &[u8]) -> bool {
     serde_json::to_vec(value).is_ok_and(|read| read != stored && histogram(&read) == histogram(stored))
 }

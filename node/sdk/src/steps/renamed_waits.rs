@@ -31,14 +31,16 @@ impl NewWait {
         Self { after_step, after_wait: cx.journal().last_wait() }
     }
 
-    /// Returns the reason why the wait must not begin. Call this after the withdrawals.
+    /// Returns the reason why the wait must not begin. Call this after the attempt has withdrawn the waits that it does
+    /// not await (see `withdrawals`).
     pub(super) fn reason_to_pause(self, active: &ActiveStep<'_>, sources: &[String]) -> Option<String> {
         let journal = active.cx.journal();
         let old = journal.with_unreached(|unreached| self.replaced(unreached, sources).cloned())?;
-        // A replay may keep a wait, and repeat the steps before it.
-        let is_explained = old.attempt == 0 && !journal.open().has_all_ends_through(old.end_order);
+        // A replay may inherit a wait from the dead task (its `attempt` is then zero), and repeat the steps before it.
+        // The handler has then not skipped that wait, but has yet to reach it.
+        let is_kept_by_replay = old.attempt == 0 && !journal.open().has_all_ends_through(old.end_order);
         let (new, old, rerun) = (quoted(&active.name), quoted(&old.name), active.rerun_command());
-        (!is_explained && !active.cx.has_checkpoint() && !active.is_reopened()).then(|| {
+        (!is_kept_by_replay && !active.cx.has_checkpoint() && !active.is_reopened()).then(|| {
             format!(
                 "the new wait {new} takes the place of {old}, whose signal the task has received; deploy code that keeps \
                  {old} for this task with `patched`, or discard the signal of {old} with {rerun}"
@@ -54,6 +56,8 @@ impl NewWait {
             let is_same_signal = sources.contains(wait.winner.as_ref().unwrap_or(&wait.name));
             wait.can_withdraw && ((is_same_signal && wait.end_order > self.after_wait) || Some(wait.end_order) == next)
         };
+        // Only the last of these waits counts. If an operator has discarded it, the loss of the earlier signals is
+        // accepted, too.
         let waits = unreached.values().filter(|step| is_replaced(step) || is_reopened(step));
         waits.max_by_key(|wait| wait.number).filter(|last| !is_reopened(last))
     }

@@ -1,4 +1,5 @@
-//! The requests of clients about the steps of a task: their list, signals, skips and remedies.
+//! The requests of clients about the steps of a task: listing them, sending signals, skipping waits, and resuming a
+//! paused task with a correction (a remedy).
 
 use api::tasks::signals::random_signal_id;
 use bytes::Bytes;

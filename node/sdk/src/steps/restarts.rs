@@ -1,4 +1,5 @@
-//! The restart of a task under its id and its key (W19 in `docs/internals/rules.md`).
+//! Restarts: a handler starts its task over with a new input, under the same id and idempotency key (W19 in
+//! `docs/internals/rules.md`).
 
 use bytes::Bytes;
 use futures_util::FutureExt as _;
@@ -64,6 +65,7 @@ async fn restart<T: Send>(cx: &TaskCx, input: serde_json::Result<Bytes>) -> Resu
     active.run(work.boxed()).await
 }
 
+/// Returns the error that ends the attempt: the suspension that restarts the task, or a mistake if it cannot restart.
 fn ending(active: &ActiveStep<'_>, input: serde_json::Result<Bytes>) -> TaskError {
     if let Some(open) = active.sibling() {
         return TaskError::mistake(format!("the task restarts during the step {}; await that first", quoted(&open)));

@@ -31,6 +31,7 @@ pub struct Started<'a, T> {
 }
 
 enum StartedSource<T> {
+    /// The function only produces the `()` that a timer returns, because generic code does not know that `T` is `()`.
     Timer(fn() -> T),
     Child(OutcomeReader<T>),
 }

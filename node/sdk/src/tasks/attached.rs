@@ -11,7 +11,8 @@
 //!
 //! * A task is cancelled only if the cluster reports that the session has ended. If there is no response, the task
 //!   continues.
-//! * A task is not cancelled if its first step has detached it before the session ended.
+//! * Storing its first step detaches a task from the session. If that happens before the session ends, the task is not
+//!   cancelled.
 //! * An attempt begins only if its session was alive at most `CHECK_INTERVAL` ago, or if the cluster does not respond
 //!   for `TIMEOUT`. It does not begin if it must stop in the meantime.
 
@@ -33,8 +34,8 @@ use crate::compat::report_keys;
 use crate::error::Error;
 
 /// Returns a prefix for the idempotency keys of tasks that are attached to this session (`s42`). Every call returns
-/// another prefix. The cluster derives the option from such a key, and nodes before 0.8.0 refuse the HTTP field
-/// `attached_to`.
+/// another prefix. The cluster derives the option `attached_to` from such a key. Clients use keys for this, because
+/// nodes before 0.8.0 refuse the HTTP field `attached_to`.
 #[must_use]
 pub fn prefix(session: &str) -> String {
     attached_key(session, rand::random())
@@ -62,7 +63,7 @@ enum SessionRequest {
     /// Cancels a task whose attempt has begun, and so may have detached it.
     CancelIfAttached(TaskId),
     /// Stores the output of a cancelled task.
-    Keep(TaskId, Fence, Bytes),
+    StoreOutput(TaskId, Fence, Bytes),
 }
 
 /// The receiving end of [`SessionWatcher`]. It needs a client to serve the requests.
@@ -117,7 +118,7 @@ impl SessionWatcher {
     /// Stores the output that a task had produced when it was cancelled.
     pub fn keep(&self, task: TaskId, fence: Fence, output: Bytes) {
         if !output.is_empty() {
-            let _ = self.requests.send(SessionRequest::Keep(task, fence, output));
+            let _ = self.requests.send(SessionRequest::StoreOutput(task, fence, output));
         }
     }
 
@@ -144,7 +145,9 @@ impl SessionRequests {
                 SessionRequest::Follow(session, publisher) => drop(tokio::spawn(follow(client, session, publisher))),
                 SessionRequest::Cancel(task) => drop(tokio::spawn(cancel(client, task))),
                 SessionRequest::CancelIfAttached(task) => drop(tokio::spawn(cancel_if_attached(client, task))),
-                SessionRequest::Keep(task, fence, output) => drop(tokio::spawn(keep(client, task, fence, output))),
+                SessionRequest::StoreOutput(task, fence, output) => {
+                    drop(tokio::spawn(keep(client, task, fence, output)))
+                }
             }
         }
     }
@@ -152,6 +155,7 @@ impl SessionRequests {
 
 /// Checks a session periodically while an attempt watches it, and for some time afterwards.
 async fn follow(client: Client, session: SessionId, publisher: watch::Sender<SessionLiveness>) {
+    // The query lists the sessions after an id, so this session comes first if it exists.
     let before = SessionId(session.0.saturating_sub(1));
     let mut unused = 0;
     while unused < UNUSED_MAX {
@@ -161,7 +165,7 @@ async fn follow(client: Client, session: SessionId, publisher: watch::Sender<Ses
             let lives = found.first().is_some_and(|view| view.id == session);
             publisher.send_replace(if lives { SessionLiveness::Lives } else { SessionLiveness::Ended });
         }
-        // The table holds one receiver.
+        // `SessionWatcher::sessions` holds one receiver, and every further one belongs to an attempt.
         unused = if publisher.receiver_count() > 1 { 0 } else { unused + 1 };
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
@@ -201,6 +205,7 @@ async fn keep(client: Client, task: TaskId, fence: Fence, output: Bytes) {
 }
 
 async fn store_output(client: &Client, task: TaskId, fence: Fence, output: Bytes) -> Result<(), Error> {
+    // An older cluster has no place for this output in the task's record, and keeps it in a key.
     if report_keys::hold_outputs(client).await? {
         return report_keys::store_output(client, task, output).await;
     }

@@ -134,8 +134,8 @@ impl Client {
     /// Like [`Self::replay_tasks`], but keeps the values of these finished steps.
     ///
     /// If a step was undone, a replay runs that step and all later steps again, with new idempotency keys. Name a later
-    /// step here if its work still stands, such as a payout. In the [steps](Self::steps) of a dead task, such steps have
-    /// the flag [`is_repeated_by_replay`](protocol::state::StepRecord::is_repeated_by_replay).
+    /// step here if its work still stands, such as a payout. In the [steps](Self::steps) of a dead task, such steps
+    /// have the flag [`is_repeated_by_replay`](protocol::state::StepRecord::is_repeated_by_replay).
     ///
     /// # Errors
     ///
@@ -191,15 +191,15 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
     let stages = if wanted.lost { vec![TaskStage::Failed, TaskStage::Lost] } else { vec![TaskStage::Failed] };
     let since = search::begin_of(client, wanted.since).await?;
     let filter = TaskFilter { stages, kind: wanted.kind.clone(), since };
-    let is_early = |task: TaskId| wanted.before.is_none_or(|before| task < before);
+    let is_in_range = |task: TaskId| wanted.before.is_none_or(|before| task < before);
     let mut found = SearchResult { next: wanted.after, ..SearchResult::default() };
     loop {
         let range = TaskRange::After(found.next.unwrap_or_default());
         let left = limit.saturating_sub(u32::try_from(found.tasks.len()).unwrap_or(u32::MAX));
         let mut page = search::find(client, filter.clone(), range, left, timeout).await?;
-        page.tasks.retain(|task| is_early(task.id));
+        page.tasks.retain(|task| is_in_range(task.id));
         found.tasks.extend(unreplayed(client, page.tasks).await?);
-        found.next = page.next.filter(|next| is_early(*next));
+        found.next = page.next.filter(|next| is_in_range(*next));
         if found.next.is_none() || found.tasks.len() >= limit as usize || begin.elapsed() >= timeout {
             return Ok(found);
         }

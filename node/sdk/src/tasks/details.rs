@@ -1,4 +1,7 @@
 //! Queries for the details of tasks. A `TaskPart` selects how much of each task is returned.
+//!
+//! A cluster of an older version lacks some of these queries, and `compat` then substitutes what it can. For facts that
+//! never change, the functions try a stale read first, and ask the master only if that node lacks the task.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,6 +45,7 @@ pub async fn with_view(client: &Client, task: TaskId) -> Result<(TaskView, Optio
         return Ok((client.wait(task, Duration::ZERO).await?, None));
     }
     let mut details = one(client, task, TaskPart::View).await?;
+    // A token with a prefix must not learn of other teams' tasks among the dead tasks that depended on this one.
     if has_prefix(client) && !details.dead_followers.is_empty() {
         let own = Box::pin(describe_own(client, &details.dead_followers)).await?;
         details.dead_followers = own.into_iter().flatten().map(|it| it.task).collect();
@@ -71,6 +75,7 @@ pub async fn kinds(client: &Client, tasks: &[TaskId]) -> Result<BTreeMap<TaskId,
 #[derive(Clone, Copy, Debug)]
 pub struct OutcomeReader<'a> {
     client: &'a Client,
+    /// True if the cluster is new enough to have the query for outcomes.
     has_query: bool,
 }
 

@@ -56,7 +56,7 @@ pub struct ExplanationFacts {
     pub(crate) details: Option<TaskDetails>,
     /// The task types and the workers for which no attempts start.
     pub(crate) pauses: PauseView,
-    /// The nodes that have a session. If the task waits, the external workers follow.
+    /// The nodes that have a session. If the task is waiting, the list also has the external workers, after the nodes.
     pub(crate) nodes: Vec<WorkerView>,
     /// The cluster's reasons why the task waits, if it has given any.
     answer: Option<TaskWait>,
@@ -149,6 +149,7 @@ impl ExplanationFacts {
             }
             TaskState::Done { .. } => reasons.push(reason(ReasonCode::Done, "it is done, and its result is recorded")),
             TaskState::Failed { message, .. } => {
+                // `unmet` is set if the task was still waiting for other tasks when it failed.
                 let waited = self.details.as_ref().filter(|known| known.unmet.is_some() && known.replay.is_none());
                 let hint = waited.map(|known| format!("; {}", follower_hint(known.task))).unwrap_or_default();
                 let text = format!("it failed permanently: {message}{}{hint}", self.no_retry());
@@ -178,7 +179,7 @@ impl ExplanationFacts {
     fn no_retry(&self) -> String {
         let last = self.task.history.iter().rfind(|line| matches!(line.what, HistoryEvent::Failed(_)));
         if last.is_some_and(|line| line.attempt == 0) {
-            // The plan of the task has ended it between two attempts.
+            // No attempt has failed: the task's deadline or a failed dependency has ended it between two attempts.
             return String::new();
         }
         match self.details.as_ref().map(|known| (known.failures, known.definition.policy().retries)) {
@@ -212,7 +213,7 @@ impl ExplanationFacts {
         }
         let planned = [self.planned(), self.limited(), Vec::from_iter(self.held_by_job())].concat();
         let may_start = not_before <= self.now && planned.is_empty() && !is_paused && held.is_none();
-        // A task whose last attempt is being undone has no time yet. Its plan names the undo task.
+        // `NEVER` means that the last attempt is still being undone. `planned` then names the undo task as the reason.
         if not_before > self.now && not_before != ClusterTime::NEVER && !has_pause {
             let span = not_before.since(self.now);
             let last = self.since_suspension().find_map(|line| failure(line, ""));
@@ -307,7 +308,8 @@ impl ExplanationFacts {
         Some(reason(ReasonCode::Limit, text))
     }
 
-    /// Returns the reason why an attempt ended without a result, and what followed.
+    /// Returns the reason why an attempt ended without a result, and what followed. Returns `None` if this line of the
+    /// history is not about such an end.
     fn repeat(&self, line: &HistoryLine) -> Option<Reason> {
         let number = line.attempt;
         if number == 0 {

@@ -72,6 +72,7 @@ pub async fn decide(client: &Client, verdict: HeldVerdict, tasks: &[TaskId]) -> 
             match client.write(Operation::DecideHeld(verdict, rest.clone())).await? {
                 Answer::Purged { count, next } => {
                     decided += count;
+                    // The cluster may stop early. `next` is then the last task that it has handled.
                     rest.retain(|task| next.is_some_and(|last| *task > last));
                 }
                 other => return Err(unexpected(&other)),
@@ -98,7 +99,8 @@ pub async fn count(client: &Client) -> Result<u64, Error> {
     Ok(client.read_if_known(Query::Held(HeldQuery::Count(String::new()))).await?.unwrap_or(0))
 }
 
-/// Returns the reason why a lost task cannot run any more, if its plan has ended it after a restore or a recovery.
+/// Returns the reason why a lost task cannot run any more, if its deadline or a failed dependency has ended it after a
+/// restore or a recovery.
 pub fn why_lost(task: &TaskView) -> Option<String> {
     let HistoryEvent::Failed(why) = &task.history.last()?.what else { return None };
     Some(format!("it may have run before a restore or a recovery, and cannot run any more: {why}"))

@@ -1,4 +1,5 @@
-//! Failure hooks in the library: their definition. `failure` has the input that their tasks get.
+//! Failure hooks: tasks that the cluster submits after a failure. This file has the builder for a hook, and the module
+//! `failure` has the input that a hook gets when it runs.
 
 mod failure;
 

@@ -85,6 +85,7 @@ pub async fn open(client: &Client, task: TaskId, stream: Stream) -> Result<Outpu
     };
     let result = result.unwrap_or_default();
     let source = match (view.kind == exec::KIND, stream) {
+        // The "stream" `Returned` is the tar archive of the files that a command has sent back.
         (is_command, Stream::Returned) => {
             let file = OutputFiles::parse(&result).returned_file.filter(|_| is_command);
             file.map_or(OutputSource::Inline(Bytes::from_static(EMPTY_ARCHIVE)), OutputSource::File)

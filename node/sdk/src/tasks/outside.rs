@@ -45,6 +45,8 @@ pub async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec
     let workers = all(client).await?;
     let mut nodes = match client.read_if_known(Query::BareNodes).await? {
         Some(nodes) => nodes,
+        // `BareNodes` lists each node with only its own offer. An older cluster has only `Nodes`, which adds the offers
+        // of external workers to their nodes, so they are taken out here.
         None => compat::nodes::without(client.read(Query::Nodes).await?.try_into()?, &workers, pauses),
     };
     pauses.workers.extend(workers.iter().filter(|view| view.is_drained).map(|view| view.worker.node));
@@ -55,8 +57,9 @@ pub async fn beside_nodes(client: &Client, pauses: &mut PauseView) -> Result<Vec
 /// Returns the number of attempts for which the drain of a node or of an external worker waits.
 pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
     if let Some(node) = client.nodes().await?.iter().find(|view| view.node == id) {
-        return if node.assigned == 0 { Ok(0) } else { bound_to(client, id, node.assigned).await };
+        return if node.assigned == 0 { Ok(0) } else { attempts_drained_with(client, id, node.assigned).await };
     }
+    // The query lists the workers after an id, so this worker comes first if it exists.
     let found = page(client, NodeId(id.0.saturating_sub(1)), 1).await?.workers.pop();
     Ok(found.filter(|view| view.worker.node == id).map_or(0, |view| view.worker.assigned))
 }
@@ -64,7 +67,7 @@ pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
 /// Returns the number of attempts of a node and of the external workers that are drained with it. `all_attempts` also
 /// counts the attempts of the node's other external workers, and is returned if the cluster is too old to tell them
 /// apart.
-async fn bound_to(client: &Client, node: NodeId, all_attempts: u32) -> Result<u32, Error> {
+async fn attempts_drained_with(client: &Client, node: NodeId, all_attempts: u32) -> Result<u32, Error> {
     let Some(nodes) = client.read_if_known::<Vec<WorkerView>>(Query::BareNodes).await? else { return Ok(all_attempts) };
     let workers = all(client).await?;
     let bound = workers.iter().filter(|it| it.outside.via == node && (it.is_drained || !it.outside.program.can_move));

@@ -29,7 +29,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn pause_kind(&self, kind: impl Into<String>) -> Result<(), Error> {
-        self.pause(PauseOperation::PauseKind(kind.into())).await
+        self.change_pauses(PauseOperation::PauseKind(kind.into())).await
     }
 
     /// Drains a task type: the cluster rejects new tasks of this type until you call
@@ -39,7 +39,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn drain_kind(&self, kind: impl Into<String>) -> Result<(), Error> {
-        self.pause(PauseOperation::DrainKind(kind.into())).await
+        self.change_pauses(PauseOperation::DrainKind(kind.into())).await
     }
 
     /// Resumes a paused or draining task type, so that the cluster accepts and starts its tasks again.
@@ -48,7 +48,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn resume_kind(&self, kind: impl Into<String>) -> Result<(), Error> {
-        self.pause(PauseOperation::ResumeKind(kind.into())).await
+        self.change_pauses(PauseOperation::ResumeKind(kind.into())).await
     }
 
     /// Drains the worker of a node, and each of its external workers that cannot move to another node. The worker
@@ -75,7 +75,7 @@ impl Client {
     /// See [`Error`].
     pub async fn drain_worker(&self, node: NodeId, timeout: Duration) -> Result<u32, Error> {
         let begin = Instant::now();
-        self.pause(PauseOperation::DrainWorker(node)).await?;
+        self.change_pauses(PauseOperation::DrainWorker(node)).await?;
         loop {
             let running = outside::assigned(self, node).await?;
             let left = timeout.saturating_sub(begin.elapsed());
@@ -92,7 +92,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn resume_worker(&self, node: NodeId) -> Result<(), Error> {
-        self.pause(PauseOperation::ResumeWorker(node)).await
+        self.change_pauses(PauseOperation::ResumeWorker(node)).await
     }
 
     /// Returns the task types that are paused or draining, and the nodes whose workers are drained.
@@ -104,7 +104,7 @@ impl Client {
         Ok(self.read(Query::Pauses).await?.try_into()?)
     }
 
-    async fn pause(&self, operation: PauseOperation) -> Result<(), Error> {
+    async fn change_pauses(&self, operation: PauseOperation) -> Result<(), Error> {
         Ok(self.write(Operation::Pause(operation)).await?.try_into()?)
     }
 }

@@ -62,10 +62,10 @@ pub async fn replay(
 #[derive(Debug, Default)]
 #[non_exhaustive]
 pub struct Preview {
-    /// The steps that run again although they were not undone, each with its tasks. The step of a descendant is given by
-    /// its path, and with true.
+    /// The steps that run again although they were not undone, each with the dead tasks that have it. The key is the
+    /// step's name and `false`, or, for a step of a descendant, its path and `true`.
     pub repeated: BTreeMap<(String, bool), Vec<TaskId>>,
-    /// The paths of the steps that descendants without a result keep.
+    /// The paths of the steps that do not run again, in descendants that ended without a result.
     pub kept_in_children: BTreeSet<String>,
 }
 
@@ -107,6 +107,8 @@ fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span
     let (ids, kinds) = tasks.iter().map(|dead| (dead.task, dead.definition.spec.kind.clone())).unzip();
     let mut request = Replay::new(ids, kinds, wanted.choice);
     let hooks = tasks.iter().filter_map(|dead| dead.definition.options.on_failure.as_ref()?.unpack());
+    // The request lists the task types that it submits, including hooks, so that the caller's permissions can be
+    // checked.
     request.kinds.extend(hooks.map(|hook| hook.task.spec.kind));
     (request.changes, request.from_step) = (wanted.changes.clone(), wanted.from_step.clone());
     request.kept_steps.clone_from(&wanted.kept_steps);
@@ -134,8 +136,8 @@ pub(super) fn submitted(result: Replayed) -> Option<Submitted> {
     if let Replayed::Submitted(replay) | Replayed::Without(replay, _) = result { Some(replay) } else { None }
 }
 
-/// Returns the task that this one replays. Any client can name a task in an idempotency key, so only an earlier one
-/// counts.
+/// Returns the task that this one replays. The link may be derived from an idempotency key, which any client can
+/// choose. So it counts only if it points to an earlier task, which rules out cycles.
 pub(crate) fn older(known: &TaskDetails) -> Option<TaskId> {
     known.definition.options.replay_of.filter(|dead| *dead < known.task)
 }

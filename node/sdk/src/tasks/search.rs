@@ -208,8 +208,9 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     purge_range(client, range, removed, timeout.saturating_sub(begin.elapsed())).await
 }
 
-/// Searches for the tasks, and removes the matches of each page. That is needed for a client with a prefix, because a
-/// command removes either one task type or all, and for archived tasks, which a command must name.
+/// Searches for the tasks, and removes the matches of each page. A client with a prefix needs this, because a purge
+/// command covers either one task type or all of them. Archived tasks need it, too, because a command must list their
+/// ids.
 async fn purge_found(
     client: &Client,
     purge: &Purge,
@@ -222,12 +223,12 @@ async fn purge_found(
         Removed::Ended => vec![TaskStage::Done, TaskStage::Cancelled],
     };
     let (begin, filter) = (Instant::now(), TaskFilter { stages, ..filter });
-    let is_early = |task: TaskId| purge.before.is_none_or(|before| task < before);
+    let is_in_range = |task: TaskId| purge.before.is_none_or(|before| task < before);
     let mut purged = Purged { count: 0, next: purge.after };
     loop {
         let range = TaskRange::After(purged.next.unwrap_or_default());
         let page = find(client, filter.clone(), range, PAGE, Duration::ZERO).await?;
-        for (kind, (first, last)) in id_ranges(page.tasks.iter().filter(|task| is_early(task.id))) {
+        for (kind, (first, last)) in id_ranges(page.tasks.iter().filter(|task| is_in_range(task.id))) {
             let filter = TaskFilter { kind: Some(kind.to_owned()), ..filter.clone() };
             let (after, before) = (TaskId(first.0.saturating_sub(1)), Some(last.next()));
             let range = state::Purge { filter, after, before, reason: purge.reason.clone() };
@@ -239,10 +240,10 @@ async fn purge_found(
             }
         }
         if has_archive {
-            let tasks: Vec<TaskId> = page.tasks.iter().map(|task| task.id).filter(|task| is_early(*task)).collect();
+            let tasks: Vec<TaskId> = page.tasks.iter().map(|task| task.id).filter(|task| is_in_range(*task)).collect();
             purged.count += Box::pin(archived::remove_families(client, &tasks)).await?;
         }
-        purged.next = page.next.filter(|next| is_early(*next));
+        purged.next = page.next.filter(|next| is_in_range(*next));
         if purged.next.is_none() || begin.elapsed() >= timeout {
             return Ok(purged);
         }
@@ -286,7 +287,7 @@ async fn purge_range(
     Ok(Purged { next: None, ..purged })
 }
 
-/// Returns the cluster time at which the last `span` began, or `None` without a span.
+/// Returns the cluster time that lies `span` in the past, or `None` without a span.
 pub async fn begin_of(client: &Client, span: Option<Duration>) -> Result<Option<ClusterTime>, Error> {
     let Some(span) = span else { return Ok(None) };
     let now = client.status().await?.time.0;

@@ -83,6 +83,7 @@ enum Expected {
     Named(&'static str),
 }
 
+/// A function that converts the output of a task into the type that the caller expects.
 pub(crate) type Decode<T> = fn(Bytes) -> Result<T, Error>;
 
 /// # Submitting tasks
@@ -135,6 +136,7 @@ impl Client {
     ///
     /// See [`Error`].
     pub async fn submit_all(&self, mut tasks: Vec<TaskSpec>) -> Result<Vec<Submitted>, Error> {
+        // If the whole list fits into one command, it is recorded atomically.
         if let Some(recorded) = batches::submit_whole(self, &mut tasks).await? {
             return Ok(recorded);
         }
@@ -414,8 +416,9 @@ impl<T> Submit<T> {
         self.task.map(Hook)
     }
 
-    /// Sends a [queued signal](Client::send_signal) to the unfinished task with this task's [key](Self::key), and starts
-    /// this task if there is none. Both happen in one atomic request, which other systems call signal-with-start.
+    /// Sends a [queued signal](Client::send_signal) to the unfinished task with this task's [key](Self::key), and
+    /// starts this task if there is none. Both happen in one atomic request, which other systems call
+    /// signal-with-start.
     ///
     /// ```no_run
     /// # async fn example(client: tenure::Client) -> Result<(), tenure::Error> {
@@ -429,8 +432,8 @@ impl<T> Submit<T> {
     ///
     /// # Errors
     ///
-    /// [`Error::Invalid`] if the task has no key, has dependencies or runs at most once, or if the key belongs to a task
-    /// of another type. The errors of [`Client::send_signal`] also apply.
+    /// [`Error::Invalid`] if the task has no key, has dependencies or runs at most once, or if the key belongs to a
+    /// task of another type. The errors of [`Client::send_signal`] also apply.
     pub fn with_signal(
         self,
         name: &str,

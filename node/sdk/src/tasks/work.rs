@@ -49,7 +49,8 @@ impl Client {
     }
 }
 
-/// Searches for the newest task with a key. Stops early when `timeout` has expired.
+/// Searches for the newest task with a key. `before` is the `next` of an unfinished search. Stops early when `timeout`
+/// has expired.
 pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Duration) -> Result<Newest, Error> {
     if !compat::replays::are_known(client).await? {
         return Ok(in_records(client, Query::TaskWithKey(key.to_owned())).await?.0);
@@ -69,6 +70,7 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
         search.since = calendar.date_of(view.submitted);
     }
     let page = match history::find(client, search, timeout).await {
+        // If the history cannot be read, the task in the records is the best answer.
         Err(_) if view.is_some() => HistoryPage::default(),
         page => page?,
     };
@@ -85,6 +87,8 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
 /// Other finished tasks may outlast the record of a later task with the key.
 fn is_newest(task: &TaskDetails, key: &str) -> bool {
     let has_key = task.definition.spec.once_key.as_deref() == Some(key);
+    // A lingering record is retained only for a replay, and has released its key. So a later task may have used the key
+    // since.
     !task.definition.options.is_lingering && (has_key || task.stage == TaskStage::Done)
 }
 
@@ -94,6 +98,7 @@ async fn in_records(client: &Client, query: Query) -> Result<(Newest, Option<Tas
         Err(Error::ResultLost(task)) => return Ok((Newest { task: Some(task), ..Newest::default() }, None)),
         answer => answer?,
     };
+    // For these queries, `next` has the id of a task whose record has expired.
     let Answer::Found { tasks, next: expired, .. } = answer else { return Err(unexpected(&answer)) };
     let (task, stage) = tasks.first().map(|view| (view.id, view.state.stage())).unzip();
     Ok((Newest { task: task.or(expired), stage, next: None }, tasks.into_iter().next()))

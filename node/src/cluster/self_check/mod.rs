@@ -36,13 +36,14 @@ use crate::cluster::symptoms::{SlowDisk, Symptoms};
 pub(crate) struct SelfCheck {
     pub(crate) profile: Profile,
     pub(crate) probe: StatusReader,
+    /// The current links of this node, and their recent faults.
     pub(crate) traces: Traces,
     pub(crate) store: StoreHandle,
     /// Passes an input to the node's worker.
     pub(crate) tell_worker: Box<dyn Fn(Input) + Send + Sync>,
     pub(crate) membership: Membership,
     pub(crate) alarms: watch::Sender<Alarms>,
-    /// Gossip cannot carry this finding, so only this node reports it.
+    /// The linked nodes that gossip does not reach. Gossip cannot carry this finding, so only this node reports it.
     pub(crate) without_gossip: watch::Sender<WithoutGossip>,
 }
 
@@ -67,9 +68,11 @@ impl SelfCheck {
             symptoms.disk = disk.filter(|disk| has_log || *disk == SlowDisk::Hangs);
             symptoms.late_ms = late_ms.filter(|_| has_log);
             if slowness.needs_probe() || (has_log && slowness.needs_commit()) {
+                // Orders an empty commit, whose duration the next check sees.
                 drop(self.store.sign());
             }
             if std::mem::replace(&mut stops_commands, slowness.stops_commands()) != stops_commands {
+                // The worker stops offering these task types to the master. An empty list lifts that.
                 let kinds = if stops_commands { vec![exec::KIND.to_owned()] } else { Vec::new() };
                 (self.tell_worker)(Input::Withhold(kinds));
             }

@@ -43,12 +43,14 @@ pub(super) struct NetworkCheck {
     unheard_by_gossip: Streaks,
     /// The number of checks in a row without a working master.
     leaderless: u32,
+    /// The packet loss that was published last.
     loss: Option<PacketLoss>,
 }
 
 /// For each process for which a condition holds, the number of checks in a row that have found it.
 struct Streaks {
     counts: BTreeMap<VoterProcess, u32>,
+    /// The number of checks from which a streak is reported.
     reported_from: u32,
 }
 
@@ -96,6 +98,7 @@ impl NetworkCheck {
         to_master.or_else(|| faults.first_key_value()).map(|(&node, &fault)| FailingLink { node, fault })
     }
 
+    /// Returns the master if it works according to gossip, but this node has had no link to it for some time.
     fn cut_off_from(&mut self, seen: &Observation<'_>) -> Option<NodeId> {
         let announced = seen.view.master.and_then(|(_, master)| seen.view.members.get(&master));
         let works = |master: &Member| {

@@ -14,6 +14,7 @@ pub(super) struct SlownessCheck {
     late_from: Duration,
     commits: Delays,
     timers: Delays,
+    /// The commit times that the previous check saw.
     times: CommitTimes,
     /// The number of checks in a row that have found the same commit in progress.
     stuck: u32,
@@ -86,6 +87,7 @@ impl Delays {
         let needed = if self.reported_ms.is_some() { KEPT_FROM } else { REPORTED_FROM };
         self.reported_ms = (delays.len() >= needed).then(|| {
             let median = u32::try_from(delays[delays.len() / 2].as_millis()).unwrap_or(u32::MAX);
+            // Rounded down to a multiple of 50 ms.
             with_hysteresis(self.reported_ms, median / 50 * 50)
         });
         self.reported_ms

@@ -11,7 +11,8 @@ use super::probes::PROBE;
 use super::{Store, TIMEOUT, object_name, parse_object_name, with_timeout};
 
 impl Store {
-    /// Returns the next page of a listing, or `None` at its end. Deletes the probes that nodes have left behind.
+    /// Returns the next page of the listing with the number `listing`, or `None` at its end. Also deletes the test
+    /// objects that the nodes' probes have left behind.
     pub(crate) async fn list_page(
         &self,
         cluster: ClusterId,
@@ -26,7 +27,7 @@ impl Store {
         self.delete_names(cluster, names.iter().filter(|name| name.starts_with(PROBE)).cloned().collect()).await?;
         let mut listings = self.listings.lock();
         listings.insert(listing, pages);
-        // A sweep that fails leaves its listing open.
+        // A caller that fails midway leaves its listing open, so the oldest one is dropped.
         if listings.len() > LISTINGS_MAX {
             listings.pop_first();
         }
@@ -52,7 +53,7 @@ impl Store {
     }
 }
 
-/// Maximum number of open listings. The routine sweep, an erasure and a test have one each.
+/// Maximum number of open listings. The periodic deletion of unneeded objects, an erasure and a test have one each.
 const LISTINGS_MAX: usize = 8;
 
 /// Time limit for deleting the objects of one page.

@@ -7,8 +7,8 @@
 //!
 //! * An object appears atomically, and only if its content has the hash in its name.
 //! * A node writes and deletes only in the directory of its own cluster.
-//! * After a failure, `put` fails immediately until a probe succeeds. A faulty store therefore delays the outcomes of
-//!   only a few attempts.
+//! * After a failure, `put` fails immediately until a probe, the write of a test object, succeeds. A faulty store
+//!   therefore delays the outcomes of only a few attempts.
 
 mod backend;
 mod downloads;
@@ -96,14 +96,14 @@ impl Store {
         }
     }
 
-    /// Returns the reason why the store currently accepts no files. It is never `Unshared`, because one node alone
-    /// cannot detect that.
+    /// Returns the reason why the store currently accepts no files. It is never `Unshared`, which means that another
+    /// voter does not see the same store, because one node alone cannot detect that.
     pub(crate) fn fault(&self) -> Option<StoreFault> {
         *self.fault.borrow()
     }
 
-    /// Stores a local file durably. If that file is missing or damaged, the error is `Away`, but the store has no
-    /// fault.
+    /// Stores a local file durably. If that file is missing or damaged, the error is `Away` (unreachable), but no fault
+    /// of the store is recorded.
     pub(crate) async fn put(&self, cluster: ClusterId, file: FileRef, from: PathBuf) -> Result<(), StoreFault> {
         self.fault().map_or(Ok(()), Err)?;
         let key = format!("{cluster}/{}", name_of(file));

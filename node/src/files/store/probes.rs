@@ -21,6 +21,7 @@ impl Store {
         loop {
             self.probe(cluster, me).await;
             self.downloads.close_abandoned();
+            // The next probe follows after `PROBE_PAUSE`, or `RETRY_PAUSE` after a fault, whichever comes first.
             let _ = timeout(PROBE_PAUSE - RETRY_PAUSE, fault.wait_for(Option::is_some)).await;
             sleep(RETRY_PAUSE).await;
         }
@@ -34,6 +35,7 @@ impl Store {
                 tracing::warn!("the old keys of the store stay in use: {why}");
             }
         }
+        // Expires the cached list of other clusters' directories.
         *self.other_clusters.lock() = None;
         let key = format!("{cluster}/{PROBE}{me}");
         let trial = async {

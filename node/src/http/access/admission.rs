@@ -122,6 +122,7 @@ async fn permission(
         return Err(refusal);
     }
     let holder = state.answer(tokens.holder(sent, purpose)).await??;
+    // Every request needs at least the permission to read the node's status.
     access::judge(&holder.access, access::AccessRequest::Node(NodeRequest::Status)).map_err(denied)?;
     Ok(Permission::Token(holder))
 }

@@ -23,7 +23,8 @@ use axum::response::{IntoResponse, Response};
 use crate::http::server::auditing;
 use crate::http::server::entrance::NextLayer;
 
-/// Passes a request on, or refuses it.
+/// Passes a request on, or refuses it. The host and the origin are checked only if `is_guarded`, which is the case for
+/// a server that needs no token and is not `insecure`.
 pub(crate) async fn check(is_guarded: bool, request: Box<Request>, next: impl NextLayer) -> Response {
     // RFC 9112, section 3.2.
     let hosts = request.headers().get_all(header::HOST).iter().count();

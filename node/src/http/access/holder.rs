@@ -14,7 +14,7 @@
 //!   revocation of the token, but its data then ends before the revocation, too.
 //! * It accepts no token that is invalid in its own data. The token may be newer than that data, so the client may
 //!   retry.
-//! * A token is in no message and in no log. Nodes compare only hashes.
+//! * A token appears in no message and in no log. Nodes compare only hashes.
 //! * Invalid tokens cost the cluster little: see `refusals`.
 
 use std::collections::HashMap;

@@ -74,6 +74,7 @@ impl Limited {
                 checked => checked?,
             }
         }
+        // `reading` filters each response, and may need further queries before it has one for the client.
         let answer = loop {
             let work = CallWork::Read(reading.query().clone(), consistency);
             let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
@@ -96,6 +97,7 @@ impl Limited {
         let (holder, begun) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
         holder.confirm_by_cluster().await?;
         let mut unnamed = judge(&holder.access, AccessRequest::from(&work)).map_err(denied)?;
+        // An erasure also applies to tasks that are only in the history, so it has a look-up of its own.
         if let CallWork::Write(Operation::Erase(tasks)) = &mut work
             && !unnamed.is_empty()
         {
@@ -112,6 +114,8 @@ impl Limited {
                         | Operation::RemoveArchived(tasks),
                     ),
                 ) => {
+                    // These operations ignore missing tasks. The task is left out, because its name could not be
+                    // checked.
                     tasks.retain(|task| Unnamed::Task(*task) != object);
                 }
                 (checked, _) => checked?,

@@ -8,7 +8,8 @@
 //! * The first request of an HTTPS connection arrives within [`FIRST_MAX`] after its handshake. Otherwise the
 //!   connection is closed.
 //! * The response to a request without a valid token closes the connection of a newcomer.
-//! * Newcomers from one address take at most a quarter of the HTTPS connections. Further ones get reserved connections.
+//! * Newcomers from one address take at most a quarter of the HTTPS connections. Further ones are treated as if the
+//!   server were full, and get only its reserved connections (see `listening`).
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;

@@ -114,7 +114,7 @@ impl HttpSettings {
         } else {
             ClientAdmission::Open
         };
-        // A web page has no token, so its requests are refused in any case.
+        // A server that needs a token needs no check of the host, because a foreign web page has no token.
         Ok(Protection { https, admission, is_guarded: !needs_token && !self.is_insecure })
     }
 }

@@ -35,6 +35,7 @@ pub(super) fn routes(routes: &mut Routes) {
 }
 
 async fn call(state: HttpState, headers: HeaderMap, path: (Name, Name), body: Body<NewMessage>) -> Answer<ActorReply> {
+    // With this header, a turn that fails frees the idempotency key, so that a repeated call runs again.
     let frees_key = headers.get(messages::FREE_KEY).is_some_and(|value| value == "1");
     let call = prepare(&state, &headers, path, body, ActorKind::call).await?.frees_key(frees_key);
     let turn = async {

@@ -88,6 +88,7 @@ struct BackupStream {
     of: FrozenId,
     /// The number of the next chunk of the frozen state. `None` after the last one.
     next_chunk: Option<u32>,
+    /// The position in the files of the archive, which follow the frozen state.
     files: BackupCursor,
     /// The time to wait before the next chunk is requested.
     pause: Duration,
@@ -100,13 +101,13 @@ struct BackupStream {
 impl BackupStream {
     /// Returns the next part of the file, and the rest of the backup unless this was the last part.
     async fn step(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
-        let (stopping, was_left_waiting) = (self.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);
+        let (stopping, has_client_stalled) = (self.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);
         let piece = tokio::select! {
             () = stopping.cancelled() => Err(String::from("this node is stopping")),
             piece = self.piece() => piece.map_err(|error| error.to_string()),
         };
         let piece = piece
-            .map_err(|why| if was_left_waiting && self.next_chunk.is_some() { CLIENT_STALLED.into() } else { why });
+            .map_err(|why| if has_client_stalled && self.next_chunk.is_some() { CLIENT_STALLED.into() } else { why });
         self.last_sent = Instant::now();
         match piece {
             Ok(Some(piece)) => Ok(Some((piece, Some(self)))),

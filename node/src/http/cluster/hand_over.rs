@@ -1,7 +1,8 @@
 //! The route `/v1/nodes/{node}/hand-over`, and the check that the removal of a node loses no files.
 //!
 //! Suppose that n3 has the only copy of a command's output. Before n3 is removed, it *hands over* such files, so that
-//! another place has them. Its *backlog* is the files that remain.
+//! another place has them. Its *backlog* is the files that remain. A hand-over may outlast a request, so it has a
+//! random id, the *round*, with which a client polls it.
 
 use std::time::{Duration, Instant};
 

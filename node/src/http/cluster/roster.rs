@@ -1,7 +1,9 @@
 //! The routes for the voters (`/v1/roster`, `/v1/nodes/{node}/{verb}`), for the transfer of the leadership, and for
 //! creating a cluster.
 //!
-//! The *roster* is the replicated settings that determine which nodes vote, and a `Seat` describes one node in it.
+//! The *roster* is the replicated settings that determine which nodes vote, and a `Seat` describes one node in it. The
+//! roster lists the promoted nodes as `preferred`, and the nodes that must not vote as `excluded`. `is_here` is true if
+//! the master can reach the node.
 //!
 //! A change of a node's role is recorded, and the node responds immediately. `GET /v1/roster` shows the progress.
 //! Obvious mistakes are refused before they are recorded: an unknown node, the only voter, or a change that would leave

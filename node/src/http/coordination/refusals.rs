@@ -18,7 +18,8 @@ use sdk::error::Error;
 
 use crate::http::HttpState;
 
-/// Returns the result of a call about a primitive, like [`HttpState::answer`].
+/// Converts the result of a call about a primitive like [`HttpState::answer`], but adds the primitive's name and holder
+/// to the error.
 pub(super) async fn explained<T>(
     state: &HttpState,
     client: &Client,
@@ -62,6 +63,7 @@ fn name(right: &RightId) -> String {
 /// Describes the holder with this fencing token. Returns `None` if it has released the primitive since, or cannot be
 /// read in time.
 async fn describe_holder(client: &Client, right: &RightId, fence: Fence) -> Option<String> {
+    // A page lists the holders after a fencing token, so this holder comes first if it still exists.
     let before = Fence(fence.0.checked_sub(1)?);
     let view = page(&client.clone().timeout(TIMEOUT), right, before).await.ok()?;
     let Holder { session, value, .. } = view.holders.into_iter().find(|holder| holder.fence == fence)?;

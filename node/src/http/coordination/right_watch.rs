@@ -120,6 +120,7 @@ impl Readers {
         stream::unfold(follower, |mut follower| async move {
             let event = match tokio::time::timeout(KEEP_ALIVE, follower.next()).await {
                 Ok(event) => event?,
+                // An empty comment of server-sent events keeps an idle connection open.
                 Err(_) => Bytes::from_static(b":\n\n"),
             };
             Some((event, follower))
@@ -221,7 +222,7 @@ impl PrimitiveReader {
                     }
                     // This query begins after the requests of the waiting streams, so none of them gets an older state.
                     let published = match one_page(page(&self.client, &self.right, Fence(0)).await) {
-                        Ok(view) => self.confirm(view),
+                        Ok(view) => self.subscribe_from(view),
                         Err(why) => {
                             // Streams that came during the failed query get its problem, too. Otherwise they could wait
                             // for twice their time limit.
@@ -240,7 +241,7 @@ impl PrimitiveReader {
     }
 
     /// Returns the states for new streams, beginning with `view`, which was read for them.
-    fn confirm(&mut self, view: RightView) -> watch::Receiver<LatestEvents> {
+    fn subscribe_from(&mut self, view: RightView) -> watch::Receiver<LatestEvents> {
         // If the primitive has not changed, the pending query continues. Its response has a greater revision, so it is
         // newer than `view`. Revision zero is an exception, because a primitive has it whenever it is not in use. The
         // pending response could then be older than `view`, so a new query replaces the pending one.

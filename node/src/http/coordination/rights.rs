@@ -4,6 +4,10 @@
 //! A claim belongs to a session of `/v1/sessions`, which the client must renew. The client may use its primitives for
 //! `valid_for_ms` after it *sent* the last renewal that succeeded, and no longer.
 //!
+//! A claim with `stay` stays in the primitive's queue without a time limit. The node responds immediately, and the
+//! client follows the claim with further requests. Any other claim is answered when it is granted, or fails after
+//! `wait_ms`.
+//!
 //! # Invariants
 //!
 //! * One response or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a primitive has
@@ -236,7 +240,8 @@ async fn follow(
     let response = if wait.is_zero() { None } else { waits.await.ok() };
     let response = match response {
         Some(response) => response?,
-        // Without a response, the claim may wait, or the cluster may have no quorum. This query finds out.
+        // If the wait has brought no response, either the claim is still waiting or the cluster has no quorum. This
+        // query finds out.
         None => state.answer(client.read(Question::Claim { right: right.clone(), claim })).await?,
     };
     Ok(claim_answer(&right, claim, response.try_into().map_err(Error::from)?))
@@ -368,6 +373,8 @@ fn claim_answer(right: &RightId, claim: ClaimId, state: ClaimState) -> Claim {
             Claim {
                 state: types::ClaimState::Held,
                 fence: Some(fence.0),
+                // `round` is the first fencing token of the grants that were made together, such as the parties of a
+                // barrier. The claim with that token leads them.
                 leads: Some(fence == round),
                 item: item.map(|item| item.id.0),
                 value,

@@ -93,6 +93,7 @@ async fn end(state: HttpState, headers: HeaderMap, id: Name, query: EndSessionQu
 }
 
 async fn read_session(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
+    // The query lists the sessions after an id, so this session comes first if it exists.
     let (client, before) = (state.client(headers), SessionId(id.0.saturating_sub(1)));
     // A list leaves out the session of another team, which would look as if it had ended.
     state.answer(admission::allow_session(state.node.client().timeout(client.call_timeout()), id)).await?;
@@ -128,6 +129,7 @@ fn kind(about: &About) -> SessionKind {
 /// Returns the time in milliseconds for which the client may rely on its session, counted from when it sent the
 /// request.
 fn valid_for(ttl: Duration) -> u64 {
+    // `shortened` subtracts the margin for clocks that run at different rates.
     millis(shortened(ttl).saturating_sub(TICK))
 }
 

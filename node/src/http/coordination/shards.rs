@@ -1,4 +1,5 @@
-//! The routes under `/v1/shards`.
+//! The routes under `/v1/shards`. A named set has a fixed number of shards. Sessions join the set as its members, and
+//! the cluster divides the shards among them.
 //!
 //! # Invariants
 //!

@@ -66,6 +66,8 @@ impl KeyWalk {
                 }
             }
             let Some((last, _)) = page.entries.pop().filter(|_| page.more) else { return Ok(self.level(None)) };
+            // Stop when the time is up, unless the walk is still in the previous page's directory and so has made no
+            // progress.
             if begin.elapsed() >= timeout && self.folder_of(&last) != Some(&self.after) {
                 return Ok(self.interrupted_at(last));
             }
@@ -74,7 +76,8 @@ impl KeyWalk {
         }
     }
 
-    /// Returns the name after which the list begins. It sorts after nearly all keys of the previous entry.
+    /// Returns the name after which the list begins. If the previous entry is a directory, this is its name followed by
+    /// the greatest character, which skips nearly all of its keys. `add` ignores the rest.
     fn first_position(&self) -> String {
         let end = self.folder_of(&self.after).map(|folder| format!("{folder}{}", char::MAX));
         end.filter(|end| end.len() <= MAX_PATH).unwrap_or_else(|| self.after.clone())
@@ -105,6 +108,7 @@ impl KeyWalk {
         self.level(Some(folder.to_owned()))
     }
 
+    /// Ends this page before its last entry, with which the next page then begins.
     fn without_last(mut self) -> Level {
         self.entries.pop();
         let next = self.entries.last().map(|last| last.name.clone());

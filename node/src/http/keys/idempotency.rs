@@ -1,5 +1,9 @@
 //! Writes with the header `Idempotency-Key`, which a client can repeat at any node. The replicated state stores the
 //! keys, and decides whether a write is executed.
+//!
+//! The cluster forgets a key after some time. So a client may also send `Idempotency-Since`, a revision from before its
+//! first try, which it gets from `GET /v1/idempotency`. The write is then refused if the key may have been forgotten
+//! since that revision, instead of being executed a second time.
 
 use api::diagnostic::{Code, Diagnostic};
 use api::keys::idempotency::{self, Idempotency, SINCE};

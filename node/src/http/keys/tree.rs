@@ -1,4 +1,5 @@
-//! The routes under `/v1/tree`.
+//! The routes under `/v1/tree`: the keys as ZooKeeper clients see them, with parents and children, versions and access
+//! control lists. The routes read a path, apply a transaction, and import the keys of another system.
 
 use std::time::Duration;
 

@@ -30,6 +30,8 @@ async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> An
 async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
     let checks = readiness::checks(&*state.node, DISK_MAX).await;
     if checks.iter().all(|check| check.failure.is_none()) {
+        // A new cluster raises its version just after its first election. Give it a moment, so that a ready node has
+        // all features.
         compat::await_dates(&state.node.client().timeout(VERSION_WAIT_MAX)).await;
     }
     Ok(render(&checks, query.verbose))

@@ -106,6 +106,7 @@ impl MetricsSample {
             waiting: self.totals.pending,
             running: self.totals.assigned,
             done: growth(|totals| totals.results_recorded),
+            // Every attempt that is neither running nor has recorded a result counts as failed.
             failed_attempts: growth(|totals| totals.attempts.saturating_sub(totals.assigned + totals.results_recorded)),
             writes: growth(|totals| totals.revision.0),
         }

@@ -270,5 +270,5 @@ const PEERS_MAX: usize = 32;
 /// Time limit for the names of a client with a prefix. The other metrics are useful without them.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
-/// It stays empty unless it is installed.
+/// The recorder of the metrics that other crates report. It stays empty unless `install` is called.
 static RECORDER: LazyLock<MetricsRecorder> = LazyLock::new(MetricsRecorder::default);

@@ -46,7 +46,8 @@ pub(crate) fn record_refusal(method: &Method, uri: &Uri, error: &Diagnostic) {
     match error.code {
         Code::Foreign => audit::record(&AuditEvent::ClientRefused { address: address(), reason: reason() }),
         Code::Forbidden => {
-            // A path may contain a token by mistake, which `new` removes.
+            // A path may contain a token by mistake. `Diagnostic::new` is used only because it removes tokens from its
+            // message.
             let request = Diagnostic::new(error.code, format!("{method} {}", uri.path())).message;
             let (request, by) = (abridged(&request, TEXT_MAX).into_owned(), admission::client_name());
             audit::record(&AuditEvent::RequestForbidden { address: address(), request, reason: reason(), by });

@@ -1,4 +1,4 @@
-//! Transactions: several keys are read and written in one step.
+//! Transactions: several keys are read and written atomically.
 
 use std::future::IntoFuture;
 

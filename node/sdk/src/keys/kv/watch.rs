@@ -41,6 +41,7 @@ pub struct Watching {
     client: Client,
     prefix: String,
     after: Option<Revision>,
+    /// True if `after` is a revision of another cluster.
     is_foreign: bool,
     has_snapshot: bool,
 }
@@ -73,7 +74,7 @@ pub struct Watch {
     has_more: bool,
 }
 
-/// An event for a caller that forwards it.
+/// An event with its position in a revision or a snapshot, for a caller that forwards events, such as the HTTP server.
 #[doc(hidden)]
 pub struct Told {
     /// The event.
@@ -99,8 +100,9 @@ pub struct Told {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum WatchEvent {
-    /// A page of the current keys. Each page has its own revision, and the last page has `more: false`. If the revisions
-    /// differ, the changes that earlier pages lack follow it, and then [`WatchEvent::Progress`] with its revision.
+    /// A page of the current keys. Each page has its own revision, and the last page has `more: false`. If the
+    /// revisions differ, the changes that earlier pages lack follow it, and then [`WatchEvent::Progress`] with its
+    /// revision.
     Snapshot(Page),
     /// A key was set.
     Put {
@@ -206,8 +208,8 @@ impl Watch {
         futures_util::StreamExt::next(self).await
     }
 
-    /// Returns true if the last event was only a part of a snapshot or of a transaction. Whenever this is false, a copy of
-    /// the keys that has applied all events equals the keys of the cluster at one revision.
+    /// Returns true if the last event was only a part of a snapshot or of a transaction. Whenever this is false, a copy
+    /// of the keys that has applied all events equals the keys of the cluster at one revision.
     #[must_use]
     pub fn has_more(&self) -> bool {
         self.has_more
@@ -303,7 +305,8 @@ impl Watcher {
         }
     }
 
-    /// Reports a gap unless the revision of the watch can belong to the cluster that responds.
+    /// Reports a gap if the revision of the watch comes from another cluster, or is newer than the cluster's newest
+    /// revision.
     async fn check(&mut self) -> Result<(), Error> {
         let newest = newest(&self.client).await?;
         if self.has_changed_cluster() || self.origin == RevisionOrigin::Foreign || newest < self.after {
@@ -351,6 +354,7 @@ impl Watcher {
             // The last page covers all keys after its last entry.
             self.pages.push((END.into(), page.revision));
         }
+        // If the last page is no newer than the first one, no page lacks a change, and the snapshot is complete.
         if self.reading.is_none() && page.revision <= self.after {
             self.pages.clear();
         }
@@ -360,7 +364,8 @@ impl Watcher {
 
     /// Waits for the changes after the last reported revision.
     async fn read_changes(&mut self) -> Result<(), Error> {
-        // The end of a snapshot must not wait for a change.
+        // While `pages` has entries, the snapshot still has to be completed. That must not wait until a key changes, so
+        // the query then asks only for the changes so far.
         let answer = if self.pages.is_empty() || self.client.is_stale() {
             self.client.changes(&self.prefix, self.after, TIMEOUT).await
         } else {
@@ -394,6 +399,8 @@ impl Watcher {
         later
     }
 
+    /// Returns true if the snapshot page that covers the changed key was read at or after the change, and so already
+    /// shows it.
     fn is_in_a_page(&self, change: &KeyChange) -> bool {
         let page = self.pages.iter().find(|(last, _)| last == END || *change.key <= **last);
         page.is_some_and(|(_, revision)| change.revision <= *revision)

@@ -28,7 +28,7 @@ pub struct WatchClient {
     shared: Arc<Shared>,
 }
 
-/// The current state of the client or node, which the thread reads before every round.
+/// The current state of the client or node. The thread works in rounds, and reads this state before each of them.
 pub struct Look {
     /// The cluster of the client, if it can change. Another cluster gives the same session ids to other clients.
     pub cluster: Option<ClusterId>,
@@ -41,18 +41,18 @@ pub struct Look {
 /// Each session with the cluster that has opened it.
 type WatchedSessions = BTreeMap<SessionId, (Option<ClusterId>, watch::Receiver<Validity>)>;
 
-type Looks = Box<dyn Fn() -> Option<Look> + Send + Sync>;
+type ReadState = Box<dyn Fn() -> Option<Look> + Send + Sync>;
 
 struct Shared {
-    /// Returns `None` when the client has been dropped.
-    look: Looks,
+    /// Reads the current state. Returns `None` when the client has been dropped.
+    look: ReadState,
     sessions: Mutex<WatchedSessions>,
     thread: OnceLock<Option<Thread>>,
 }
 
 /// The last failed attempt to connect to a node.
 struct FailedConnect {
-    again: Instant,
+    retry_at: Instant,
     pause: Duration,
 }
 
@@ -60,7 +60,7 @@ struct FailedConnect {
 struct NodeSocket {
     stream: UnixStream,
     /// The sessions that the node has been asked to watch.
-    told: BTreeSet<SessionId>,
+    watched_sessions: BTreeSet<SessionId>,
 }
 
 /// A session of this process that one node watches. The node stops watching when this is dropped.
@@ -132,23 +132,23 @@ impl Shared {
 /// can reach on this machine.
 fn keep_nodes_informed(shared: &Weak<Shared>) {
     let mut connections: BTreeMap<NodeId, NodeSocket> = BTreeMap::new();
-    let mut missed: BTreeMap<NodeId, FailedConnect> = BTreeMap::new();
+    let mut failed_connects: BTreeMap<NodeId, FailedConnect> = BTreeMap::new();
     while let Some(shared) = shared.upgrade() {
         let Some(Look { cluster, peers, own }) = (shared.look)() else { return };
         let mut sessions = shared.live_sessions(cluster);
         sessions.extend(own);
         connections.retain(|node, connection| peers.contains(node) && connection.is_open());
-        missed.retain(|node, _| peers.contains(node));
+        failed_connects.retain(|node, _| peers.contains(node));
         for node in peers {
-            if missed.get(&node).is_some_and(|missed| missed.again > Instant::now()) {
+            if failed_connects.get(&node).is_some_and(|failed| failed.retry_at > Instant::now()) {
                 continue;
             }
             match tell(&mut connections, node, &sessions) {
-                Ok(()) => drop(missed.remove(&node)),
+                Ok(()) => drop(failed_connects.remove(&node)),
                 Err(error) => {
                     tracing::debug!(%node, %error, "the node does not watch this process");
                     connections.remove(&node);
-                    FailedConnect::schedule_retry(&mut missed, node);
+                    FailedConnect::schedule_retry(&mut failed_connects, node);
                 }
             }
         }
@@ -172,11 +172,11 @@ fn tell(
 impl FailedConnect {
     /// Plans the next attempt to connect. The first pauses are short, because a linked node may be about to open its
     /// socket. They become longer, because a node on another machine never will.
-    fn schedule_retry(missed: &mut BTreeMap<NodeId, Self>, node: NodeId) {
-        let pause = missed
+    fn schedule_retry(failed_connects: &mut BTreeMap<NodeId, Self>, node: NodeId) {
+        let pause = failed_connects
             .get(&node)
             .map_or(ROUND_INTERVAL, |last| Backoff::new(ROUND_INTERVAL, RETRY_DELAY_MAX).after(last.pause));
-        missed.insert(node, Self { again: Instant::now() + pause, pause });
+        failed_connects.insert(node, Self { retry_at: Instant::now() + pause, pause });
     }
 }
 
@@ -196,17 +196,17 @@ impl NodeSocket {
         let mut greeting = [0; GREETING];
         stream.read_exact(&mut greeting)?;
         stream.write_all(&greeting)?;
-        Ok(Self { stream, told: BTreeSet::new() })
+        Ok(Self { stream, watched_sessions: BTreeSet::new() })
     }
 
     /// Sends the differences between these sessions and the sessions that the node already watches.
     fn tell(&mut self, sessions: &BTreeSet<SessionId>) -> io::Result<()> {
-        let mine = sessions.difference(&self.told).map(|&session| WatchMessage::Mine(session));
-        let not_mine = self.told.difference(sessions).map(|&session| WatchMessage::NotMine(session));
+        let mine = sessions.difference(&self.watched_sessions).map(|&session| WatchMessage::Mine(session));
+        let not_mine = self.watched_sessions.difference(sessions).map(|&session| WatchMessage::NotMine(session));
         let messages: Vec<u8> = not_mine.chain(mine).flat_map(WatchMessage::encode).collect();
         if !messages.is_empty() {
             self.stream.write_all(&messages)?;
-            self.told.clone_from(sessions);
+            self.watched_sessions.clone_from(sessions);
         }
         Ok(())
     }

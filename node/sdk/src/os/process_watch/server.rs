@@ -40,7 +40,7 @@ enum ProcessHandle {
     Descriptor(AsyncFd<OwnedFd>),
     /// The start time of the process, if the system shows it. This is for systems without process descriptors. The
     /// process is then checked periodically.
-    Begun(Option<u64>),
+    StartTime(Option<u64>),
 }
 
 /// The sessions and processes that one process has named.
@@ -118,8 +118,8 @@ async fn watch(mut stream: UnixStream, client: &Client) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends a random number and waits until the process has returned it. The process can do that only after its handle was
-/// taken.
+/// Sends a random number and waits until the process has returned it. The node has taken the process handle before, so
+/// the reply proves that the handle belongs to this process, and not to a later one with the same id.
 async fn greet(stream: &mut UnixStream) -> io::Result<()> {
     let greeting: [u8; GREETING] = rand::random();
     stream.write_all(&greeting).await?;
@@ -198,7 +198,9 @@ impl WatchedProcess {
     fn without_descriptor(id: i32) -> io::Result<Self> {
         let process = Self {
             id,
-            handle: ProcessHandle::Begun(platform::system().process(Pid::from_raw(id)).map(|process| process.begun)),
+            handle: ProcessHandle::StartTime(
+                platform::system().process(Pid::from_raw(id)).map(|process| process.begun),
+            ),
         };
         if process.is_gone() { Err(Errno::SRCH.into()) } else { Ok(process) }
     }
@@ -207,7 +209,7 @@ impl WatchedProcess {
     fn is_gone(&self) -> bool {
         let number = Pid::from_raw(self.id);
         match (&self.handle, platform::system().process(number)) {
-            (ProcessHandle::Begun(Some(begun)), Some(found)) => found.begun != *begun,
+            (ProcessHandle::StartTime(Some(begun)), Some(found)) => found.begun != *begun,
             _ => kill(number, None) == Err(nix::errno::Errno::ESRCH),
         }
     }
@@ -234,7 +236,7 @@ impl WatchedProcess {
                     std::future::pending::<()>().await;
                 }
             }
-            ProcessHandle::Begun(_) => {
+            ProcessHandle::StartTime(_) => {
                 while !self.has_ended() {
                     tokio::time::sleep(POLL_INTERVAL).await;
                 }
@@ -250,8 +252,8 @@ impl Registrations {
         }
     }
 
-    /// Adds a process that must have ended, too. The process that names it is still alive, so its id is valid. If it is
-    /// not, both have ended.
+    /// Adds another process that must also end before the sessions are ended. If no process has this id, the other
+    /// process has ended already, and is ignored.
     fn add(&mut self, other: u32) -> io::Result<()> {
         if self.others.len() >= OTHERS_MAX {
             return Err(io::Error::other("the process registered too many other processes to watch"));

@@ -41,7 +41,8 @@ impl<'a> Commands<'a> {
         Ok(())
     }
 
-    /// Returns a command's result with the contents of its output files, as far as they fit into the remaining memory.
+    /// Returns a command's result with the contents of its output files, as far as they fit into `bytes_left`. `cut`
+    /// has the number of bytes that the result lacks of each stream.
     async fn with_whole_output(&mut self, task: TaskId, result: &[u8], mut cut: Cut) -> Result<Bytes, Error> {
         let files = OutputFiles::parse(result);
         let mut report: Map<String, Value> =

@@ -42,6 +42,7 @@ impl ChildInputs {
 
     /// Returns the position of the input of each stored child, or the first child that has none.
     pub(super) fn places_of<'a>(&'a self, stored: &'a [Input]) -> Result<Vec<usize>, &'a Input> {
+        // An input is compared by its fingerprint, or by its bytes if it cannot be decoded.
         let value = |input: &'a Input| (&input.kind, (self.fingerprint)(&input.payload).ok_or(&input.payload));
         // Most inputs have the same bytes in each attempt, and need no decoding.
         self.places_by(stored, |input| input).or_else(|_| self.places_by(stored, value))
@@ -52,11 +53,12 @@ impl ChildInputs {
         stored: &'a [Input],
         key: impl Fn(&'a Input) -> K,
     ) -> Result<Vec<usize>, &'a Input> {
-        let mut free: HashMap<K, Vec<usize>> = HashMap::new();
+        let mut unmatched_positions: HashMap<K, Vec<usize>> = HashMap::new();
+        // In reverse, so that `pop` returns the positions of equal inputs in ascending order.
         for (place, input) in self.given.iter().enumerate().rev() {
-            free.entry(key(input)).or_default().push(place);
+            unmatched_positions.entry(key(input)).or_default().push(place);
         }
-        stored.iter().map(|child| free.get_mut(&key(child)).and_then(Vec::pop).ok_or(child)).collect()
+        stored.iter().map(|child| unmatched_positions.get_mut(&key(child)).and_then(Vec::pop).ok_or(child)).collect()
     }
 }
 

@@ -61,6 +61,7 @@ wrappable!(ChildError);
 pub(in crate::steps) struct OutcomeReader<T> {
     pub(super) inputs: ChildInputs,
     pub(super) decode: Decode<T>,
+    /// Returns true if an output contains a hash collection, whose order differs in each attempt.
     pub(super) is_reordered: fn(&[u8]) -> bool,
 }
 
@@ -79,6 +80,8 @@ impl<T: Send> OutcomeReader<T> {
     /// input may differ between attempts, for example if it contains the current time.
     pub(in crate::steps) async fn only(&self, active: &ActiveStep<'_>, record: StepRecord) -> Result<T, TaskError> {
         let mut record = active.wait_for_outcome(record).await;
+        // The record may include a small child in two forms. `small_children` is preferred, because it always has the
+        // input.
         let stored = match record.only_child.take().filter(|_| record.small_children.is_empty()) {
             Some(member) => StoredChildren::only(*member),
             None => members(active, record).await,

@@ -1,4 +1,5 @@
-//! The children that a step has submitted. Their job keeps their inputs and their outcomes.
+//! The children that a step has submitted. They are the members of a job that belongs to the step, and that job keeps
+//! their inputs and their outcomes.
 
 use bytes::Bytes;
 use protocol::TaskId;
@@ -59,7 +60,7 @@ async fn page(client: &Client, job: &StepChildren, from: u64) -> Result<Vec<Memb
     let query = Query::Jobs(JobQuery::Members(JobRef::new(job.name.as_str(), Some(job.job)), range));
     let answer = until_answered(client, CallWork::Read(query, Consistency::Linearizable)).await?;
     let (_, members): (JobView, Vec<MemberView>) = answer.try_into()?;
-    // The job lacks members only if its owner has ended.
+    // The job lacks members only if the parent task has ended.
     if members.is_empty() { Err(Error::NotFound) } else { Ok(members) }
 }
 
@@ -78,7 +79,7 @@ async fn inputs_of(client: &Client, members: &[MemberView]) -> Result<Vec<Input>
     Ok(inputs)
 }
 
-/// Returns the input of a child if its summary has all of it.
+/// Returns the input of a child if its summary, the short excerpt that lists of members include, is the whole input.
 fn short_input(MemberView { task, summary, summary_is_input, .. }: &MemberView) -> Option<Input> {
     summary_is_input.then(|| Input { kind: task.kind.clone(), payload: summary.clone().into() })
 }

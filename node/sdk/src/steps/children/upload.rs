@@ -53,6 +53,8 @@ impl<'a, T> ChildUpload<'a, T> {
         if is_finished(&record) || sent == job.total {
             return record;
         }
+        // An earlier attempt has sent only some children, perhaps in another order. Send the inputs that match none of
+        // them.
         let stored = StoredChildren::of(active.value_or_halt(stored::read(active.cx.client(), job, sent).await).await);
         let all = active.value_or_halt(self.encode_rest()).await;
         let taken: HashSet<usize> = places(active, &self.inputs, &stored).await.into_iter().collect();
@@ -66,6 +68,7 @@ impl<'a, T> ChildUpload<'a, T> {
         Ok(self.inputs)
     }
 
+    /// Sends the remaining children in parts, and returns the step's record. The cluster already has `sent` children.
     async fn send(&mut self, active: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
         if self.needs_sorting {
             let rest = active.value_or_halt(self.encode_rest()).await;

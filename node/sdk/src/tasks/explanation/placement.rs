@@ -17,6 +17,7 @@ use crate::error::Error;
 
 /// Returns the groups of workers. The one that comes closest to taking the task is the first.
 pub fn closest_first(wait: &TaskWait) -> Vec<&WorkerGroup> {
+    // Reasons that can pass come before permanent ones. Within each, a worker is closer the more rules it has passed.
     let distance = |unfit: Unfit| {
         let position = UNFIT_WORDS.iter().position(|(known, _)| *known == unfit);
         (unfit.is_never(), position)
@@ -80,7 +81,8 @@ impl ExplanationFacts {
         Some(placement)
     }
 
-    /// Returns the reasons why no worker has the task. Unless it `may_start`, the load of the workers does not matter.
+    /// Returns the reasons why no worker has the task. `may_start` is false if something else holds the task back, such
+    /// as its plan or a limit. Then the only reason is that no suitable worker exists, if that is so.
     pub(super) fn unplaced(&self, may_start: bool) -> Vec<Reason> {
         let wait = self.wait();
         let groups = closest_first(&wait);
@@ -93,7 +95,7 @@ impl ExplanationFacts {
             return vec![self.next_in_line(closest, wait.is_from_master)];
         }
         let mut reasons = Vec::from_iter(wait.holds.iter().map(|hold| self.held(hold)));
-        // A task whose grant is in flight takes a slot itself.
+        // If the task's grant is in flight, the task itself takes a slot, so the workers' reasons would mislead.
         if closest.unfit.is_some() && wait.holds.iter().all(|hold| hold.code != HoldCode::STARTING) {
             reasons.extend(able.iter().map(|group| self.refusal(group, &able)));
             if !wait.earmarked.is_empty() {
@@ -301,7 +303,8 @@ fn blockers<'a>(ends: impl IntoIterator<Item = &'a WaitEnd>) -> Vec<String> {
     tasks.iter().take(NAMED_MAX).map(TaskId::to_string).collect()
 }
 
-/// Names those tasks in a sentence. A token may hide all of them.
+/// Lists the tasks that are in the way, for use in a sentence. The list may be empty, because the caller's token may
+/// not see them.
 fn other_tasks<'a>(ends: impl IntoIterator<Item = &'a WaitEnd>) -> String {
     let tasks = blockers(ends);
     if tasks.is_empty() { "another task".to_owned() } else { tasks.join(", ") }

@@ -175,13 +175,15 @@ impl ExplanationFacts {
         })
     }
 
-    /// Returns true if the newest attempt follows one that was suspended.
+    /// Returns true if the newest attempt follows one that was suspended. A suspension adds no line to the history, so
+    /// it shows as two grants in a row.
     pub(super) fn has_woken(&self) -> bool {
         let mut lines = self.task.history.iter().rev().filter(|line| !is_late_result(line));
         lines.next().is_some_and(is_grant) && lines.next().is_some_and(is_grant)
     }
 
-    /// Returns the history of a pending task since its last suspension, newest first. No earlier failure delays it.
+    /// Returns the history of a pending task since its last suspension, newest first. Failures before that suspension
+    /// do not delay the task.
     pub(super) fn since_suspension(&self) -> impl Iterator<Item = &HistoryLine> {
         let history = &self.task.history;
         history.iter().rev().take_while(move |line| !line.is_open_grant(history))

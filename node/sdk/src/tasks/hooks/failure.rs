@@ -152,7 +152,8 @@ impl Failure {
             ("TENURE_FAILED_KIND", self.kind.as_ref()),
             ("TENURE_FAILED_KEY", self.key.as_ref()),
             ("TENURE_FAILED_EXIT_CODE", exit_code.as_ref()),
-            // A part of an input could be taken for the whole.
+            // An input that does not fit is left out instead of being cut, because a part could be mistaken for the
+            // whole.
             ("TENURE_FAILED_INPUT", self.input.as_ref().filter(|it| it.len() <= VARIABLE_MAX && !it.contains('\0'))),
             ("TENURE_FAILED_OUTPUT", self.output.as_ref()),
             ("TENURE_FAILED_STDERR", self.stderr.as_ref()),
@@ -175,7 +176,8 @@ impl RawHandler for HookHandler {
     }
 }
 
-/// Returns the handler for an attempt of a hook of this kind.
+/// Wraps the handler of a hook's attempt, so that it gets the failure as its input. `kind` is the hook's task type, and
+/// `notice` is the cluster's short record of the failure.
 pub fn informed(handler: Arc<dyn RawHandler>, kind: &str, notice: &FailureNotice) -> Arc<dyn RawHandler> {
     Arc::new(HookHandler { handler, kind: kind.into(), notice: notice.clone() })
 }

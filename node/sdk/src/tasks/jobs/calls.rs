@@ -47,11 +47,12 @@ pub struct WantedRetry {
     pub with_lost: bool,
     /// Only these members, also if they are done.
     pub numbers: Option<BTreeSet<u64>>,
-    /// The tasks of the `numbers`. A member with a newer task does not run again.
+    /// The task ids that the caller has seen for the `numbers`. Each retry gives a member a new task id, so a member
+    /// that was retried in the meantime does not run again.
     pub tasks: Option<BTreeSet<TaskId>>,
     /// The new options.
     pub changes: TaskChanges,
-    /// Further uploads for commands.
+    /// Additional uploads (sent files) for members that are commands.
     pub uploads: Vec<protocol::state::UploadHash>,
 }
 
@@ -179,6 +180,7 @@ impl MemberPage {
         let next = members.last().map_or(range.from, |last| last.number + 1);
         let exists = next <= job.counts.total();
         let has_more = match range.filter {
+            // A reader of results also waits for members that have not been added yet.
             MemberFilter::Ended => exists || (!job.is_closed && job.ended.is_none()),
             _ => exists && !members.is_empty(),
         };

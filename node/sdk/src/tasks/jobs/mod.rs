@@ -38,6 +38,7 @@ use crate::error::Error;
 #[derive(Debug)]
 pub struct Job {
     calls: JobCalls,
+    /// The request with which `add` opens the job, or creates it.
     new: NewJob,
     /// The number of tasks that this handle has added. `None` until it has opened the job.
     added: Option<u64>,

@@ -77,6 +77,7 @@ impl Job {
 /// The position of a stream of results.
 struct ResultReader {
     calls: JobCalls,
+    /// The number of the next member to read, or `None` after the last one.
     next: Option<u64>,
     is_closed: bool,
 }
@@ -104,15 +105,16 @@ async fn read_until<T, F: Future<Output = Result<T, Error>>>(
     obstacle: impl Fn(&T) -> Option<TaskId>,
 ) -> Result<T, Error> {
     let slot = &calls.client.slot;
-    // A handler's first read is short, so that it knows the task that it waits for as soon as it lends its slot.
-    let (mut slice, later) = if slot.can_lend() { (SHORT_WAIT, HANDLER_SLICE) } else { (SLICE, SLICE) };
+    // A waiting handler lends its slot to other tasks, and must then say which task it waits for. Its first read is
+    // short, so that it learns that task in time.
+    let (mut next_wait, usual_wait) = if slot.can_lend() { (SHORT_WAIT, HANDLER_SLICE) } else { (SLICE, SLICE) };
     let reading = async {
         let mut _lent = None;
         loop {
-            // The first response has the job's id, which distinguishes it from a job that takes its name during the
-            // wait.
-            let wait = if calls.knows_id() { slice } else { Duration::ZERO };
-            slice = later;
+            // The first read does not wait if the job's id is unknown. Its response has the id, which distinguishes it
+            // from a job that takes its name during the wait.
+            let wait = if calls.knows_id() { next_wait } else { Duration::ZERO };
+            next_wait = usual_wait;
             match read(wait).await {
                 Ok(answer) if is_awaited(&answer) => return Ok(answer),
                 Ok(answer) => _lent = slot.lend(obstacle(&answer)),

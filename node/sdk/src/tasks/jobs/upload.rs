@@ -36,6 +36,7 @@ impl Job {
     /// quota, the cluster rejects the job before any task runs.
     #[must_use]
     pub fn expecting(mut self, tasks: u64, bytes: u64) -> Self {
+        // The cluster also stores the beginning of each input as a summary, which counts against the quota.
         let summaries = bytes.min(tasks.saturating_mul(SUMMARY_MAX as u64));
         (self.new.tasks, self.new.bytes) = (Some(tasks), bytes.saturating_add(summaries));
         self

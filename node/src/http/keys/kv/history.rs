@@ -17,8 +17,8 @@ use super::{document, watch};
 pub(super) async fn read(client: &Client, key: &str, present: &Value) -> Result<KeyHistory, Error> {
     let (mut earlier, mut is_cut) = (VecDeque::new(), false);
     let mut after = Revision(0);
-    // No query waits, because the write of the present value is still ahead, or the node reports that it has dropped
-    // it.
+    // `changes` waits only if there is no change after `after`. Here the write of the present value always lies ahead,
+    // so the node either returns changes or reports that it has dropped them.
     while after < present.modified {
         match client.changes(key, after, client.call_timeout()).await {
             Ok(page) => {

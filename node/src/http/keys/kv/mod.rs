@@ -149,9 +149,9 @@ fn revision_of(response: StateAnswer) -> Result<Revision, Error> {
 impl HttpState {
     /// Writes a key without a precondition. Also returns true if the key is new.
     ///
-    /// The response to a write contains only the revision. So each attempt has a precondition: first the state that
-    /// this node has applied, and after a conflict the opposite. If the key changes all the time, it is finally written
-    /// without a precondition, and counts as an existing key.
+    /// The cluster's response to a write does not say if the key existed. So each try has the precondition "absent" or
+    /// "present": first the one that this node's state suggests, and after a conflict the opposite. If the key changes
+    /// all the time, it is finally written without a precondition, and counts as an existing key.
     async fn put_any(&self, client: &Client, put: &Put) -> Result<(Revision, bool), Diagnostic> {
         let write = |expect| client.write(Operation::Put(Put { expect, ..put.clone() }));
         if let Some(mut is_new) = self.seems_absent(&put.key).await {

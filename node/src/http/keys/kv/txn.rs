@@ -1,4 +1,4 @@
-//! `POST /v1/txn`: reads and writes several keys in one step.
+//! `POST /v1/txn`: reads and writes several keys atomically.
 //!
 //! ```json
 //! {"when": [{"key": "a", "revision": 7}, {"key": "b", "absent": true}, {"key": "c", "value": "x"}, {"session": "s42"},

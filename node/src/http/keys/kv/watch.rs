@@ -137,6 +137,7 @@ async fn long_poll(state: &HttpState, prefix: &str, mut next: Revision, wait: Du
     let received = match received {
         Ok(received) => received,
         Err(Error::NoQuorum { .. }) => {
+            // The client reports an expired wait as a missing quorum.
             let received = end_wait(&client, prefix, next, newest(state, prefix, headers)).await?;
             next = received.next;
             received.changes
@@ -173,11 +174,11 @@ async fn changes_after(
     }
 }
 
-/// Returns the response to a wait that has expired. There may be no changes, or no quorum. The query `newest` finds
-/// out.
+/// Returns the response to a wait that has expired. Either there were no changes, or there is no quorum. The query
+/// `newest` tells these apart, because it fails without a quorum.
 ///
-/// If the history may soon drop changes after the revision `next`, a node names a newer one immediately. So the client
-/// can continue from there, however fast other keys change.
+/// The query for changes is also sent once more. If a node may soon forget the changes after the revision `next`, it
+/// responds immediately with a newer revision. So the client can continue from there, however fast other keys change.
 async fn end_wait(
     client: &Client,
     prefix: &str,

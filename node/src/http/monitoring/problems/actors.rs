@@ -35,12 +35,14 @@ pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), E
     Ok(())
 }
 
+/// Reports messages without a host, and dead letters. `noun` and `have` are the words for the message, in singular or
+/// plural.
 fn check_messages(
     ActorKindView { name, hosts, counts, .. }: &ActorKindView,
-    (sort, have): (&str, &str),
+    (noun, have): (&str, &str),
     report: &ProblemReport,
 ) {
-    let who = format!("the {sort} `{}`", name.escape_debug());
+    let who = format!("the {noun} `{}`", name.escape_debug());
     if *hosts == 0 && counts.waiting > 0 {
         let message = format!("no node hosts {who}, which {have} {}", counted(counts.waiting, "waiting message"));
         let hint = "start a node of the application that has this kind of actor";
@@ -79,6 +81,7 @@ async fn check_mailboxes(client: &Client, kind: &ActorKindView, report: &Problem
     Ok(())
 }
 
+/// Returns the problem of an actor that the cluster reports as unable to continue.
 pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProblem {
     let (name, key) = (&actor.kind.name, actor.key.escape_debug());
     let who = format!("the actor `{key}` of the kind `{}`", name.escape_debug());

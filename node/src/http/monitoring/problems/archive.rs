@@ -1,5 +1,5 @@
-//! The checks of the archive: a node that cannot keep its copy, a stall, which keeps finished tasks in memory, and lost
-//! results.
+//! The checks of the archive: a node cannot keep its copy; the archive has stalled, so that finished tasks stay in
+//! memory; or results are lost.
 
 use std::time::Duration;
 

@@ -1,4 +1,7 @@
 //! The check of the capacities: the quota, its shares, the quotas of prefixes, and the fixed limits of the cluster.
+//!
+//! A `Capacity` is one limited resource, with the amount that is taken and its limit. A *share* is a capacity that is a
+//! part of the quota, such as the part that the records of tasks may take.
 
 use api::parse::memory_text;
 use api::text::quoted;
@@ -22,8 +25,10 @@ pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), 
     };
     let severity_of = |resource| all.iter().find(|other| other.resource == resource).and_then(severity);
     let is_worth_reporting = |capacity: &&Capacity| match capacity.resource {
+        // The backlog is a part of all tasks, so a problem of the same severity about the backlog already covers this
+        // one.
         Resource::Tasks => severity(capacity) != severity_of(Resource::Backlog),
-        // The problem about all data has already warned before this point.
+        // Until keys are refused, the warning about all data is enough.
         Resource::Keys => capacity.is_exhausted(),
         _ => capacity.taken > 0,
     };

@@ -53,7 +53,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Cl
     let report = ProblemReport::new(TIMEOUT.min(client.call_timeout() / 2));
     let workers = CachedWorkers::default();
     tokio::join!(
-        check_work(&state, &status, client, &workers, &report),
+        run_bounded_checks(&state, &status, client, &workers, &report),
         report.check(ClusterProblems::DEAD_TASKS_CHECK, tasks::dead(&stale, &report))
     );
     Ok(report.finish())
@@ -68,12 +68,12 @@ pub(super) async fn for_metrics(
     workers: &CachedWorkers,
 ) -> (ProblemCounts, usize) {
     let report = ProblemReport::new(TIMEOUT);
-    check_work(state, status, client, workers, &report).await;
+    run_bounded_checks(state, status, client, workers, &report).await;
     (report.counts(), report.finish().unchecked.len())
 }
 
 /// Runs the checks whose cost does not grow with the number of tasks.
-async fn check_work(
+async fn run_bounded_checks(
     state: &HttpState,
     status: &Status,
     client: Client,

@@ -10,13 +10,13 @@ use sdk::error::Error;
 
 /// The problems that were found so far.
 pub(super) struct ProblemReport {
-    found: Mutex<FoundProblem>,
+    found: Mutex<FoundProblems>,
     /// Time limit for each check.
     pub(super) timeout: Duration,
 }
 
 #[derive(Default)]
-struct FoundProblem {
+struct FoundProblems {
     list: ClusterProblems,
     counts: ProblemCounts,
 }
@@ -43,7 +43,7 @@ impl ProblemReport {
     }
 
     pub(super) fn add(&self, problem: ClusterProblem) {
-        let FoundProblem { list, counts } = &mut *self.found.lock();
+        let FoundProblems { list, counts } = &mut *self.found.lock();
         let same_kind = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();
         *same_kind += 1;
         if *same_kind <= SAME_KIND_MAX {

@@ -15,6 +15,7 @@ pub(super) const NAME: &str = "runs of schedules";
 
 pub(super) async fn failures(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     let survey = schedules::runs(client).await?;
+    // The state's summary of the runs has a size limit, and has left some out.
     if survey.is_cut {
         report.unchecked(NAME, "there are too many to look at all");
     }

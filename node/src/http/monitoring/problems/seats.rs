@@ -17,11 +17,14 @@ pub(super) async fn check(
 ) -> Result<(), Error> {
     let voters = client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes).await?.unwrap_or_default();
     let zones: Vec<&str> = voters.iter().filter_map(|voter| voter.offer.zone()).collect();
-    if let Some((zone, there)) = majority_zone(&zones, count)
-        && (there < zones.len() || has_other_zone(zone, client).await?)
+    // A majority in one zone is a problem only if the cluster has a node in another zone.
+    if let Some((zone, voters_in_zone)) = majority_zone(&zones, count)
+        && (voters_in_zone < zones.len() || has_other_zone(zone, client).await?)
     {
-        let message =
-            format!("{there} of {count} voters are in the zone {}; its failure stops the cluster", zone.escape_debug());
+        let message = format!(
+            "{voters_in_zone} of {count} voters are in the zone {}; its failure stops the cluster",
+            zone.escape_debug()
+        );
         let hint = "run nodes that may vote in three zones: votes then move, except those of promoted nodes";
         report.add(warning(ProblemCode::ZoneMajority, zone, message, hint));
     }

@@ -23,6 +23,7 @@ pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), E
         report.unchecked(NAME, "some nodes run an earlier release");
         return Ok(());
     };
+    // The response has a size limit, and has left some stalls out.
     if stalls.is_cut {
         report.unchecked(NAME, "there are too many to look at all");
     }

@@ -44,6 +44,8 @@ pub(super) async fn stuck(
             if kind.pause == Some(KindPause::Paused) {
                 report.add(paused(kind));
             } else if !workers.contains_key(&*kind.kind) {
+                // The problem is critical if a task of this type could start already, or if the incomplete survey
+                // cannot rule that out.
                 report.add(critical_if(survey.is_cut || due.contains(&*kind.kind), without_worker(kind)));
             }
         }
@@ -115,6 +117,7 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
         return Ok(());
     }
     let filter = TaskFilter { stages: vec![TaskStage::Failed, TaskStage::Lost], ..TaskFilter::default() };
+    // A dead task is lingering if its retention period has ended, and its record is kept only for a replay.
     let (mut counts, mut lingering, mut before) = (DeadCounts::default(), 0, None);
     while counts.recent <= DEAD_MAX && lingering < LINGERING_MAX {
         let page = search::find(client, filter.clone(), TaskRange::Before(before), u32::MAX, Duration::ZERO).await?;

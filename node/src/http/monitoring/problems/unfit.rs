@@ -3,9 +3,10 @@
 //! Suppose that tasks of the type `train` need the label `gpu=a100`, and no worker for `train` has it. The tasks that
 //! have the same type, labels and resources form one *demand*, and the check reports one problem for it.
 //!
-//! The master explains the oldest demands that are due. Each explanation costs it a pass over all workers. So this node
-//! checks the other demands itself, with those rules of the master's filter that need only the workers' offers. These
-//! rules find every critical problem, even without a quorum.
+//! A demand is *due* if its tasks could start as soon as a worker takes them. The master explains the oldest demands
+//! that are due. Each explanation costs it a pass over all workers. So this node checks the other demands itself, with
+//! those rules of the master's filter that need only the workers' offers. These rules find every critical problem, even
+//! without a quorum.
 
 use std::collections::BTreeMap;
 
@@ -26,7 +27,8 @@ use super::report::{ProblemReport, critical_if, warning};
 /// For each task type that some worker accepts, its workers: the id, the offer, and true if the worker is drained.
 pub(super) type WorkersByKind<'a> = BTreeMap<&'a str, Vec<(NodeId, &'a WorkerOffer, bool)>>;
 
-/// Reports the tasks that no worker can take. `due` has the demands of the survey, which ignores resources.
+/// Reports the tasks that no worker can take. `due` has the due demands without regard to resources. This function also
+/// reads the due demands that request resources, and the demands that are not due yet.
 pub(super) async fn tasks(
     client: &Client,
     master: Option<&Client>,
@@ -105,6 +107,7 @@ fn closest_workers(wait: &TaskWait) -> Option<WorkerGroup> {
     wait.workers.iter().all(is_stuck).then(|| closest.clone())
 }
 
+/// Like `closest_workers`, but judges only from the workers' offers, without the master.
 fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -> Option<WorkerGroup> {
     let workers = workers.get(need.kind.as_str())?;
     if workers.iter().any(|&(_, offer, is_drained)| Unfit::check_without_master(need, offer, is_drained).is_ok()) {

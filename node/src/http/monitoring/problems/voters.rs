@@ -80,6 +80,7 @@ impl VoterSymptoms<'_> {
     fn is_unheard(&self, voter: NodeId) -> bool {
         let listed = self.members.iter().find(|member| member.node == voter).map(|member| member.incarnation);
         !self.heard.contains(&voter)
+            // `missed` is the incarnation that the master does not hear. A greater one in gossip means a restart.
             && self.unheard.iter().any(|&(node, missed)| node == voter && listed <= Some(missed))
     }
 
