@@ -25,7 +25,9 @@ async fn consumer(client: Client, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Continues where the last holder has stopped. The output has one byte for each record, so its length is the offset.
+/// Consumes one shard, starting where its last holder has stopped.
+///
+/// The output has one byte for each record, so its length is the offset.
 async fn consume(kv: Kv, shard: Shard) -> Result<(), Error> {
     let key = format!("output/{}", shard.number());
     let mut output = kv.get(&key).await?.map_or_else(Vec::new, |found| found.value.to_vec());

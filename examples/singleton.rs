@@ -53,6 +53,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         last = after;
         cluster.restart(index).await?;
     }
+    // The lower 64 bits count the tickets of one instance. They would reach 6 only if the singleton had never moved.
     assert!((last as u64) < 6, "no instance has handed out all tickets");
     Ok(())
 }

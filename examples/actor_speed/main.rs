@@ -76,6 +76,7 @@ async fn compare_calls(node: &Node, plain_port: u16) -> Outcome {
             };
             rounds[2].push(rate(&keys, call).await?);
         }
+        // Index 2 is the median of the five rounds.
         let [plain, sharded, durable] = rounds.map(|mut rates| *rates.select_nth_unstable_by(2, f64::total_cmp).1);
         println!(
             "{callers} callers, calls per second: ractor_cluster {plain:.0}, sharded {sharded:.0}, durable {durable:.0}; \
@@ -149,6 +150,7 @@ async fn fail_over(node: &Node, index: usize, host: Process) -> Outcome {
     Ok(())
 }
 
+/// Starts many actors, and prints the memory that each one takes on its host.
 async fn idle_actors(node: &Node, hosts: &[Process]) -> Outcome {
     const COUNT: u64 = 100_000;
     let memory = || hosts.iter().map(|host| memory_kib(host.0.id(), "VmRSS")).sum::<Outcome<u64>>();

@@ -1,7 +1,9 @@
 //! Facts that gossip carries in addition to the member table: node tags, leave messages and the current master.
 //!
 //! Each fact is a small item with a version. foca attaches items to its packets and asks [`Broadcasts`] whether an item
-//! is new. Push-pull delivers the items that gossip lost.
+//! is new. foca is the library that implements SWIM, and the *engine* is our state machine around it. Push-pull, the
+//! periodic exchange of member tables between two nodes, delivers the items that gossip lost. A *tombstone* is the last
+//! identity of a forgotten member.
 //!
 //! # Invariants
 //!
@@ -85,8 +87,10 @@ pub(crate) struct Broadcasts {
     pub(crate) tombstones: Tombstones,
     /// The tags that the engines of a simulation share.
     pub(crate) interner: Option<Arc<Interner<Bytes, Tagged>>>,
+    /// The latest process of each node that an operator has removed.
     removed: BTreeMap<NodeId, Incarnation>,
     tags: BTreeMap<NodeId, Arc<Tagged>>,
+    /// The latest process of each node that has sent a leave message.
     leaving: BTreeMap<NodeId, Incarnation>,
 }
 

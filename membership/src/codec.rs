@@ -1,4 +1,6 @@
-//! Encoding of foca's headers and members.
+//! Encoding of the headers and members in the packets of foca, the library that implements SWIM.
+//!
+//! A packet has a header, then a count and that many members, and then broadcast items, each after its length.
 //!
 //! The encoding is written by hand for two reasons. A packet is a sequence of parts, and each must be read from the
 //! front of the remaining bytes. And a full packet holds about 35 identities, so every byte of an identity counts.
@@ -46,6 +48,7 @@ impl foca::Codec<Identity> for Codec {
     type Error = CodecError;
 
     fn encode_header(&mut self, header: &Header<Identity>, mut buf: impl BufMut) -> Result<(), CodecError> {
+        // The longest header: sender, receiver and probed member, two bytes of counter, a tag and a probe number.
         if buf.remaining_mut() < 3 * MAX_IDENTITY + 4 {
             return Err(CodecError::Full);
         }

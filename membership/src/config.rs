@@ -118,9 +118,9 @@ impl Config {
                 return Err(StartError::NotLoopback { what, addr });
             }
         }
-        let reached = self.advertise.unwrap_or(self.bind);
-        if reached.ip().is_unspecified() {
-            return Err(StartError::Unreachable(reached));
+        let advertised = self.advertise.unwrap_or(self.bind);
+        if advertised.ip().is_unspecified() {
+            return Err(StartError::Unreachable(advertised));
         }
         Ok(())
     }

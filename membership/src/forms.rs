@@ -1,4 +1,8 @@
 //! Golden bytes of gossip: the datagrams, the packets of foca in them, and the items that they carry.
+//!
+//! The test compares each encoding with the bytes recorded in `forms.txt`, because nodes of different releases must
+//! understand each other. foca is the library that implements SWIM. To find all of its variants, the test tries every
+//! value of the tag byte.
 
 use std::net::SocketAddr;
 

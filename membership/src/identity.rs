@@ -1,8 +1,10 @@
-//! The identity of a member in foca.
+//! The identity of a member in foca, the library that implements SWIM.
 //!
 //! foca's member table has the node as its key, so a node may return with another address. Two identities of one node
-//! differ first in the number of the process (`incarnation`), then in how often that process had to renew its identity
-//! (`bump`). Sessions belong to `(node, incarnation)`; a changed `bump` is not a restart.
+//! differ first in the number of the process (`incarnation`), then in how often that process was declared down and had
+//! to *renew* its identity to join again (`bump`).
+//!
+//! Sessions belong to `(node, incarnation)`; a changed `bump` is not a restart.
 //!
 //! # Invariants
 //!

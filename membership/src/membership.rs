@@ -1,4 +1,4 @@
-//! [`Membership`], the handle to a running membership.
+//! [`Membership`], the handle to a running membership: the thread that gossips with the other nodes over UDP.
 //!
 //! # Invariants
 //!
@@ -63,8 +63,9 @@ struct Inner {
     addr: SocketAddr,
     clock: Instant,
     commands: Sender<UdpCommand>,
+    /// The view and the counters that the thread publishes.
     shown: Arc<PublishedView>,
-    /// Sends empty datagrams to the thread's socket.
+    /// Sends empty datagrams to the thread's socket, which wake the thread when a command is waiting.
     waker: UdpSocket,
     thread: Mutex<Option<JoinHandle<()>>>,
 }

@@ -1,7 +1,8 @@
 //! Format of the datagrams.
 //!
 //! Every datagram begins with an envelope: two magic bytes, the version, the hash of the cluster's name, and the kind
-//! of the content. The content is a packet of foca or a [`Message`] of this crate.
+//! of the content. The content is a packet of foca, the library that implements SWIM, or a [`Message`] of this crate.
+//! Most of these messages serve *push-pull*, in which two nodes exchange their member tables.
 //!
 //! The hash keeps two clusters apart that share addresses by accident. It is no protection against attackers. For that,
 //! a node with a secret encrypts the whole datagram (see `sealing`). [`SEAL_ROOM`] is reserved for it.

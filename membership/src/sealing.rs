@@ -44,7 +44,8 @@ impl Sealing {
             },
         };
         self.dropped += 1;
-        // Any sender can forge the name of a secret, so a different name does not cause a new warning.
+        // `why` contains the id of the sender's secret, which any sender can forge. Leave it out of the key by which
+        // warnings are deduplicated, so that varying ids cannot flood the log.
         let reason = if is_other_secret { "another secret" } else { why.as_str() };
         if self.warnings.is_new(Instant::now(), from.ip(), reason) {
             // Logs of this crate are normally hidden, so this line has another target.

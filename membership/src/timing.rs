@@ -1,8 +1,8 @@
-//! Timers of the failure detector.
+//! Timers of the failure detector, which is built on foca, a library that implements SWIM.
 //!
 //! The values were measured in a simulation of foca with packet loss and stalls. With `LAN` and five nodes, all nodes
 //! know of a crash after 1.4 s on average. This costs ten packets per second and node. There is no false alarm at 10 %
-//! loss or when a node stalls for one second. Half the values double the cost and halve the stall that is tolerated.
+//! loss or when a node stalls for one second. Halving all timers doubles the cost and halves the tolerated stall.
 //!
 //! # Invariants
 //!
@@ -36,9 +36,9 @@ pub struct Timing {
     pub sync_down: Duration,
     /// Time until an absent member with the log is forgotten.
     pub forget: Duration,
-    /// Time until another member that is down is forgotten.
+    /// Time until a member without the log that is down is forgotten.
     pub forget_down: Duration,
-    /// Time until another member that has left is forgotten.
+    /// Time until a member without the log that has left is forgotten.
     pub forget_left: Duration,
 }
 

@@ -14,11 +14,14 @@ use protocol::{Incarnation, NodeId};
 use crate::identity::Identity;
 
 /// The greatest identity of a node that is known to have ended.
+///
+/// The derived order compares the fields from first to last, so a leave covers every `bump` of its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Tombstone {
     pub(crate) incarnation: Incarnation,
     /// True if the process has left, which ends all its identities.
     pub(crate) has_left: bool,
+    /// The number of times that the process had been declared down and had joined again.
     bump: u32,
 }
 

@@ -172,6 +172,7 @@ impl UdpDriver {
     }
 
     fn send(&mut self, effects: &mut Effects, queue: &mut EventQueue) {
+        // `is_cut` is true for an address behind an injected network partition.
         for (to, datagram) in effects.sends.drain(..).filter(|(to, _)| !platform::partition::is_cut(*to)) {
             if self.socket.send_to(&self.sealing.seal(datagram), to).is_err() {
                 queue.unsent += 1;
@@ -202,8 +203,11 @@ impl UdpDriver {
 /// The queue of events for the reader, with counters for losses.
 struct EventQueue {
     events: mpsc::Sender<Event>,
+    /// True from the first dropped event until the reader has been sent a snapshot.
     is_behind: bool,
+    /// The number of events that were dropped.
     dropped: u64,
+    /// The number of datagrams that the socket has failed to send.
     unsent: u64,
 }
 

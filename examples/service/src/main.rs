@@ -28,27 +28,32 @@ use tokio::signal::unix::{SignalKind, signal};
 /// Counts the thumbnails of this copy.
 struct Stats;
 
-enum Tell {
+enum StatsMessage {
     Made,
     HowMany(RpcReplyPort<u64>),
 }
 
 // Tenure switches on ractor's feature `cluster`: every type of message needs this line.
-impl ractor::Message for Tell {}
+impl ractor::Message for StatsMessage {}
 
 impl Actor for Stats {
-    type Msg = Tell;
+    type Msg = StatsMessage;
     type State = u64;
     type Arguments = ();
 
-    async fn pre_start(&self, _: ActorRef<Tell>, (): ()) -> Result<u64, ActorProcessingErr> {
+    async fn pre_start(&self, _: ActorRef<StatsMessage>, (): ()) -> Result<u64, ActorProcessingErr> {
         Ok(0)
     }
 
-    async fn handle(&self, _: ActorRef<Tell>, message: Tell, made: &mut u64) -> Result<(), ActorProcessingErr> {
+    async fn handle(
+        &self,
+        _: ActorRef<StatsMessage>,
+        message: StatsMessage,
+        made: &mut u64,
+    ) -> Result<(), ActorProcessingErr> {
         match message {
-            Tell::Made => *made += 1,
-            Tell::HowMany(reply) => reply.send(*made)?,
+            StatsMessage::Made => *made += 1,
+            StatsMessage::HowMany(reply) => reply.send(*made)?,
         }
         Ok(())
     }
@@ -57,7 +62,7 @@ impl Actor for Stats {
 /// The task: its input is the number of a picture.
 struct Thumbnail {
     size: Arc<AtomicU32>,
-    stats: ActorRef<Tell>,
+    stats: ActorRef<StatsMessage>,
 }
 
 impl TaskHandler for Thumbnail {
@@ -75,7 +80,7 @@ impl TaskHandler for Thumbnail {
         // Written with the result, or not at all: another attempt of this task cannot count it twice.
         cx.effects().put(format!("thumbnails/{picture}"), made.clone())?.add("thumbnails", 1)?;
         metrics::counter!("thumbnails_made_total").increment(1);
-        self.stats.cast(Tell::Made)?;
+        self.stats.cast(StatsMessage::Made)?;
         Ok(made)
     }
 }
@@ -143,8 +148,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     node.ready().await;
 
     let (client, name) = (node.client(), node.name().to_owned());
-    // A copy on the same machine sees this process die, and ends its session. Otherwise the session expires after this
-    // time.
+    // If this process dies, a node on the same machine notices that and ends its session. Without such a node, the
+    // session expires after this many seconds.
     let seconds = std::env::var("SESSION_SECONDS").map_or(Ok(10), |seconds| seconds.parse())?;
     let session = client.session(Duration::from_secs(seconds)).label(&name).await?;
     let mut stop = signal(SignalKind::terminate())?;
@@ -159,7 +164,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
 
     let figures = recorder.render();
     let has = |name| figures.lines().any(|line: &str| line.starts_with(name));
-    println!("made {}", ractor::call!(stats, Tell::HowMany)?);
+    println!("made {}", ractor::call!(stats, StatsMessage::HowMany)?);
     println!("figures of the service: {}, of Tenure: {}", has("thumbnails_made_total"), has("tenure_epoch"));
     Ok(())
 }

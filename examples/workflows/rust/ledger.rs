@@ -1,4 +1,6 @@
 //! The ledger: a file in which the workers note each run of a step, and each place at which one of them was killed.
+//!
+//! A worker kills itself the first time that it reaches such a place. The ledger tells its successor to continue there.
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
@@ -20,7 +22,8 @@ pub fn crash_after(cx: &TaskCx, step: &str) -> Result<(), TaskError> {
     crash_once(&format!("killed after {}", cx.once_key_of(step)))
 }
 
-/// Prints the ledger in this directory, and checks that no stored step ran again. Returns the number of keys that ran.
+/// Prints the ledger in this directory, and checks that no stored step ran again. Returns the number of distinct
+/// idempotency keys with which steps ran.
 pub fn check(folder: &Path) -> io::Result<usize> {
     let ledger = fs::read_to_string(folder.join(FILE))?;
     print!("{ledger}");

@@ -1,5 +1,10 @@
 //! Generates the code for an actor. The code carries the spans of the user's types, so that the compiler reports errors
 //! there.
+//!
+//! A message holds the name of a method and its arguments, for which each method gets a struct. The generated
+//! `DurableActor::handle` matches on the name and calls the method. Three generated types build such messages: the
+//! *handle* for clients, the *sender* for actors and timers, and the *answers* type for methods that receive the
+//! response to an earlier call. `conditions` are a method's `#[cfg]` attributes, which all of its code repeats.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};
@@ -70,8 +75,8 @@ impl ActorImpl {
         let Self { block, settings, methods, .. } = self;
         let (actor, arms) = (&block.self_ty, methods.iter().map(Method::arm));
         let public = methods.iter().filter(|it| matches!(it.reach, MethodVisibility::Public)).map(|method| {
-            let (conditions, word) = (&method.conditions, method.word());
-            quote! { #(#conditions)* #word }
+            let (conditions, json_name) = (&method.conditions, method.json_name());
+            quote! { #(#conditions)* #json_name }
         });
         quote! {
             impl ::tenure::actor::DurableActor for #actor {
@@ -101,7 +106,7 @@ impl Method {
         let Self { conditions, returned, .. } = self;
         let fields = self.arguments().map(|Argument { name, ty, serde }| quote! { #(#serde)* #name: #ty });
         let names: Vec<_> = self.arguments().map(|it| format!("\"{}\": …", it.name.unraw())).collect();
-        let (record, expected) = (self.record(), format!("{{{}}}", names.join(", ")));
+        let (arguments_struct, expected) = (self.arguments_struct(), format!("{{{}}}", names.join(", ")));
         let check = (!self.can_fail()).then(|| {
             quote_spanned! { at(returned.span()) =>
                 #(#conditions)*
@@ -115,7 +120,7 @@ impl Method {
             #(#conditions)*
             #[derive(__tenure::serde::Serialize, __tenure::serde::Deserialize)]
             #[serde(crate = "::tenure::actor::expansion::serde", deny_unknown_fields, expecting = #expected)]
-            struct #record { #(#fields),* }
+            struct #arguments_struct { #(#fields),* }
 
             #check
         }
@@ -124,7 +129,7 @@ impl Method {
     /// Returns the arm of the handler that runs this method.
     fn arm(&self) -> TokenStream {
         let Self { name, conditions, .. } = self;
-        let (word, record, result) = (self.word(), self.record(), self.result());
+        let (json_name, arguments_struct, result) = (self.json_name(), self.arguments_struct(), self.result());
         let admission = match &self.reach {
             MethodVisibility::Public => quote! {},
             MethodVisibility::Internal => quote! { __message.require_internal(__turn)?; },
@@ -145,15 +150,16 @@ impl Method {
         let wrap = (!self.can_fail()).then(|| quote! { ::core::result::Result::Ok });
         quote! {
             #(#conditions)*
-            #word => {
+            #json_name => {
                 #admission
-                let __arguments: #record = __message.arguments()?;
+                let __arguments: #arguments_struct = __message.arguments()?;
                 let __returned = Self::#name(self, #(#passed),*) #wait;
                 #result::into_reply(#wrap(__returned))
             }
         }
     }
 
+    /// Returns the function of the handle that calls this method, if the method is public.
     fn call(&self) -> Option<TokenStream> {
         let (head, result, message) = (self.head(&quote! { &self }), self.result(), self.message());
         matches!(self.reach, MethodVisibility::Public).then(|| quote! {
@@ -161,6 +167,7 @@ impl Method {
         })
     }
 
+    /// Returns the function of the sender that sends a message to this method, unless the method takes an answer.
     fn send(&self) -> Option<TokenStream> {
         let (head, result, message) = (self.head(&quote! { self }), self.result(), self.message());
         matches!(self.reach, MethodVisibility::Public | MethodVisibility::Internal).then(|| {
@@ -172,6 +179,7 @@ impl Method {
         })
     }
 
+    /// Returns the function of the answers type that directs a response to this method, if the method takes one.
     fn await_answer(&self) -> Option<TokenStream> {
         let MethodVisibility::Answer(ty) = &self.reach else { return None };
         let (head, message) = (self.head(&quote! { self }), self.message());
@@ -191,9 +199,10 @@ impl Method {
     }
 
     fn message(&self) -> TokenStream {
-        let (word, record, names) = (self.word(), self.record(), self.arguments().map(|it| &it.name));
+        let (json_name, arguments_struct, names) =
+            (self.json_name(), self.arguments_struct(), self.arguments().map(|it| &it.name));
         let has_arguments = self.arguments().next().is_some();
-        quote! { __tenure::Invocation::new(#word, #has_arguments.then_some(#record { #(#names),* })) }
+        quote! { __tenure::Invocation::new(#json_name, #has_arguments.then_some(#arguments_struct { #(#names),* })) }
     }
 
     /// Returns the path to the `MethodResult` of this method.
@@ -212,12 +221,12 @@ impl Method {
     }
 
     /// Returns the name in JSON.
-    fn word(&self) -> String {
+    fn json_name(&self) -> String {
         self.name.unraw().to_string()
     }
 
     /// Returns the name of the struct of the arguments.
-    fn record(&self) -> Ident {
+    fn arguments_struct(&self) -> Ident {
         format_ident!("__arguments_of_{}", self.name)
     }
 }

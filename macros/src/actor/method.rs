@@ -18,6 +18,7 @@ pub(super) struct Method {
     pub(super) parameters: Vec<MethodParameter>,
     pub(super) returned: Type,
     pub(super) docs: Vec<Attribute>,
+    /// The `#[cfg]` attributes.
     pub(super) conditions: Vec<Attribute>,
 }
 
@@ -49,7 +50,8 @@ impl Method {
         let is_internal = !take(&mut function.attrs, "internal").is_empty();
         let is_answer = |input: &FnArg| matches!(input, FnArg::Typed(it) if it.attrs.iter().any(named("answer")));
         if matches!(function.vis, Visibility::Inherited) && !is_internal && !function.sig.inputs.iter().any(is_answer) {
-            // If it were treated as a helper, it would never run, and old states would be read as new ones.
+            // `upgrade` converts a state of an older version, and gets here only if it wrongly takes `self`. As a
+            // helper, it would never run, and old states would be read as new ones.
             if function.sig.ident == "upgrade" {
                 return Err(Error::new_spanned(&function.sig.inputs, "the `upgrade` of a state takes no `self`"));
             }
@@ -104,7 +106,8 @@ impl MethodParameter {
             (ty, _) if text_of(ty).ends_with("Self::State") => {
                 refuse("take a reference to the state, and write out its type")
             }
-            // A state of `String` or `Vec` would be passed for a `str` or a slice, without an error.
+            // A reference is taken for the state. `&str` or a slice is meant as an argument, but a state of type
+            // `String` or `Vec` would coerce to it without an error.
             (Type::Reference(to), _) if is(&to.elem, "str") || matches!(*to.elem, Type::Slice(_)) => refuse(OWNED),
             (Type::Reference(_), _) if earlier.iter().any(|it| matches!(it, Self::State(_))) => refuse(OWNED),
             (Type::Reference(_), _) => Ok(Self::State(input.ty.span())),

@@ -35,6 +35,7 @@ impl Engine {
             self.stats.malformed += 1;
             return;
         }
+        // Each of the sender's checksums covers `width` adjacent parts.
         let (ours, width) = (self.sums(theirs.len()), PARTS / theirs.len());
         let differing = (0..PARTS).filter(|part| ours[part / width] != theirs[part / width]).collect();
         self.send_parts(from, Vec::new(), differing, ENTRIES_PER_ROUND, effects);
@@ -48,6 +49,7 @@ impl Engine {
         self.send_message(to, &Message::Parts { sums, wants_reply }, effects);
     }
 
+    /// Returns one checksum of the whole table and the master's epoch, so that a missed election also shows.
     fn digest(&self) -> u32 {
         let epoch = self.broadcasts.lock().master.map_or(0, |(epoch, _)| epoch.0);
         self.sums(1)[0] ^ epoch as u32

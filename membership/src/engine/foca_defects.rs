@@ -1,5 +1,8 @@
 //! Tests for defects of foca, in the version that this crate uses. If a test fails, foca has fixed the defect, and the
 //! workaround that the test names can be removed.
+//!
+//! foca is the library that implements SWIM. These tests drive it directly, without the engine. Labels such as `D1` in
+//! their messages only number the defects. `TurnUndead` is foca's message that tells a member that it is down.
 
 use std::num::NonZeroUsize;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -46,7 +49,7 @@ fn raw() -> (Raw, FocaOutbox) {
     (foca, outbox)
 }
 
-fn said(outbox: &FocaOutbox) -> Vec<Message<Identity>> {
+fn sent_messages(outbox: &FocaOutbox) -> Vec<Message<Identity>> {
     outbox.sends.iter().map(|(_, packet)| scan(packet).unwrap().0.message).collect()
 }
 
@@ -61,7 +64,11 @@ fn foca_tells_a_member_that_refuted_that_it_is_down() {
     let timer = Timer::ChangeSuspectToDown { member_id: name(2), incarnation: 0, token: 0 };
     foca.handle_timer(timer, &mut outbox).unwrap();
     assert_eq!(foca.num_members(), 1, "it is still there");
-    assert!(said(&outbox).contains(&Message::TurnUndead), "D1 is fixed upstream: {:?}", said(&outbox));
+    assert!(
+        sent_messages(&outbox).contains(&Message::TurnUndead),
+        "D1 is fixed upstream: {:?}",
+        sent_messages(&outbox)
+    );
 }
 
 /// foca keeps an item forever, and never sends it, if it fits no packet. `MAX_ITEM` in `broadcasts.rs` prevents this.

@@ -1,7 +1,8 @@
 //! The removal of absent members from the table.
 //!
 //! A member is *absent* if it is down or has left. It stays listed for a while, and is then forgotten. Another node may
-//! still report it as alive, so the engine keeps a *tombstone*, its last identity, and ignores such reports.
+//! still report it as alive, so the engine keeps a *tombstone*, its last identity, and ignores such reports. A
+//! forgotten member that is alive after all must *renew* its identity, that is, join again under a greater one.
 //!
 //! # Invariants
 //!
@@ -23,8 +24,8 @@ use crate::member::Event;
 use crate::packet::Message;
 
 impl Engine {
-    /// Returns true if a report about an unknown member should be listed. An absent worker gets a tombstone instead,
-    /// because an older report may still arrive.
+    /// Returns true if a report about an unknown member should be listed. A member without the log that is
+    /// reported as down gets a tombstone instead, because an older report that it is alive may still arrive.
     pub(super) fn admit_unknown(&self, row: &FocaMember) -> bool {
         let mut broadcasts = self.broadcasts.lock();
         if broadcasts.tombstones.covering(row.id()).is_some() {
@@ -68,6 +69,8 @@ impl Engine {
     pub(super) fn apply_removals(&mut self, effects: &mut Effects) {
         let removals = std::mem::take(&mut self.broadcasts.lock().removals);
         for name in removals {
+            // An active member stays until it is absent, and so does a later process. An unlisted node gets a
+            // tombstone.
             match self.peers.get(name.node).map(|peer| !peer.is_active() && peer.id.incarnation <= name.incarnation) {
                 Some(true) => self.forget(name.node, effects),
                 None if name.node != self.me().node => self.broadcasts.lock().bury(&name),

@@ -1,4 +1,6 @@
-//! The input and the effects of the [`Engine`](super::Engine).
+//! The input and the effects of the [`Engine`](super::Engine), the state machine of gossip.
+//!
+//! *Seeds* are the addresses that a node contacts to join. *Tags* are the key-value pairs that it gossips about itself.
 
 use std::net::SocketAddr;
 use std::sync::Arc;

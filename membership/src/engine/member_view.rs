@@ -2,7 +2,10 @@
 //!
 //! foca reports members that come and go. It does not report suspicions and refutations, nor whether a member crashed
 //! or left. A comparison after every call finds all changes in one place and cannot miss one. foca's table is short in
-//! a cluster of any size (see `neighbours`).
+//! a cluster of any size, because it holds only a sample of the members (see `neighbours`).
+//!
+//! foca is the library that implements SWIM. What foca calls a member's `incarnation` is its refutation counter, which
+//! this crate calls `generation`. Our own incarnation is the number of a node's process.
 //!
 //! # Invariants
 //!
@@ -110,6 +113,7 @@ impl Engine {
         if header.message == FocaMessage::Ack(number) && header.src == pinged {
             self.ping = None;
             self.peers.set_rtt(pinged.node, now.since(at));
+            // A worker has answered directly, so no firewall confines this node to the voters (see `relay`).
             if self.relayed_probes > 0 && !self.relays().contains(&pinged) {
                 self.relayed_probes = 0;
             }
@@ -118,6 +122,7 @@ impl Engine {
 
     /// Records the latest probe, and the refutation counter, which foca shows only in the packets that it sends.
     pub(super) fn on_sent(&mut self, now: Nanos, header: &Header<Identity>) {
+        // The counter has grown, so this node had to refute a suspicion.
         if header.src_incarnation > self.generation {
             self.note_slowness(now);
         }
@@ -269,6 +274,7 @@ impl Engine {
     }
 }
 
+/// Returns the event for a member that was not listed before.
 fn first_event(member: Member) -> Event {
     match member.state {
         MemberState::Alive | MemberState::Suspect => Event::Joined(member),
@@ -277,6 +283,7 @@ fn first_event(member: Member) -> Event {
     }
 }
 
+/// Returns the event for the change of a listed member, if the application must learn of it.
 fn next_event(old: &MemberRecord, member: Member) -> Option<Event> {
     use MemberState::{Alive, Left, Suspect, Unreachable};
     let is_restart = member.incarnation > old.id.incarnation;

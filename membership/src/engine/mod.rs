@@ -1,7 +1,7 @@
 //! The failure detector as a state machine without a socket or a clock: it takes datagrams and the time, and returns
 //! datagrams and events.
 //!
-//! foca implements the core of the protocol. The engine adds rules for problems that tests of foca have shown:
+//! The library foca implements the core of SWIM. The engine adds rules for problems that tests of foca have shown:
 //!
 //! * A refuted suspicion is not passed on (`suspicion`).
 //! * A node that gets no response continues to contact others, and member tables are compared from time to time
@@ -75,6 +75,7 @@ pub struct Engine {
     timers: Timers,
     broadcasts: SharedBroadcasts,
     peers: MemberTable,
+    /// The sample of the active members that foca probes and gossips with.
     neighbours: Vec<NodeId>,
     /// foca's table as it was last compared with `peers`.
     compared: Vec<neighbours::FocaMember>,
@@ -86,13 +87,14 @@ pub struct Engine {
     contacts: VecDeque<(NodeId, Nanos)>,
     /// Suspected members that have missed a probe of this node, and have answered none since.
     accused: BTreeSet<NodeId>,
-    /// Active members that another node reported as down. The value is true if one was heard since it was told.
+    /// Active members that another node reported as down. Each is told so, and its value is true if it was heard since.
     doubted: BTreeMap<NodeId, bool>,
     /// The identities that the engines of a simulation share.
     interner: Option<Arc<Interner<Identity, Identity>>>,
     /// The empty tags that stand in for a member's own until these have arrived.
     no_tags: Arc<Tags>,
 
+    /// The hash of the cluster's name, which every datagram carries.
     cluster: u64,
     seeds: Vec<SocketAddr>,
     timing: Timing,
@@ -116,18 +118,25 @@ pub struct Engine {
     has_reported_duplicate: bool,
 
     started_at: Nanos,
+    /// The time of the next attempt to join.
     rejoin_at: Nanos,
+    /// The time of the next push-pull, the exchange of member tables, with an active member.
     sync_at: Nanos,
+    /// The current interval between these exchanges. It doubles after each one, up to a limit.
     sync_gap: Duration,
+    /// The time of the next attempt to reach an absent node.
     sync_down_at: Nanos,
     maintain_at: Nanos,
+    /// The earliest time at which urgent news may again be gossiped outside of the regular rounds.
     urgent_at: Nanos,
+    /// The time until which this node counts as slow (see `pace`).
     slow_until: Nanos,
     /// Number of entries that were sent from a large table since the last maintenance.
     sent_entries: usize,
     /// The number of probes that were answered through a relay since a worker last responded directly.
     relayed_probes: u8,
 
+    /// The version of the view, which is the number of events so far.
     version: u64,
     is_view_stale: bool,
     stats: Stats,
@@ -293,6 +302,8 @@ impl Engine {
         self.load(header.src.node);
         rows.retain(|row| is_valid && self.admit(row));
         let (me, is_congested) = (self.me().node, self.is_congested());
+        // If foca's queue of reports is full, reports about other nodes are applied but not gossiped. Push-pull spreads
+        // them instead.
         let (withheld, spread): (Vec<_>, Vec<_>) =
             rows.into_iter().partition(|row| is_congested && row.id().node != me);
         if packet.len() > packet::MAX_BODY {
@@ -396,6 +407,7 @@ impl Engine {
         self.gossip_now(now, effects);
     }
 
+    /// Passes an expired timer to foca. When foca begins an indirect probe, a relay is asked, too.
     fn pass_on(&mut self, now: Nanos, timer: Timer<Identity>, effects: &mut Effects) {
         if let Timer::SendIndirectProbe { probed_id, .. } = &timer {
             self.relay_probe(*probed_id, effects);
@@ -539,6 +551,7 @@ impl Engine {
         effects.events.push(event);
     }
 
+    /// Counts a failed call into foca in the statistics.
     fn count(&mut self, outcome: Result<(), foca::Error>) {
         if outcome.is_err() {
             self.stats.errors += 1;

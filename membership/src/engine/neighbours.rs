@@ -1,7 +1,9 @@
 //! Neighbours: the members that foca probes and gossips with.
 //!
-//! foca walks its table for every packet and every update. So it keeps only a random sample of the active members. The
-//! engine loads any other member into foca for the one call that concerns it, and unloads it afterwards. Each node
+//! foca, the library that implements SWIM, walks its table for every packet and every update. So it keeps only a
+//! random sample of the active members, and the engine's own table, `peers`, lists all of them.
+//!
+//! The engine loads any other member into foca for the one call that concerns it, and unloads it afterwards. Each node
 //! draws its own sample, so each member is probed as often as if foca knew all of them.
 //!
 //! # Invariants
@@ -104,6 +106,7 @@ fn supersedes(row: &FocaMember, peer: &MemberRecord) -> bool {
     if *row.id() != *peer.id {
         return *row.id() > *peer.id;
     }
+    // foca's `incarnation` is the member's refutation counter, which the engine calls `generation`.
     match (peer.state, row.state()) {
         (MemberState::Unreachable | MemberState::Left, _) => false,
         (_, State::Down) => true,

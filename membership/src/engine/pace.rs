@@ -4,6 +4,9 @@
 //! refute a suspicion. A node that is slow itself probes less often and waits longer for responses, as in Lifeguard
 //! (Dadgar et al., 2018).
 //!
+//! foca is the library that implements SWIM. *Push-pull* is the exchange of member tables between two nodes (`sync`). A
+//! node is *confined* if its probes of workers succeed only through a voter (`relay`).
+//!
 //! # Invariants
 //!
 //! * A cluster of up to 16 nodes uses its `Timing` unchanged.
@@ -19,6 +22,7 @@ use super::{Engine, Identity};
 impl Engine {
     /// Returns the factor by which the timers are stretched: 1 for up to 16 nodes, and one more for each doubling.
     pub(super) fn scale(&self) -> u32 {
+        // `active` excludes this node, so 8 to 15 members give 3 - 2 = 1.
         self.peers.active().len().max(8).ilog2() - 2
     }
 
@@ -30,6 +34,7 @@ impl Engine {
         self.timing.suspicion * self.scale()
     }
 
+    /// Returns the time between two rounds of gossip.
     pub(super) fn gossip_gap(&self, now: Nanos) -> Duration {
         self.timing.gossip * self.scale().div_ceil(2) * if self.is_slow(now) { SLOWDOWN } else { 1 }
     }

@@ -38,7 +38,7 @@ impl Engine {
     /// Asks a relay to probe `target` if the direct probe is still without a response.
     pub(super) fn relay_probe(&mut self, target: Identity, effects: &mut Effects) {
         let Some((_, probe_number, _)) = self.ping.filter(|(pinged, ..)| *pinged == target) else { return };
-        // A suspected member gets its own probes.
+        // A member that this node already suspects is probed through the relays by `recheck`.
         if self.is_present(&target)
             && !self.accused.contains(&target.node)
             && let Some(relay) = self.choose_relay(target.node)

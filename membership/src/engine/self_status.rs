@@ -1,7 +1,8 @@
 //! The status of this node in the cluster: joined, alone, declared down, left, or duplicated.
 //!
 //! A node is *duplicated* if two processes use its id, for example because one runs on a copy of its data directory. A
-//! node that the others have declared down *renews* its identity and joins again.
+//! node that the others have declared down *renews* its identity and joins again. The *relays* are the voters (see
+//! `relay`), and the *neighbours* are the sample of members that this node probes (see `neighbours`).
 //!
 //! # Invariants
 //!
@@ -72,16 +73,18 @@ impl Engine {
     }
 
     /// Sends the leave message directly to the relays and the neighbours. Gossip carries it to the others.
+    ///
+    /// `left` is the number of times that it is still to be sent, including this one.
     pub(super) fn send_leave_message(&mut self, now: Nanos, left: u32, effects: &mut Effects) {
-        let mut there: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect_tree();
-        there.extend(self.relays().iter().map(|relay| relay.addr));
-        if left == 0 || there.is_empty() {
+        let mut recipients: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect_tree();
+        recipients.extend(self.relays().iter().map(|relay| relay.addr));
+        if left == 0 || recipients.is_empty() {
             self.phase = EnginePhase::Gone;
             return;
         }
         let me = *self.me();
         if let Ok(item) = broadcasts::item(&Item::Leave { node: me.node, incarnation: me.incarnation }) {
-            for addr in there {
+            for addr in recipients {
                 self.send_message(addr, &Message::Items { items: vec![item.clone()] }, effects);
             }
         }
@@ -92,8 +95,8 @@ impl Engine {
     }
 
     /// Handles a message that shows another process with this node's identity. One such message may be a stray packet;
-    /// three within ten seconds are reported. This node cannot tell which of the two processes runs on the copy of the
-    /// data directory: it is the one with which no other node has a link.
+    /// three within ten seconds are reported. Gossip cannot tell which of the two processes runs on the copy of the
+    /// data directory. Only the links show that: no other node has a link with the copy.
     pub(super) fn on_duplicate(&mut self, now: Nanos, effects: &mut Effects) {
         self.duplicate_sightings.push_back(now);
         self.duplicate_sightings.retain(|at| now.since(*at) <= DUPLICATE_WINDOW);

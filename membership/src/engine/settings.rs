@@ -1,4 +1,4 @@
-//! foca's settings.
+//! The settings of foca, the library that implements SWIM, derived from the timers and the size of the cluster.
 
 use std::num::{NonZeroU8, NonZeroUsize};
 use std::time::Duration;
@@ -22,7 +22,8 @@ pub(super) fn foca_config(timing: &Timing) -> foca::Config {
         max_packet_size: NonZeroUsize::new(MAX_BODY).expect("a packet has a size"),
         notify_down_members: true,
         periodic_announce: Some(PeriodicParams { frequency: ANNOUNCE_EVERY, num_members: NonZeroUsize::MIN }),
-        // `sync_with_absent` does more, and it does not stop when no member is active.
+        // The engine contacts down members itself, in `sync_with_absent`. Unlike foca, it also contacts seeds, and
+        // continues when no member is active.
         periodic_announce_to_down_members: None,
         periodic_gossip: Some(PeriodicParams { frequency: timing.gossip, num_members: fanout }),
     }

@@ -5,7 +5,8 @@
 //! node whose own packets wait in a queue suspects all other members.
 //!
 //! A member is *accused* if it has missed a probe of this node itself. It is *doubted* if another node has reported it
-//! as down, although it is active here.
+//! as down, although it is active here. A doubted member is told to *renew* its identity, that is, to join again under
+//! a greater one. foca is the library that implements SWIM, and a *relay* is a voter that probes for this node.
 //!
 //! # Invariants
 //!
@@ -48,6 +49,7 @@ impl Engine {
         // The relays take turns, because one of them may be dead too.
         let mut relays = self.relays();
         relays.retain(|relay| relay.node != name.node);
+        // The member's id chooses the first relay, and each further probe takes the next one.
         let turn = (name.node.0 % 64) as usize + left as usize;
         if let Some(&relay) = relays.iter().cycle().nth(turn) {
             self.send_packet(relay, FocaMessage::PingReq { target: name, probe_number: 0 }, &rows, effects);
@@ -67,7 +69,8 @@ impl Engine {
         }
     }
 
-    /// Handles the end of the time in which a suspected member can refute.
+    /// Handles the end of the time in which a suspected member can refute. `held` is the number of times that this end
+    /// was already delayed because of the contact rule.
     pub(super) fn on_suspicion_over(&mut self, now: Nanos, timer: Timer<Identity>, held: u32, effects: &mut Effects) {
         let Timer::ChangeSuspectToDown { member_id: suspect, incarnation, .. } = &timer else {
             return self.pass_on(now, timer, effects);

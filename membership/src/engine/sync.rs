@@ -8,6 +8,9 @@
 //! A short table is sent whole. Of a longer one, a node sends the parts that differ (see `digest`), or all parts to a
 //! node that joins. These parts lack the absent members: a node reports those when another one lists them as active.
 //!
+//! To *renew* its identity, a node that was declared down joins again under a greater one. *Holders* are the members
+//! that store the log. A *confined* node reaches workers only through a voter, its *relay* (see `relay`).
+//!
 //! # Invariants
 //!
 //! * A node handles the entry about itself first. If another node considers it down, it renews its identity before it
@@ -142,6 +145,7 @@ impl Engine {
         };
         let mut items = items.into_iter().peekable();
         while items.peek().is_some() {
+            // Leave 16 bytes for the head of the message, and 3 for the length of each item.
             let mut room = MAX_BODY - 16;
             let mut chunk = Vec::new();
             while let Some(item) = items.next_if(|item| item.len() + 3 <= room) {
@@ -155,10 +159,11 @@ impl Engine {
     /// Handles items that were sent directly instead of by gossip.
     pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut Effects) {
         // A message with several items is the response to a request for tags. Such tags are not news, and a large
-        // cluster has too many to gossip.
-        let least = if self.is_large() && items.len() > 1 { TAGS_BACKLOG } else { 0 };
+        // cluster has too many to gossip. Reporting the queue as at min_backlog `TAGS_BACKLOG` long keeps them out of
+        // it.
+        let min_backlog = if self.is_large() && items.len() > 1 { TAGS_BACKLOG } else { 0 };
         for item in items {
-            self.queue_item(item, self.foca.custom_broadcast_backlog().max(least));
+            self.queue_item(item, self.foca.custom_broadcast_backlog().max(min_backlog));
         }
         self.process_foca_changes(now, effects);
     }

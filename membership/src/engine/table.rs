@@ -27,9 +27,11 @@ pub(super) struct MemberTable {
     /// The members by the hash of their node, so that a part is a range.
     peers: BTreeMap<u64, MemberRecord>,
     active: Vec<NodeId>,
+    /// The members that store the log, active or absent.
     holders: BTreeSet<NodeId>,
-    /// The absent members of each [`Absence`], ordered by its start.
+    /// The members that are down or have left, by [`Absence`], and ordered by the time at which they became absent.
     absent: [BTreeSet<(Nanos, NodeId)>; 3],
+    /// For each part, the XOR of the checksums of its active members.
     sums: [u32; PARTS],
 }
 
@@ -38,7 +40,7 @@ pub(super) struct MemberTable {
 pub(super) struct MemberRecord {
     /// Its present identity.
     pub(super) id: Arc<Identity>,
-    /// Its refutation counter.
+    /// Its refutation counter, which the member increments to refute a suspicion.
     pub(super) generation: u16,
     pub(super) state: MemberState,
     /// The time of the last change of `state`.
@@ -49,6 +51,7 @@ pub(super) struct MemberRecord {
     pub(super) tags: Arc<Tags>,
     /// True if this node has ever listed the member as active.
     pub(super) was_active: bool,
+    /// Its checksum, if it is active.
     sum: u32,
     /// Its index in `MemberTable::active`, if it is active.
     slot: u16,

@@ -1,5 +1,5 @@
 //! One queue for all timers, in the order of their deadlines: foca's timers, and the engine's own for suspected
-//! members.
+//! members. foca is the library that implements SWIM.
 //!
 //! # Invariants
 //!

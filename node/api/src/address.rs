@@ -28,6 +28,7 @@ pub(crate) fn check_own(text: &str) -> Result<(), String> {
     let is_bare = host.split('%').next().is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
     match text.strip_suffix(":0") {
         _ if is_bare && port.parse::<u16>().is_ok() => Ok(()),
+        // `check` refuses port 0, so check the host with a valid port.
         Some(host) => check(&format!("{host}:1")),
         None => check(text),
     }

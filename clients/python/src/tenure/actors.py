@@ -109,7 +109,8 @@ class Actor:
         # The cluster stores exactly this JSON and limits its size, so it is compact.
         body = json.dumps(new, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
         path, headers = f"{self._path}/{verb}", {"Content-Type": "application/json"}
-        # A random key stays after a failure, or a late copy of the request could still take effect.
+        # This header frees the caller's key after a failure, so that the caller can try again. A random key must stay
+        # in use, or a late copy of the request could still take effect.
         if once is not None:
             headers["Tenure-Free-Key"] = "1"
         return self._http.send("POST", path, body, headers=headers, repeatable=True, timeout=timeout_ms / 1000).json()
@@ -235,7 +236,8 @@ def _part(what: str, name: str) -> str:
 KEEP = timedelta(hours=1)
 KEEP_MAX = timedelta(days=30)
 
-#: Time for which a frozen node may hold a request that this client has given up, without handling it a second time.
+#: Time for which a key is stored beyond the timeout. A frozen node may still hold a request that this client has given
+#: up. If it resumes within this time, the key keeps the message from being handled twice.
 LATE_REQUEST = timedelta(minutes=10)
 
 #: The greatest number of dead letters in one request.

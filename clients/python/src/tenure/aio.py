@@ -71,7 +71,7 @@ class AsyncClient:
     @property
     def schedules(self) -> AsyncSchedules:
         """The schedules of the cluster."""
-        # As an attribute, this would be a cycle, which keeps the threads of a dropped client.
+        # Storing this in an attribute would create a reference cycle, which keeps a dropped client's threads alive.
         return AsyncSchedules(self)
 
     async def __aenter__(self) -> Self:
@@ -362,6 +362,7 @@ class AsyncClient:
             yield piece
 
     def _ready(self, steps: Steps[T]) -> AsyncIterator[T]:
+        # `steps` is a blocking iterator of long polls. It advances in the pool, and only its real values are yielded.
         return ready_in(self._wait_pool.get(), steps)
 
 

@@ -1,4 +1,8 @@
-"""The attempt that a function runs in."""
+"""The attempt that a function runs in.
+
+Outside a worker, :func:`current` returns a placeholder attempt, which the code recognises by its fencing token of 0.
+An attempt that waits for another task *lends* its slot, so that the worker can run other tasks meanwhile.
+"""
 
 from __future__ import annotations
 
@@ -250,7 +254,10 @@ class Attempt(StepMethods):
         self._add_effect({"add": counter, "by": by})
 
     def _require_task(self, loss: str, *, is_harmful: bool = True) -> None:
-        """Report a loss if this is the stand-in for an attempt, and the caller may work for a real one."""
+        """Raise or warn if this is the placeholder attempt, although the caller probably works for a real attempt.
+
+        ``loss`` says what is lost in that case, for example "this effect is lost".
+        """
         if self.fence or not _may_work_for_task():
             return
         message = f"{loss}, because this thread belongs to no running attempt"
@@ -317,7 +324,7 @@ RUNNERS: dict[object, bool] = {}
 #: The environment variable that marks the programs which a child of a worker has started.
 STARTED_BY = "_TENURE_STARTED_BY"
 
-#: Its ``starter`` is the attempt that has started the calling thread.
+#: Thread-local data. The attribute ``starter`` is the attempt that has started the calling thread.
 THREAD = threading.local()
 
 
@@ -333,6 +340,7 @@ def current() -> Attempt:
     effects and has no idempotency key.
     """
     attempt = CURRENT.get(None)
+    # A thread that an attempt has started may outlive it. Note the use, and do not return an attempt that has ended.
     if attempt is getattr(THREAD, "starter", None) and attempt is not None:
         attempt._state.users.add(threading.get_ident())
         attempt = running()

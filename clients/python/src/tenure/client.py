@@ -73,6 +73,7 @@ class Client:
         self._http = Transport(
             find(nodes, token=token, ca=ca, context=context), timeout, is_default=not (nodes or context)
         )
+        # Waits for many tasks to finish with few threads.
         self._ends = Ends(self._http)
         self._sessions: set[Session] = set()
         self._memberships: set[ShardMembership] = set()
@@ -140,6 +141,7 @@ class Client:
           then overlap, so you cannot combine it with ``limits``, ``one_per``, ``at_most_once`` or undo tasks.
         """
         kind, args = pop_first("kind", args, named)
+        # `YIELDING` lists the options that go to the function instead, if it has a parameter of the same name.
         options = {"on_failure": pop_hook(kind, named), **pop_options(SubmitOptions, YIELDING, kind, args, named)}
         call = call_of(kind, args, named)
         new = describe(call, self.nodes, options)

@@ -95,6 +95,7 @@ async def submit_async(call: Call[T], options: Mapping[str, Any]) -> Task[T]:
 
 def local_runner() -> LocalRunner | None:
     """Return the runner for the tasks of the default client, or ``None`` if they go to that client."""
+    # The lists have at most one relevant item. A slice reads it atomically, although another thread may clear them.
     for runner in _choice().runners[:1]:
         return runner
     if Transport.test_place is not None or is_mocked():
@@ -103,7 +104,7 @@ def local_runner() -> LocalRunner | None:
 
 
 def is_mocked() -> bool:
-    """Return true if the default client is no real one."""
+    """Return true if the default client is a mock rather than a real client."""
     # A mock with a specification passes `isinstance`.
     return any(not issubclass(type(one._client), Client) for one in _choice().clients[:1])
 

@@ -48,7 +48,7 @@ class Session:
         self._until = reply.sent_at + opened["valid_for_ms"] / 1000
         # The cluster may have shortened the time to live.
         self._interval = min(millis(ttl), opened["valid_for_ms"]) / 1000 / 4
-        # A slow commit has used up much of the first lease. A renewal needs no disk.
+        # If a slow commit has used up much of the first lease, renew immediately. That is fast: it needs no disk.
         if now() - reply.sent_at > self._interval:
             with suppress(TenureError):
                 reply = self._http.send("PUT", f"/v1/sessions/{self.id}", repeatable=True)
@@ -270,7 +270,7 @@ class Guard:
         try:
             while not is_acquired:
                 is_acquired = block.lock.acquire(timeout=max(0.0, min(CLOSE_CHECK, end - time.monotonic())))
-                closing.use(None)
+                closing.use(None)  # Raises `HungUp` if the client was closed.
                 if not is_acquired and time.monotonic() >= end:
                     message = f"{self._title} is held by another thread of this process"
                     raise Held(message, code="held", hint="wait longer")
@@ -320,7 +320,8 @@ class Guard:
     def _was_held(self) -> bool:
         """Return true if the primitive has been held until now."""
         is_valid = self._lease() > 0.0
-        # An operator may have ended the session. And a session may outlast the time that is certain here.
+        # The local lease can be wrong in both directions, so ask the cluster: an operator may have ended the session
+        # early, and a session may outlast its local lease.
         try:
             claim = self._http.send("GET", self._path, timeout=CHECK_TIMEOUT).json()
         except (Lost, NotFound):

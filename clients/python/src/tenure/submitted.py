@@ -67,7 +67,9 @@ class Task(Generic[R_co]):
         self._of = of
         #: The function whose annotation applies to the result. Unlike ``of``, it does not refuse another kind.
         self._function = of or function
+        #: An error message if the submission's idempotency key belongs to a task of another type.
         self._conflict = conflict
+        #: Waits for tasks to finish. It is pinned to the current cluster, because another one could reuse the id.
         self._ends = ends.pinned()
         self._http = self._ends.http
         #: True if the handle comes from an asynchronous call, so that blocking the loop is probably a mistake.

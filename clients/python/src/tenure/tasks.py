@@ -1,4 +1,11 @@
-"""Functions that run as tasks."""
+"""Functions that run as tasks: the decorator :func:`task`, and a :class:`Call` of such a function with its arguments.
+
+A worker finds a function by its task type (``kind``), which defaults to the function's name. So this module records
+where each function is defined, and warns or raises an error if two different functions have the same task type.
+
+Other decorators may stand above ``@tenure.task``. A worker must run them, too, so the task looks up its own name in its
+module to find the outermost wrapper (``_as_defined``).
+"""
 
 from __future__ import annotations
 
@@ -44,7 +51,7 @@ Hook = TypeVar("Hook", bound=Callable[[], object])
 class TaskFunction(Generic[P, R_co]):
     """A function that workers can run as a task. Calling it directly runs it in the current process."""
 
-    #: A call passes its arguments on unchanged: see ``is_transparent``.
+    #: Marks this wrapper as one that passes its arguments on unchanged. ``is_transparent`` reads the mark.
     _is_transparent = True
 
     @takes(options=TaskOptions)

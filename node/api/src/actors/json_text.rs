@@ -65,6 +65,7 @@ impl schemars::JsonSchema for JsonText {
     }
 
     fn json_schema(_: &mut schemars::SchemaGenerator) -> schemars::Schema {
+        // The JSON Schema `true` accepts any value.
         true.into()
     }
 }

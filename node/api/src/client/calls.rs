@@ -85,7 +85,8 @@ impl Cluster {
         let needed = millis(self.timeout.saturating_add(LATE_REQUEST).min(MAX_KEEP));
         let wanted = message.once.is_some().then(|| message.keep_ms.unwrap_or(millis(KEEP)));
         message.keep_ms = wanted.max(Some(needed));
-        // A random key stays after a failure, or a late copy of the request could still take effect.
+        // The caller's key is freed after a failure, so that the caller can try again. A random key must stay in use,
+        // or a late copy of the request could still take effect.
         let frees_key = if message.once.is_some() { "1" } else { "0" };
         message.once.get_or_insert_with(|| format!("{:032x}", rand::random::<u128>()));
         self.send_once(endpoint.request(actor, &message).header(FREE_KEY, frees_key)).await?.answer()
@@ -165,7 +166,8 @@ impl<Q: Input<Sent = Q> + Paged, A: Page + DeserializeOwned> Pages<'_, Q, A> {
 /// The default time for which a node stores the idempotency key of a message.
 const KEEP: Duration = Duration::from_secs(3600);
 
-/// The time for which a frozen node may hold a request that this client has abandoned, and still not handle it twice.
+/// The time for which a key is stored beyond the timeout. A frozen node may still hold a request that this client has
+/// abandoned. If it resumes within this time, the key keeps the message from being handled twice.
 const LATE_REQUEST: Duration = Duration::from_secs(600);
 
 /// Number of rows that one request asks for. A node returns no more than this.

@@ -28,7 +28,9 @@ use crate::{address, paths};
 #[derive(Clone)]
 pub(super) struct NodeConnector {
     tcp: HttpConnector,
+    /// The CA certificates for HTTPS, if any are known.
     trust: Option<Trust>,
+    /// True once a request has failed because connections took too long. Later connections get more time.
     is_far: Arc<AtomicBool>,
 }
 

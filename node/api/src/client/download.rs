@@ -32,20 +32,22 @@ impl Cluster {
     ///
     /// See [`Cluster::send`]. The request is sent to one node, after a short request has found one that can respond.
     pub async fn open(&self, path: &str) -> Result<Download, Diagnostic> {
+        // For a stale read, any node that responds will do. Otherwise the node must reach the master.
         let probe = if self.is_stale { status::STATUS.path(()) } else { status::MASTER.path(()) };
         let node = self.send(Request::get(probe)).await?.node;
         let timeout = self.timeout;
         // The node gives up first, because its error says more than a missing response.
         let node_timeout = timeout - MARGIN_MAX.min(timeout / 4);
-        let way = self.local_way(&node).await;
+        let local_address = self.local_way(&node).await;
         let request = Request::get(path);
-        let message = self.message(&request, way.as_deref().unwrap_or(&node), node_timeout)?;
+        let message = self.message(&request, local_address.as_deref().unwrap_or(&node), node_timeout)?;
         let response = match tokio::time::timeout(timeout, self.http.request(message)).await {
             Ok(Ok(response)) => response,
             Ok(Err(error)) => return Err(broken(&node, &root_cause(&error))),
             Err(_) => return Err(silent(&node, timeout)),
         };
         let (head, body) = response.into_parts();
+        // A proxy may have answered in place of the node. If the headers do not rule that out, the body decides.
         if head.status.is_success() && proxies::is_from_node(&request, &head, &[]) {
             return Ok(Download { node, body: Body::new(body), timeout });
         }

@@ -15,8 +15,9 @@ from .._processes import marks
 class Family:
     """A process that has not started others yet, and its future descendants.
 
-    On Linux, a janitor kills the descendants when the process has ended, even if they are frozen and the test is dead.
-    Janitors are never frozen or killed with a family, because they could not do that afterwards.
+    On Linux, the process gets a *mark*, a number that its descendants inherit and by which they are found (see
+    ``_processes/marks.py``). A helper process, the *janitor*, kills the marked processes when the first one has ended,
+    even if they are frozen and the test is dead. So janitors are never frozen or killed with a family.
     """
 
     def __init__(self, pid: int) -> None:
@@ -47,6 +48,7 @@ class Family:
             self._janitor.finish()
 
     def _members(self) -> set[int]:
+        # This leaves out the janitors, whose program is the file of `marks`.
         parents = {pid: parent for pid, parent, command in _processes() if marks.__file__ not in command}
         members = {self._pid, *(marks.marked(self._mark) if self._mark else ())} & parents.keys()
         while new := {pid for pid, parent in parents.items() if parent in members} - members:
@@ -54,6 +56,7 @@ class Family:
         return members
 
     def _send(self, members: set[int], kind: int) -> None:
+        # The first process of the family gets the signal before its descendants.
         for pid in sorted(members, key=lambda pid: pid != self._pid):
             with suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, kind)

@@ -1,4 +1,7 @@
-"""The faults that a test can inject into the nodes of its cluster."""
+"""The faults that a test can inject into the nodes of its cluster.
+
+The process ``tenure dev`` runs the nodes. Each fault is sent to it as an *order*, a line of text such as ``kill n1``.
+"""
 
 from __future__ import annotations
 
@@ -19,7 +22,7 @@ class Faults:
     """Kills, freezes and partitions the nodes of a test cluster. Each method returns when its work is done.
 
     Nodes are numbered from zero. Node 0 is named ``n1``, and its address is ``cluster.nodes[0]``. If the cluster has a
-    ``program``, each fault also hits the copy beside the node.
+    ``program``, one copy of that program runs beside each node, and a fault of a node also hits its copy.
     """
 
     def __init__(self, dev: Dev, http: Transport, timeline: Timeline) -> None:

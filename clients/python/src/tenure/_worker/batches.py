@@ -2,6 +2,8 @@
 
 A request and a commit cost more CPU time than several short tasks. So the result of a short task waits a moment for
 other results. The master refills all their slots in the same commit, and one poll fetches the next attempts.
+
+An attempt is *prefetched* if the master has granted it before a slot is free, so that it waits at the node for a poll.
 """
 
 from __future__ import annotations

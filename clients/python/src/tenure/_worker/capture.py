@@ -19,22 +19,24 @@ from .messages import READ_MAX, Channel, Output
 
 
 def redirect(channel: Channel) -> None:
-    """Replace ``sys.stdout`` and ``sys.stderr``. This must happen before modules keep them."""
-    # By default, only the first task of a process would learn that it has skipped a step.
+    """Replace ``sys.stdout`` and ``sys.stderr``. Call this before imported modules store references to them."""
+    # A task that forgets to await a step skips it. By default, Python would show that warning only to the first task.
     warnings.filterwarnings("always", r"coroutine 'Step\w+\.\w+_async' was never awaited", RuntimeWarning, append=True)
     for name, descriptor in (("stdout", 1), ("stderr", 2)):
         stream = _text(_Stream(channel, descriptor))
         setattr(sys, name, stream)
-        # This keeps the stream open if a module wraps its buffer anew.
+        # A module may put its own wrapper around `sys.stdout.buffer`. Without this second reference, our stream would
+        # then be garbage collected, which closes the buffer.
         setattr(sys, f"__{name}__", stream)
 
 
 def add_logging() -> None:
-    """Let the records of ``logging`` reach the output of their attempts, once."""
+    """Make each record of ``logging`` appear exactly once in the output of its attempt."""
     root = logging.getLogger()
     if not root.handlers:
         root.setLevel(min(root.level, logging.INFO))
     loggers = [logger for logger in root.manager.loggerDict.values() if isinstance(logger, logging.Logger)]
+    # Each record propagates up to exactly one of these loggers.
     for last in (root, *(logger for logger in loggers if not logger.propagate)):
         last.addHandler(_AttemptHandler())
 
@@ -91,6 +93,7 @@ class _Stream(io.RawIOBase):
         whole, attempt = bytes(data), CURRENT.get(None)
         for first in range(0, len(whole), READ_MAX):
             part = whole[first : first + READ_MAX]
+            # A forked process must not use the channel of its parent, so it writes to the pipe.
             if process() == self._process:
                 self._channel.send(Output(attempt.fence if attempt else 0, part, self._descriptor))
             else:

@@ -1,4 +1,11 @@
-"""The program of a child process."""
+"""The program of a child process, in which a worker's supervisor runs the functions of tasks.
+
+The child receives its ``Setup``, imports the application, and then runs attempts until it is told to exit.
+
+A child for attempts with resources has a *mark*: a number that the programs which it starts inherit (see
+``_processes/marks.py``). During an attempt with GPUs, new programs get ``mark + 1``. So the child can tell afterwards
+whether that attempt has left programs running, which may still use its GPUs.
+"""
 
 from __future__ import annotations
 
@@ -51,7 +58,8 @@ def main(descriptor: int) -> None:
     setup, *orders = first
     assert isinstance(setup, Setup)
     if setup.is_alone:
-        faulthandler.enable()  # With several slots, other functions would keep running while it writes.
+        # Print tracebacks at a crash. With several slots, other functions would keep running during that output.
+        faulthandler.enable()
     sys.path[:], sys.argv[:] = setup.path, setup.argv
     imports = Imports(setup.modules)
     try:
@@ -83,7 +91,7 @@ class _ProcessRunner(Runner):
 
     def prepared(self) -> None:
         kinds, takes_all = self._setup.kinds, self._setup.takes_all
-        # A hook may have imported some.
+        # Tasks are looked up only after the start hooks, because a hook may import further ones.
         self._functions = modules.find(self._named, kinds, takes_all=takes_all, note=self._notes.append)
         if self._setup.checks_schedules:
             self._notes += schedules.notes()
@@ -100,12 +108,13 @@ class _ProcessRunner(Runner):
         # Enforce the lease here, too: a frozen supervisor stops no function, and other workers start the same tasks
         # when the lease has ended.
         while self.jobs and not self._selector.select(min(LEASE_CHECK_INTERVAL, self._kill_deadline() - now())):
-            # A function may have kept the interpreter lock since that wait, and the lease may have been renewed.
+            # A function may have held the interpreter lock since the `select` above, and a renewal may have arrived
+            # meanwhile. So check for messages once more.
             if now() >= self._kill_deadline() and not self._selector.select(0):
-                _end_group()
+                _kill_process_group()
         messages = super().receive()
         if messages is None:
-            _end_group()
+            _kill_process_group()
         return messages
 
     def _kill_deadline(self) -> float:
@@ -155,7 +164,7 @@ class _ProcessRunner(Runner):
         this process, because a process pool would replace its workers, or wait for their locks.
         """
         self.channel.send(Leftovers(), outcome)
-        time.sleep(LEAVE_TIME)
+        time.sleep(LEFTOVERS_EXIT_TIME)
         os.kill(os.getpid(), signal.SIGKILL)
 
     def _interrupt(self, job: Job) -> None:
@@ -186,7 +195,7 @@ def _mark_new_programs(mark: int) -> None:
         set_mark(pid, mark)
 
 
-def _end_group() -> None:
+def _kill_process_group() -> None:
     os.killpg(0, signal.SIGKILL)
 
 
@@ -201,8 +210,9 @@ def _resident_memory() -> int:
         return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
 
 
-#: Time in seconds for the exit after an attempt that has left programs. Its report waits for that.
-LEAVE_TIME = 1.0
+#: Time in seconds for the exit after an attempt that has left programs. The attempt is reported after it.
+LEFTOVERS_EXIT_TIME = 1.0
 
-#: Time in seconds between two checks of the lease. A wait does not count a suspend of the machine.
+#: Time in seconds between two checks of the lease. One long wait would not count the time for which the
+#: machine is suspended.
 LEASE_CHECK_INTERVAL = 0.25

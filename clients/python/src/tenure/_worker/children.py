@@ -45,7 +45,8 @@ class Child:
         #: False until :meth:`admit`. The child gets no message before that, so its process does not import the
         #: application yet.
         self.is_admitted = False
-        #: Set when no other child will get its resources, so its end need not wait for programs of other users.
+        #: Set when the pool closes. No other child will get this child's resources, so its end need not wait for
+        #: programs that have survived SIGKILL, such as the programs of another user.
         self.is_last = threading.Event()
         self._channel = Channel(end)
         end.setblocking(False)  # On macOS, `send` ignores MSG_DONTWAIT.
@@ -181,6 +182,8 @@ class ChildProcess(Child):
                 ours.close()
                 raise
         advise_memory(self._tied.process.pid, env or {})
+        # Programs that a task starts could keep its resources. They inherit the mark, by which the janitor, a helper
+        # process, finds and kills them when this child has ended (see `_processes/marks.py`).
         mark = give_mark(self._tied.process.pid) if env else None
         try:
             self._janitor = Janitor(self._tied.process.pid, mark) if mark else None
@@ -218,7 +221,7 @@ class ChildProcess(Child):
         """Pass on what has arrived. Returns false at the end of the messages."""
         has_messages = any(source not in pipes for source, _ in events.poll())
         messages = self._channel.receive() if has_messages else []
-        # What a function has written to a pipe comes before its end.
+        # Read the pipes last, but pass their data on first, so that a function's output comes before its outcome.
         written: list[Message] = []
         for source, _ in events.poll(0):
             if source in pipes and (data := os.read(source, READ_MAX)):

@@ -109,7 +109,7 @@ class Job:
         return Failed(self.start.fence, message, retry, _trace(error), delay_ms)
 
     def progress(self) -> dict[str, Any] | None:
-        """Return the last progress in a form that a node accepts. It refuses the whole request otherwise."""
+        """Return the last progress in a valid form, because a node refuses a whole request with an invalid one."""
         if self.attempt.reported is None:
             return None
         fraction, text = self.attempt.reported

@@ -42,7 +42,7 @@ class Link:
             plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}
             reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first, brief=True)
         self.http = http.pinned()
-        #: A time before the registration.
+        #: The time at which the registration request was sent. The first lease counts from then.
         self.registered_at = reply.sent_at
         #: The current node's response to the registration, which says what the node supports.
         self.registered = registered = reply.json()
@@ -128,14 +128,14 @@ class Link:
         """
         end = now() + (self.http.timeout if timeout is None else timeout)
         pauses = list(PROXY_PAUSES)
-        is_bound = moves is not None and self.can_move
+        is_tied_to_node = moves is not None and self.can_move
         while True:
-            if is_bound and self.moves != moves:
+            if is_tied_to_node and self.moves != moves:
                 raise Moved
             left = max(0.1, end + (outage if self.can_move else 0.0) - now())
             try:
                 limit = min(left, max(1.0, self.ttl / 2)) if self.can_move else left
-                return self.ask(verb, body, timeout=limit, once=is_bound)
+                return self.ask(verb, body, timeout=limit, once=is_tied_to_node)
             except TenureError as error:
                 is_moving = self.can_move and isinstance(error, (NotFound, Unavailable))
                 if is_moving and now() < end + outage:
@@ -151,8 +151,9 @@ class Link:
         A move needs a commit, and a new try would need another one. So a node that passes the probe before
         ``search_end`` gets all the time until ``end``.
 
-        ``begin`` counts the try and returns the attempts. Returns the time of the request that has succeeded, if one
-        has. Raises an error if the registration has ended.
+        ``begin`` is called before each try. It increments ``moves``, and returns the fields that list the worker's
+        attempts. Returns the time at which the successful request was sent, or ``None`` if no try has succeeded.
+        Raises an error if the registration has ended.
         """
         others = [node for node in self.http.place.nodes if node != self.node]
         random.SystemRandom().shuffle(others)
@@ -183,7 +184,10 @@ class Link:
         self.http.send("DELETE", f"/v1/workers/{self._worker}", node=self.node, repeatable=True, timeout=self.ttl)
 
     def _reaches_master(self, node: str, timeout: float) -> bool:
-        """Probe a node with a linearizable read, which needs a master but no commit. The move reports a refusal."""
+        """Probe a node with a linearizable read, which needs a master but no commit.
+
+        A node that refuses the read counts as reachable, so that the move itself gets the refusal and handles it.
+        """
         try:
             self.http.send("GET", EMPTY_PAGE, node=node, timeout=timeout, once=True)
         except TenureError as error:
@@ -200,12 +204,13 @@ class Link:
         return self._register({name: value for name, value in body.items() if name != "defaults"}, **options)
 
 
-#: The page of workers after the highest possible id.
+#: A cheap read: the page of workers after the highest possible id, which is always empty.
 EMPTY_PAGE = "/v1/workers?after=ffffffffffffffff"
 
 #: The pauses in seconds between the repetitions of a request that a proxy has refused.
 PROXY_PAUSES = (0.2, 0.4, 0.8)
 
-#: Number of slots that a node lets a worker lend. An older cluster may fill each with another parent and its thread.
+#: Number of slots that a node lets a worker lend. An attempt *lends* its slot to other tasks while it waits. The limit
+#: is lower for an older cluster, which may fill each lent slot with another waiting parent, and each needs a thread.
 LENT_MAX = 16_384
 OLD_LENT_MAX = 4096

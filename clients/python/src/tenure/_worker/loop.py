@@ -24,7 +24,7 @@ class LoopThread:
 
     def __init__(self) -> None:
         self.loop = asyncio.new_event_loop()
-        self.loop.set_task_factory(_task)
+        self.loop.set_task_factory(_create_task)
         self.loop.set_default_executor(_Pool(thread_name_prefix="asyncio"))
         self._is_closed = False
         self._thread = threading.Thread(target=self._run, name="tenure-async", daemon=DAEMON)
@@ -32,7 +32,7 @@ class LoopThread:
 
     def close(self) -> None:
         """End the thread, after functions that were cancelled have had time to clean up."""
-        asyncio.run_coroutine_threadsafe(_rest(), self.loop).result()
+        asyncio.run_coroutine_threadsafe(_await_other_tasks(), self.loop).result()
         self.loop.call_soon_threadsafe(self._stop)
         self._thread.join()
         self.loop.close()
@@ -53,20 +53,20 @@ class LoopThread:
                 self.loop.call_exception_handler({"message": "the event loop ignores an exit", "exception": error})
 
 
-async def _rest() -> None:
+async def _await_other_tasks() -> None:
     functions = asyncio.all_tasks() - {asyncio.current_task()}
     if functions:
         await asyncio.wait(functions, timeout=5.0)
 
 
-def _task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
-    task = asyncio.Task(_Steps(coroutine) if asyncio.iscoroutine(coroutine) else coroutine, loop=loop, **options)
+def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    task = asyncio.Task(_ForkGuard(coroutine) if asyncio.iscoroutine(coroutine) else coroutine, loop=loop, **options)
     if attempt := running():
         Work.of(attempt).add(task)
     return task
 
 
-class _Steps(Coroutine[Any, Any, Any]):
+class _ForkGuard(Coroutine[Any, Any, Any]):
     """Wraps the coroutine of an asyncio task, so that it resumes only in the process that has created it."""
 
     def __init__(self, coroutine: Any) -> None:

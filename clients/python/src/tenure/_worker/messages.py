@@ -1,4 +1,8 @@
-"""The messages between a supervisor and its child, and the socket that carries them."""
+"""The messages between a supervisor and its child, and the socket that carries them.
+
+The *supervisor* is the part of a worker that talks to the cluster. A *child* is a process or thread in which it runs
+the functions of tasks. Both identify an attempt by its fencing token, ``fence``.
+"""
 
 from __future__ import annotations
 
@@ -28,7 +32,7 @@ class Setup(NamedTuple):
     takes_all: bool
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
-    #: The mark by which its descendants are found, if it has one.
+    #: The number that its descendants inherit, and by which they are found (see ``_processes/marks.py``), if any.
     mark: int | None = None
     #: The number of processes of the worker.
     children: int = 1
@@ -180,7 +184,7 @@ class Waiting(NamedTuple):
 
 
 class Suspended(NamedTuple):
-    """An ``async`` function waits, and needs no slot until it ends."""
+    """An ``async`` function waits, and needs no slot until it ends. This is unrelated to :class:`Suspension`."""
 
     fence: int
 
@@ -349,7 +353,7 @@ class Channel:
         """Wait for bytes, and return the messages that they complete. Returns ``None`` if the other side has ended."""
         try:
             data = self.socket.recv(READ_MAX)
-        except BlockingIOError:  # The end of the supervisor does not wait.
+        except BlockingIOError:  # The supervisor's end of the socket is non-blocking.
             return []
         except OSError:
             return None

@@ -67,6 +67,7 @@ def find(
     If two functions have the same task type, the one in a named module wins, and ``note`` gets a warning.
     """
     gc.collect()  # This drops the tasks whose names were defined again.
+    # By task type: all `@tenure.task` functions of this process, and only the tasks of the named modules.
     marked, own = _grouped(_marked()), _grouped(functions_of(*named))
     wanted = kinds or (own if own and not takes_all else marked)
     found = {}

@@ -21,7 +21,7 @@ class Parents:
     def __init__(self, note: Callable[[str], None], is_pending: Callable[[str], bool]) -> None:
         self._note = note
         self._is_pending = is_pending
-        #: The oldest task that each one waits for, and the time at which that began or was last checked.
+        #: The oldest task that each parent waits for, and the time at which that began or was last checked.
         self._waits: dict[Run, tuple[str | None, float]] = {}
 
     @property
@@ -35,7 +35,7 @@ class Parents:
         parents = [run for run in runs if run.is_parent and not run.is_stopped]
         for run in parents:
             if run not in self._waits:
-                self._note(f"{run.start.attempt} {run.start.kind}: waits for other tasks; {_plan(run)}")
+                self._note(f"{run.start.attempt} {run.start.kind}: waits for other tasks; {_describe_handling(run)}")
             # A parent that polls waits for no task between two of its waits.
             if run not in self._waits or run.oldest_awaited not in (None, self._waits[run][0]):
                 self._waits[run] = run.oldest_awaited, now()
@@ -97,7 +97,7 @@ class Blockade:
         return next((run for run in newest if (task := run.oldest_awaited) and self._lacks_process(task)), None)
 
 
-def _plan(run: Run) -> str:
+def _describe_handling(run: Run) -> str:
     if run.start.may_repeat:
         return "it is handed back if they do not start"
     return "it may be an at-most-once task, so the worker ends only after them"

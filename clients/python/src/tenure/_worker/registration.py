@@ -9,6 +9,9 @@ the cluster would leave its tasks with this worker forever. The worker therefore
 moves to another node, and it hands back the attempts that it has not received.
 
 A function runs once for each fencing token, even if a node of an older release sends the attempt again.
+
+An attempt that waits *lends* its slot, so that a poll can fill it with another task. A *parent* is an attempt that
+waits for other tasks.
 """
 
 from __future__ import annotations
@@ -58,7 +61,8 @@ class Registration:
         #: The number of moves at the time when failing polls have last called for another move.
         self._move_wanted_at: int | None = None
         self._polls = Hangup()
-        pool.on_unready = lambda: self._polls.withdraw()  # A time limit runs from the response to the poll.
+        # An attempt's time limit runs from the response to the poll, so stop polling while no process is ready.
+        pool.on_unready = lambda: self._polls.withdraw()
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
         pool.has_prefetched = False
@@ -194,7 +198,8 @@ class Registration:
         self._batches.set_prefetched(self._pool.has_prefetched)
         if runs:
             self._start(runs)
-        # No report gets through. The node takes these attempts back when this registration ends.
+        # The node sends an ended attempt again if no report about it has got through. This method then returns false,
+        # and the node takes such attempts back when the registration ends.
         for given in again:
             self._notes.event(f"{given['attempt']}: the node has sent it again, but it does not run twice")
         if polled.get("is_leaving"):
@@ -210,9 +215,8 @@ class Registration:
                 self._move_wanted_at = moves
             elif self._held:
                 self._notes.event(f"{trouble}; hands back the tasks that it has not received")
-                self._responses_read += (
-                    1  # For a poll with a new key, the node ends the attempts that are not in `held`.
-                )
+                # For a poll with a new key, the node ends the attempts that are not in `held`.
+                self._responses_read += 1
             else:
                 self._notes.event(f"{trouble}; hands back its tasks, and registers again")
                 return False
@@ -349,7 +353,7 @@ class Registration:
             sent_at = now()
             # A slow move leaves little of the lease that it begins.
             wait = max(0.0, min(1.0, self._ttl / 10, (self._stop_at - sent_at) / 4))
-            # The node lets others begin soon after a heartbeat has left an attempt out.
+            # List every function that still runs. Soon after a heartbeat omits an attempt, the node lets others begin.
             runs = {run.start.fence: run for run in self._running()}
             with self._changed:
                 progress = [shown._asdict() for run in runs.values() if (shown := self._pool.progress(run))]
@@ -406,7 +410,8 @@ class Registration:
     def _stop_late(self) -> None:
         """Stop the survivors that have passed their time limit. In an outage, no node orders that.
 
-        Only a node that has ordered a stop waits for it. So this also ends the wait for neighbours in any other stop.
+        This includes survivors that the worker is already stopping without an order. No node waits for such a stop, so
+        the kill must not wait any longer for the other attempts in the same process.
         """
         with self._changed:
             for run in self._held.values():
@@ -494,5 +499,5 @@ ORDER_TIMEOUT = 1.0
 #: Time in seconds that a killed process may take to end. A function in a thread may never end.
 KILL_TIME = 1.0
 
-#: Number of ended attempts that are remembered. A worker has no more slots.
+#: Number of ended attempts that are remembered. It equals the maximum number of slots of a worker.
 ENDED_MAX = 4096

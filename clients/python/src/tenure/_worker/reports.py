@@ -82,7 +82,7 @@ class Reports:
         with self._lock:
             log = self._logs.setdefault(run, _Log())
             log.data += data
-            # The node notes the gap.
+            # Drop the oldest bytes if too many are unsent. The node sees the gap from the offset, and notes it.
             dropped = max(0, len(log.data) - UNSENT_MAX)
             del log.data[:dropped]
             log.offset += dropped
@@ -208,13 +208,15 @@ class Reports:
                 with suppress(TenureError):
                     recorded.update(self._link.ask("results", body, timeout=self._link.ttl / 4, once=True)["recorded"])
             self._on_end([run for run, done in batch if done.fence in recorded])
-            # A single report follows a move, and gets the reason for a refusal.
+            # Send the remaining results one by one. Unlike a batch, a single report is repeated at the next node if the
+            # worker moves, and its response gives the reason for a refusal.
             for run, done in batch:
                 if done.fence not in recorded:
                     self._later(self._report, run, "complete", _result(run, done))
 
     def _report(self, run: Run, verb: str, report: dict[str, Any]) -> None:
-        # The hooks around the attempt have seen any other end.
+        # `on_abort` is for the ends that the hooks around the function cannot see: a stop, a crash, a hand-back or a
+        # refused result.
         may_be_aborted = run.is_stopped or run.has_lost_process or verb in ("release", "complete")
         try:
             with self._lock:
@@ -287,7 +289,7 @@ class Reports:
                 message, retry = report["message"], report.get("retry", True)
             failure = Failed(run.start.fence, sendable(message[:SHORT_MESSAGE_MAX]), retry)
             self._link.send_until_delivered("fail", _failure(run, failure), timeout=2 * self._link.ttl)
-            # A node of release 0.3.0 takes nothing back.
+            # A node of release 0.3.0 refuses every `release`, so that refusal is expected.
             if verb != "release":
                 raise
 

@@ -1,4 +1,9 @@
-"""Runs functions in a child, as its supervisor tells it to."""
+"""Runs functions in a child, as its supervisor tells it to.
+
+The supervisor is the part of a worker that talks to the cluster, and the child is one of its processes or threads. One
+thread of the child receives the supervisor's messages. It turns each ``Start`` into a ``Job``, and passes that to a
+thread or to the event loop. An ``async`` function that waits may *lend* its slot, so that another task can start.
+"""
 
 from __future__ import annotations
 
@@ -106,6 +111,7 @@ class Runner:
         self._abort_threads: list[threading.Thread] = []
         #: The queues of the threads without a job. The last one gets the next job.
         self._idle: list[SimpleQueue[Job | None]] = []
+        #: The queue of the thread that calls :meth:`run`.
         self._first: SimpleQueue[Job | None] = SimpleQueue()
         self._is_first_idle = True
         self._is_ending = False
@@ -221,7 +227,8 @@ class Runner:
 
     def _start(self, start: Start) -> None:
         job = self.jobs[start.fence] = Job(start, self._attempt(start), self._functions.get(start.kind))
-        if reason := green.obstacle():  # An earlier task has imported the library.
+        # An earlier task may have imported a library that replaces threads with greenlets.
+        if reason := green.obstacle():
             self.channel.send(Broken(reason))
             self._finish(Failed(start.fence, reason))
         elif start.gpu_ids and (holders := self._holders_of_gpus(job)):
@@ -317,7 +324,8 @@ class Runner:
     def _report(self, outcome: Outcome) -> None:
         job = self.jobs.pop(outcome.fence)
         job.state.has_ended = True
-        # During a pause, an operator may remove a step that has ended between two pages, which no cursor covers.
+        # A task that is done needs no cached steps. After a pause, they could be stale: an operator may remove a step
+        # that ended between two pages of the last read, and the cache cannot detect that (see `_workflows/cache.py`).
         if isinstance(outcome, Done) or (isinstance(outcome, Suspension) and outcome.pause):
             self._uplink.steps.forget(job.start.task)
         self.end(outcome)

@@ -1,4 +1,4 @@
-"""Declared schedules: the command that deploys them, and the note of a worker if the cluster has others."""
+"""Declared schedules: the command that deploys them, and a worker's warning if the deployed ones differ."""
 
 from __future__ import annotations
 
@@ -66,11 +66,11 @@ def notes() -> list[str]:
     return lines
 
 
-def _report(done: Deployment, mood: str) -> list[str]:
+def _report(done: Deployment, prefix: str) -> list[str]:
     changed = [name for name in done.replaced if name not in done.unchanged]
     runs = [f"{id}, a run of {name} that this code cannot run" for name, id in done.cancelled]
     actions = {"added": done.added, "replaced": changed, "removed": done.removed, "cancelled": runs}
-    return [f"{mood}{verb} {subject}" for verb, subjects in actions.items() for subject in subjects] or ["no changes"]
+    return [f"{prefix}{verb} {subject}" for verb, subjects in actions.items() for subject in subjects] or ["no changes"]
 
 
 def _sets_in(names: list[str]) -> list[ScheduleSet]:

@@ -86,6 +86,7 @@ def _bound(attempt: Attempt, function: Method) -> Method:
 
     def call(*args: Any, **kwargs: Any) -> Any:
         with _within(attempt), work.call():
+            # A call that was submitted after the stop is a clean-up, and may run until the attempt has ended.
             if attempt.stopped.is_set() and (state_of(attempt).has_ended or not is_cleanup):
                 raise Stopped
             return function(*args, **kwargs)
@@ -105,5 +106,7 @@ def _within(attempt: Attempt | None) -> Iterator[None]:
 #: The beginning of the names of this package's threads.
 OWN = "tenure-"
 
-#: The ``daemon`` flag of the threads that run functions. A new thread inherits this very value, unless it gets its own.
+#: The ``daemon`` flag of the threads that run functions. It is truthy, so they are daemons, but differs from ``True``.
+#: A new thread copies the flag of the thread that creates it. So ``_start`` can tell a thread that has only inherited
+#: the flag (2) from one that the application has made a daemon (``True``).
 DAEMON: Any = 2

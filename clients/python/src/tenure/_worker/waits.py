@@ -25,7 +25,8 @@ class _State:
     #: The awaited task that the cluster should have recorded, and the one that it has recorded.
     wanted: str | None = None
     stored: str | None = None
-    #: The last refused value, with the number of moves before it. The next node may accept it.
+    #: The last refused value, with the number of the worker's moves between nodes at that time.
+    #: The next node may accept it.
     refused: tuple[str | None, int] | None = None
 
 

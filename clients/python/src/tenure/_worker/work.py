@@ -27,6 +27,7 @@ class Work:
     """The work of one attempt. Any thread may use it."""
 
     def __init__(self, fence: int) -> None:
+        #: The value of the environment variable ``STARTED_BY`` in the attempt's programs, by which they are found.
         self._mark = f"{os.getpid()}:{fence}"
         self._has_programs = False
         #: The ids of the programs whose descendants cannot be found.
@@ -96,6 +97,7 @@ class Work:
 
         class Abandoned(BaseException):
             def __del__(self) -> None:
+                # If the exception is dropped while the thread is still in the call, the code has swallowed it.
                 if threading.get_ident() in calling:
                     threading.Event().wait()
 

@@ -1,8 +1,9 @@
 """The cache of ended steps, with which a task that wakes up downloads only the steps that its worker lacks.
 
 Each list of steps comes with a *cursor*, a hash of the ended steps in it. If the next read presents that cursor and
-these steps are unchanged, the node leaves them out. After a restart, a remedy or a restore the hash differs, and the
-node sends the whole list. So the cache needs no invalidation, and any entry can be dropped at any time.
+these steps are unchanged, the node leaves them out. After a restart of the task, an operator's change to a step, or a
+restore, the hash differs, and the node sends the whole list. So the cache needs no invalidation, and any entry can be
+dropped at any time.
 """
 
 from __future__ import annotations

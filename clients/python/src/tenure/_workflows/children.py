@@ -54,7 +54,8 @@ class Children:
 
     def outcomes(self, record: Record) -> list[Any]:
         """Return for each input the outcome of its own child."""
-        if "only" in record.get("children", ()):  # It may lack the input.
+        # `only` summarises the single child of a step, and may lack the input. Without it, the store reads the child.
+        if "only" in record.get("children", ()):
             record = {**record, "children": {**record["children"], "only": None}}
         children = list(self._store.children(record))
         by_place = dict(zip(self._places(children, self._calls), children))

@@ -102,7 +102,8 @@ class ClusterStore(TaskRequests):
     def _imitate_withdrawal(self, record: Record, id: str) -> Record:
         """Imitate a withdrawal in a cluster before version 11.
 
-        The cancelled wait gets a source that is never sent. If it has already taken a signal, that is queued again.
+        The cancelled wait is changed to wait for a signal that is never sent.
+        If it has already taken a signal, that is queued again.
         """
         name = record["name"]
         if not has_ended(record) and [*record["of"]] != [NO_SOURCE]:
@@ -150,6 +151,7 @@ class ClusterStore(TaskRequests):
         return children
 
     def _members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+        # The children form a job, whose members are numbered from 1. Without children, there is no page to read.
         path, first = f"/v1/jobs/{escape(children['job'])}/tasks", min(1, children["total"])
         while first:
             page = self._page(path, {"id": children["job_id"], "from": first, "limit": PAGE})

@@ -1,4 +1,9 @@
-"""Inspection of ``asyncio``, which has no public way to tell what is ready to run, or what a task awaits."""
+"""Inspection of ``asyncio``, which has no public way to tell what is ready to run, or what a task awaits.
+
+The engine of workflows uses this to decide whether an attempt's function can still make progress. Here, a *task* or
+*branch* is an asyncio task of that function. The ``resting`` tasks are the ones that wait in an operation such as a
+step. A task is *busy* if it runs or awaits something other than tasks, and *foreign* work is work outside of steps.
+"""
 
 from __future__ import annotations
 

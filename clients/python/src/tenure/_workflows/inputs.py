@@ -50,7 +50,11 @@ def _sent(call: Call[Any]) -> tuple[tuple[str, bytes], Header | None]:
 
 
 def _stored_header(child: Mapping[str, Any], *, has_named_calls: bool) -> Header | None:
-    """Return the header of a child. Its seal always counts, because that lets a moved class be found."""
+    """Return the header that describes the arguments of a child (see ``_forms/header.py``).
+
+    Its argument names are kept only if the code passes named arguments. Its *seal*, the caller's statements about
+    the types of the arguments, is always kept, because decoding needs it to find a class that has moved.
+    """
     header = header_in(child.get("headers", {}), child["kind"])
     if header is None or has_named_calls:
         return header

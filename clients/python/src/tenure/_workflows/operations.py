@@ -15,7 +15,8 @@ suspension, becomes the *ending* of the attempt. These rules apply:
 * The function may cancel an operation in reaction to an outcome, because the sequencer repeats that in each attempt. It
   must not continue after any other cancellation, or if the cluster has not numbered that outcome.
 
-``sequencer.py`` explains these numbers, and the *gate* and the *turn* at which an operation waits.
+The cluster *numbers* the outcomes of steps in the order in which they end. To repeat that order, an ``async`` operation
+waits at a *gate* before it begins new work, and for its *turn* before it returns (see ``sequencer.py``).
 """
 
 from __future__ import annotations
@@ -53,6 +54,7 @@ class Operations:
         self.state = state_of(attempt)
         self.records = records
         self.end = end
+        #: The names of the steps that this attempt has reached.
         self.names: set[str] = set()
         self.deployments = Deployments(store, records, self.names)
         self.active: set[Operation] = set()
@@ -64,6 +66,7 @@ class Operations:
         self.changed = Notifier()
         #: The number of changes to ``active`` and ``parked``. It serves as a logical clock.
         self.changes = 0
+        #: The value of ``changes`` when an operation last returned its outcome.
         self.last_return = 0
         self.progress = Progress()
         #: False if the last outcome that the function has seen has no number.
@@ -249,6 +252,7 @@ class Operation:
         self.overtaken_step: Record | None = None
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
+        #: The logical time (``Operations.changes``) at which it began.
         self.began = operations.changes + 1
         self.woken = Notifier()
         #: The error that the code of its step has raised.
@@ -455,6 +459,7 @@ class Operation:
 
     def _note_cancellation(self) -> None:
         """Accept this cancellation if every attempt repeats it. Otherwise the attempt fails or pauses."""
+        # The operation may have lost a race if another one has returned since it began.
         has_lost, self._operations.has_cut_short = self._operations.last_return >= self.began, True
         if has_lost and not self._operations.is_ordered:
             self._operations.loser = self.name

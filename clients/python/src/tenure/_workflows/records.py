@@ -1,4 +1,10 @@
-"""The stored steps of a task, and the rules for reading them."""
+"""The stored steps of a task, and the rules for reading them.
+
+A step is *reached* once the function has come to it. A record can exist earlier, for example if a client has sent the
+signal of a wait in advance. A wait is *withdrawn* when the function has stopped awaiting it (``abandoned.py``). A
+*remedy* is an operator's change to a step, such as ``tenure task resume --rerun``. A *marker* is a step that records a
+change of the code (``deployments.py``).
+"""
 
 from __future__ import annotations
 
@@ -71,6 +77,7 @@ class Records:
         self._earlier: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
+        #: The values of ``orders``.
         self._numbers: set[int] = set()
         #: The end number of each finished step: its position in the order in which the steps ended. It is 0 for a step
         #: that ended before cluster version 10.
@@ -164,6 +171,7 @@ class Records:
         """Return the earlier steps that are not ``reached``, unless a replay or a checkpoint explains that."""
         if self.has_checkpoint:
             return []
+        # `attempt` is the last attempt that changed the step. A replay resets it to 0.
         return [it for it in self._earlier if it["name"] not in reached and it.get("attempt")]
 
     def ended_but_unreached(self, reached: Container[str]) -> list[Record]:
@@ -247,7 +255,7 @@ def check_kind(record: Record, kind: str) -> None:
 
 
 def blamed(name: str, kind: str) -> str:
-    """Return the step that a pause names. The name of a signal would mark its value as unreadable."""
+    """Return the step that a pause names: none for a signal, because naming it would mark its value as unreadable."""
     return "" if kind == "signal" else name
 
 

@@ -12,9 +12,10 @@ actions:
 * If no open operation has an outcome, it opens the gates. So the loser of a race does not run in a later attempt. Waits
   for the same signal pass one after the other, so they take the signals in the order in which they began.
 
-An operation that returns a handle has no number, and comes before all others. It passes no gate, because an attempt
-that delayed it could see another order than the attempts that find it stored. A call of ``patched`` also comes first.
-If its result is false, it returns immediately, so that the code after it keeps its place in the order.
+An operation that only starts a step, and returns a handle in place of an outcome, has no number, and comes before all
+others. It passes no gate, because an attempt that delayed it could see another order than the attempts that find it
+stored. A call of ``patched`` also comes first. If its result is false, it returns immediately, so that the code after
+it keeps its place in the order.
 
 Steps that a deployment has added in front of stored steps come before the outcomes that would overtake those stored
 steps (``deployments.py``). If the function may still have changed a decision, the task pauses (``reactions.py``).
@@ -125,6 +126,7 @@ class Sequencer:
         candidates = self._candidates()
         operation = min(candidates, key=self._rank)
         order = self._rank(operation)[0]
+        # An infinite order means that no candidate has an outcome.
         gated = [it for it in candidates if it.is_at_gate] if order == inf else []
         if order == inf and not gated:
             await (self._idle() if candidates is self._open else self._await_added())
@@ -235,6 +237,7 @@ class Sequencer:
         highest = max(self._last_order, self.reaction.highest if self.reaction else 0)
         self.reaction = Reaction(winner.runner._replace(name=step), winner.task, highest)
         orders, markers = self._records.orders, self._records.markers
+        # The rivals are the other open operations that may have won in an earlier attempt.
         rivals = [
             it for it in self._open - {winner} if it.is_at_gate or it.overtaken_step or markers or it.name in orders
         ]

@@ -1,4 +1,7 @@
-"""The requests of an attempt that do not concern its own steps."""
+"""The requests of an attempt that do not concern its own steps.
+
+They spawn an independent task, put a signal back into the task's queue, and read the step that an undo task undoes.
+"""
 
 from __future__ import annotations
 

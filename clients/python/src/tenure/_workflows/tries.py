@@ -42,4 +42,5 @@ class Tries:
 #: The default of the longest pause.
 BACKOFF_MAX_MS = 3_600_000
 
+#: The names of the arguments of ``with_options``.
 OPTIONS = frozenset({"retries", "backoff", "backoff_max", "timeout", "retry_on"})

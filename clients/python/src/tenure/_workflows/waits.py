@@ -1,4 +1,7 @@
-"""The fields that begin a wait, and the outcome in its record."""
+"""Builds the request fields that begin a workflow's wait, and reads the outcome from the wait's stored record.
+
+The *sources* of a wait are the signals and steps that can end it, and its *winner* is the source that has ended it.
+"""
 
 from __future__ import annotations
 
@@ -25,6 +28,7 @@ def source_fields(name: str, sources: Sequence[str], types: Mapping[str, Any]) -
     """Return the field with the names of the signals and steps that can end a wait."""
     for source in sources:
         check_name(source)
+    # The set is larger than `sources` only if they all differ from each other and from `name`.
     if not 0 < len(sources) <= SOURCES_MAX or len({name, *sources}) <= len(sources):
         raise Mistake(f"the wait `{name}` needs 1 to {SOURCES_MAX} distinct names other than its own, not {sources}")
     if unknown := types.keys() - set(sources):

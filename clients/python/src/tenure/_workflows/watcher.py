@@ -7,6 +7,9 @@ otherwise the attempt would hold a worker for as long as the wait lasts.
 
 Each attempt passes all earlier steps again. So an attempt with many steps *lingers* for its children before it is
 suspended, or else a sliding window of calls would cost quadratic time.
+
+An *operation* is one call such as ``step_async`` (see ``operations.py``). ``Operations.changes`` is a counter that
+grows whenever an operation begins, parks, wakes or ends. The *root* is the asyncio task of the function itself.
 """
 
 from __future__ import annotations

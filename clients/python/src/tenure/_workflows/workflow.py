@@ -5,6 +5,14 @@ works with any store: the cluster, or the memory of a test.
 
 Each is written once, as a coroutine, for both blocking and ``async`` functions. Without ``is_async`` it blocks instead
 of yielding, and needs no event loop.
+
+Terms from the neighbouring modules:
+
+* The *ending* of an attempt is the suspension or error that ends it, whatever the function does (``operations.py``).
+* New work waits at a *gate* until the stored outcomes have been returned in their order (``sequencer.py``).
+* A *setback* is an error, a timeout or a failed child that the function has seen (``setbacks.py``).
+* A wait is *abandoned* when the function has stopped awaiting it, and is then *withdrawn* (``abandoned.py``).
+* A *slip* is a programming error such as ``NameError``, which pauses the task (``steps/_mistakes.py``).
 """
 
 from __future__ import annotations
@@ -156,13 +164,15 @@ class Workflow:
 
     async def _record_try(self, operation: Operation, run: CodeRun, tries: Tries | None, number: int) -> Record:
         """Store the result of the try with this number: either the step's outcome, or that it will be retried."""
-        # The code may have ended early because of the stop, and the fence of a recalled attempt is still valid.
+        # After a stop, the code may have ended early. The cluster could still accept that partial outcome, because the
+        # fencing token stays valid if the worker itself has stopped the attempt.
         self.operations.refuse_after_stop()
         error = run.error
         if tries and error and (pause_ms := tries.pause_ms(number, None if run.has_timed_out else error)) is not None:
             record = await self._change(operation, self._store.retry, number, message_of(error), pause_ms)
         else:
             record = await self._save(operation, run)
+        # A fencing token of zero means that no worker runs the attempt, as in a test without a cluster.
         if run.is_abandoned and self._attempt.fence:
             # The code still runs after its time limit. Only the worker can end it, and no step may run before that.
             self.operations.grace = 0
@@ -225,7 +235,8 @@ class Workflow:
         orders = self._records.orders
         if winner.name not in orders:
             await operation.request(self._records.refresh, ())
-        # A replay or a remedy may run the child again, and keep the wait that it has won.
+        # A replay or an operator may run the child again, and keep the wait that it has won. The child then ends after
+        # the wait, so the child's end decides when this operation returns.
         if winner.name not in orders or orders[winner.name] > orders.get(operation.name, 0):
             operation.step = winner.name
         return await self._result(operation, winner)

@@ -79,6 +79,7 @@ class AsyncJob:
 
     async def wait(self, timeout: float | None = None) -> JobStatus:
         """Wait until the job has finished, with or without failures."""
+        # Inside a task, `Wait` frees the attempt's slot. `_ready` runs the blocking polls in a thread.
         with Wait() as wait:
             [status] = [status async for status in self._ready(self._job._end(wait, timeout))]
         return status

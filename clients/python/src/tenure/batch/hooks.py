@@ -15,7 +15,10 @@ OnFailure = Union[Hook, TaskFunction[Any, Any], ForeignTask]
 
 
 class _FailedTask(TypedDict, total=False):
-    """The keys that nodes send since release 0.9.0. ``kind`` and the later ones are ``None`` without a record."""
+    """The keys that nodes send since release 0.9.0.
+
+    ``kind`` and the keys after it are ``None`` if the cluster has no record of the failed task.
+    """
 
     #: True if the run has not failed, but still had no worker at the next scheduled time.
     has_no_worker: bool

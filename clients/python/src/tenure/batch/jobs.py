@@ -54,11 +54,11 @@ class Job:
     def _reset(self) -> None:
         #: The id of the job, from the first response.
         self._id: int | None = None
-        #: The signature with which this handle has opened the job.
+        #: The hash of the task options with which this handle has opened the job. ``None`` before the first ``add``.
         self._signature: str | None = None
-        #: The number of tasks that it has announced.
+        #: The total number of tasks that this handle has announced to the cluster, if it has.
         self._total: int | None = None
-        #: The fields with which it has named the jobs to wait for.
+        #: The request fields with which this handle has named the jobs to wait for.
         self._dependencies: dict[str, Any] = {}
         self._added = 0
         self._is_open = False
@@ -260,6 +260,7 @@ class Job:
             try:
                 self._post("tasks", {"first": end, "tasks": part})
             except Conflict:
+                # An earlier version of this package may have added the same tasks in another encoding.
                 if not any(self._accepts(end, form) for form in uploads.earlier_forms(part)):
                     raise
             end += len(part)
@@ -276,6 +277,8 @@ class Job:
         return True
 
     def _end(self, wait: Wait, timeout: float | None) -> Steps[JobStatus]:
+        """Poll until the job has ended, and yield its status. ``wait`` is told which task the caller is waiting for."""
+
         def has_ended(job: Mapping[str, Any]) -> bool:
             wait.name(_awaited_task(job))
             return bool(job["has_ended"])

@@ -47,7 +47,7 @@ def pieces(http: Transport, view: Mapping[str, Any], stream: str, absences: Abse
     path = f"/v1/tasks/{escape(view['id'])}/{stream}?limit={PIECE}"
     file = report_of(view).get(f"{stream}_file")
     if not file:
-        # The node knows if the result has all of it.
+        # There is no file, so the output is part of the result. Ask the node, which knows if that part is complete.
         if whole := _piece(http, path):
             yield whole
         return
@@ -89,6 +89,7 @@ def put_stream(result: dict[str, Any], stream: str, content: bytes) -> None:
     """Give a result a whole stream, in place of its end and its file."""
     result.update({f"{stream}_encoding": "utf-8", **encoded(content, stream)})
     del result[f"{stream}_file"]
+    # The field `cut` has the number of bytes that the result lacks of each stream.
     cut = {**result.pop("cut", {}), f"{stream}_bytes": 0}
     if any(cut.values()):
         result["cut"] = cut
@@ -99,7 +100,7 @@ def _piece(http: Transport, path: str) -> bytes:
 
 
 def report_of(view: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the report of a command, or nothing for another task."""
+    """Return the JSON result of a command, which names its output files. For another task, return an empty dict."""
     try:
         report = json.loads(decoded(view, "output")) if view["kind"] == "exec" else None
     except ValueError:

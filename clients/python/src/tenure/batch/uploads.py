@@ -74,7 +74,10 @@ def describe_settings(given: JobSettings, nodes: tuple[str, ...]) -> dict[str, A
 
 
 def signature_of(options: Mapping[str, Any]) -> str:
-    """Return a hash of the options that each run must repeat. The cluster compares each task's type and input."""
+    """Return a hash of the options that each run of the program must repeat.
+
+    It need not cover the task types and inputs, because the cluster compares these for each task.
+    """
     shared = sent_fields({**options, "keep": None, "headers": None})
     shared.get("limits", []).sort()  # They may come from a set.
     return hashlib.sha256(json.dumps(shared, sort_keys=True).encode()).hexdigest()
@@ -170,7 +173,7 @@ PART_BYTES = 512 * 1024
 #: Bytes of an input that the cluster stores a second time, for lists.
 SUMMARY_MAX = 256
 
-#: The largest input that the cluster packs, and the additional bytes for a larger one.
+#: The largest input that the cluster stores in a compact form, and the additional bytes for a larger one.
 PACKED_MAX = 4096
 UNPACKED_BYTES = 1024
 

@@ -32,7 +32,8 @@ class Barrier:
         """
         passed = self._primitive.claim(Pass, {"parties": self._parties}, timeout, ttl, session)
         passed._primitive = self._primitive.pinned()
-        # Most callers ignore the result, as with `threading.Barrier`.
+        # Most callers ignore the result, as with `threading.Barrier`. So the pass is released when it is collected: the
+        # claim alone in the caller's session, or else the whole session that was opened for it.
         own = passed.session
         release = partial(own._release, passed._path) if session else own.close
         passed._finalizer = weakref.finalize(passed, own._later, release)
@@ -73,6 +74,7 @@ class Pass(Guard):
             is_held = self._was_held()
         finally:
             self.release()
+        # A round is one opening of the barrier. This list has this party's round, or is empty if its pass has ended.
         rounds = [holder["round"] for holder in view["holders"] if holder["fence"] == self.fence]
         if not rounds or not is_held:
             raise Lost(f"the pass for {self._title} had already ended", code="lost", hint=LOSS_HINT)

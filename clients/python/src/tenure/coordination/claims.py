@@ -48,7 +48,7 @@ class Claim(Generic[G]):
         wait = wait.total_seconds() if isinstance(wait, timedelta) else None if wait is True else wait
         end = end_of(wait)
         while True:
-            own_hangup()
+            own_hangup()  # Raises if this thread waits for a coroutine that was cancelled.
             try:
                 if guard := self._try(end):
                     guard._claim_again, guard._wait = self._take_again, wait and max(wait, 0.0)
@@ -99,12 +99,13 @@ class Claim(Generic[G]):
                 try:
                     return send().json()
                 except Unavailable:
-                    is_open = identity.is_in_doubt and identity.may_repeat
-                    if not is_open or not session.valid_for or time.monotonic() >= end:
+                    may_resend = identity.is_in_doubt and identity.may_repeat
+                    if not may_resend or not session.valid_for or time.monotonic() >= end:
                         raise
                 own_hangup()
                 time.sleep(PAUSE)
         except BaseException as error:
+            # A write is in doubt if one of its tries may have been executed. Only then is there a claim to withdraw.
             if not identity.is_in_doubt:
                 raise
             # A session that was opened for this claim is closed by the caller.

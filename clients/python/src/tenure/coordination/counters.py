@@ -27,6 +27,7 @@ class Counter:
 
         ``key`` is an idempotency key: a second addition with the same key within an hour has no effect.
         """
+        # A random key makes retries safe. The name is shortened, because a key has at most 512 bytes.
         once = key or f"{self._name[:400]}#{uuid.uuid4().hex}"
         return int(self._http.send("POST", self._path, {"by": by, "once": once}, repeatable=True).json()["value"])
 

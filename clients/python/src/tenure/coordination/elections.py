@@ -44,6 +44,7 @@ class Election:
         return Watch(self._leaders(timeout))
 
     def _leaders(self, timeout: float | None) -> Steps[Holder | None]:
+        # `Pending` marks a poll without a change. It is passed on, and the watch hides it from the caller.
         for holders in self._primitive.holder_lists(timeout):
             yield holders if isinstance(holders, Pending) else next(iter(holders), None)
 

@@ -31,7 +31,7 @@ class Group:
         self, value: str | bytes = "", *, ttl: float | timedelta = 6.0, session: Session | None = None
     ) -> Membership:
         """Join the group. Other clients see ``value``. For ``ttl`` and ``session``, see :meth:`tenure.Client.lock`."""
-        # A member never waits for others. The time is for another try after a lost response.
+        # A join never waits for other members. The wait limit only leaves time to retry after a lost response.
         return self._primitive.claim(Membership, value_field(value), self._primitive.http.timeout, ttl, session)
 
     def register(self, value: str | bytes = "", *, ttl: float | timedelta = 6.0) -> Registration:
@@ -57,6 +57,7 @@ class Group:
     def _changes(self, timeout: float | None) -> Steps[GroupChange]:
         before: dict[int, Holder] = {}
         for members in self._primitive.holder_lists(timeout):
+            # `Pending` marks a poll without a change. It is passed on, and the watch hides it from the caller.
             if isinstance(members, Pending):
                 yield members
                 continue

@@ -1,4 +1,8 @@
-"""Sessions and guards for ``async`` code."""
+"""Sessions and guards for ``async`` code.
+
+Each class wraps its blocking counterpart, and makes the requests in other threads. ``run`` cancels its work when the
+lease ends. ``give_up`` announces an intended release first, so that work which releases its own guard is not cancelled.
+"""
 
 from __future__ import annotations
 

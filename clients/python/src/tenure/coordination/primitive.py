@@ -1,4 +1,8 @@
-"""The requests that all primitives have in common: claim, read and watch."""
+"""The requests that all primitives have in common: claim, read and watch.
+
+A *view* is a primitive's state as JSON. A watch is a generator (``Steps``) that yields ``PENDING`` after a poll without
+a value, so that both blocking and ``async`` callers can drive it.
+"""
 
 from __future__ import annotations
 

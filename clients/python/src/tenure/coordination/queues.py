@@ -121,5 +121,5 @@ class AsyncQueueItem(AsyncGuard):
 
     async def done(self) -> None:
         """Remove the item from the queue. Raises :class:`Lost` if it was lost, so that another consumer gets it."""
-        give_up(self._held)
+        give_up(self._held)  # The release is intended, so an enclosing `run` must not cancel its work.
         await in_own_thread(self._guard.done)

@@ -148,7 +148,7 @@ class _Member:
     def reconcile(self, *, is_wanted: bool) -> None:
         """Renew the session, and join or leave the group. This also repairs a claim whose response was lost."""
         claims = self._renew()
-        # A delayed claim can arrive after its replacement.
+        # A delayed claim can arrive after its replacement. The member is then listed twice, and starts over.
         if self._session and (not is_wanted or claims > 1):
             self._http.send("DELETE", f"/v1/sessions/{self._session}?own=true", headers=self._cluster, repeatable=True)
             self._session, claims = None, 0

@@ -38,6 +38,7 @@ class Commit:
     @classmethod
     def of(cls, connection: Any) -> Commit:
         """Return the instance for the open transaction."""
+        # `add` registers the instance itself as a callback, so it can be found among the callbacks of the transaction.
         ends = (getattr(callback, "func", None) for _, callback, _ in reversed(connection.run_on_commit))
         return next((end for end in ends if isinstance(end, cls)), cls())
 

@@ -1,4 +1,9 @@
-"""The input of a Django task: an envelope from ``enqueue``, or bare arguments, as from a schedule."""
+"""The input of a Django task: an envelope from ``enqueue``, or bare arguments, as from a schedule.
+
+An *envelope* is a dict with the arguments and with Django's data about the call, such as its id and queue. *Claims* are
+the caller's statements about which arguments match their annotations (see ``_forms/claims.py``). *Remarks* are warnings
+about mismatches. Django allows only plain JSON, so a value that must keep its types is wrapped in ``Exact``.
+"""
 
 from __future__ import annotations
 

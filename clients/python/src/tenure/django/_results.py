@@ -23,14 +23,14 @@ from .._forms.values import Exact
 from ._interfaces import Interface, interface_of
 
 
-class _Remarks(TypedDict, total=False):
+class _OptionalKeys(TypedDict, total=False):
     #: True if the arguments do not fit even the code of the caller, so that no deployment will help.
     is_mistaken: bool
-    #: The statements of the caller about the arguments.
+    #: The caller's statements about which arguments match their annotations (see ``_forms/claims.py``).
     claims: Claims
 
 
-class Envelope(_Remarks):
+class Envelope(_OptionalKeys):
     """One call of ``enqueue``. It names no code: the kind of the task chooses among the declared functions."""
 
     id: str
@@ -156,6 +156,7 @@ def _errors(interface: Interface, view: Mapping[str, Any]) -> list[Any]:
     failures = [event for event in view["history"] if event["event"] == "failed"]
     errors = [_error(interface, event.get("error") or event["text"]) for event in failures]
     if view["is_final"] and view["state"] != "done":
+        # The last failure has ended the task. It is replaced below by the same error with its traceback.
         if failures and view["state"] == "failed" and failures[-1] is view["history"][-1]:
             errors.pop()
         message = view.get("message") or f"the task is {view['state']}"

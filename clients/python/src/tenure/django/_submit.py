@@ -77,7 +77,10 @@ def send(http: Transport, new: dict[str, Any]) -> None:
 
 @lru_cache(maxsize=1)
 def _checked(_http: Transport, _interval: float) -> set[object]:
-    """Return the kinds, labels and resources whose workers were checked in this interval."""
+    """Return the kinds, labels and resources whose workers were checked in this interval.
+
+    The cache holds one entry. So callers share one set, and get an empty one when an argument changes.
+    """
     return set()
 
 

@@ -1,4 +1,9 @@
-"""The tasks that a project declares, and the functions with which a worker runs them."""
+"""The tasks that a project declares, and the functions with which a worker runs them.
+
+The input of a task from ``enqueue`` is an *envelope*: the arguments together with Django's data about the call (see
+``_results.py``). Other submissions, such as the runs of a schedule, have *bare* arguments. *Claims* are the caller's
+statements about which arguments match their annotations.
+"""
 
 from __future__ import annotations
 
@@ -186,6 +191,7 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
     if reason := misfit(task, envelope["args"], envelope["kwargs"]):
         error = TypeError(f"the input does not fit `{task.module_path}`: {reason}")
         pause_for_input(attempt, error, is_from_code=not envelope.get("is_mistaken"))
+    # Override `restart` for this attempt, so that the new arguments keep the envelope.
     vars(attempt)["restart"] = partial(_restart, attempt, task, envelope)
     return envelope, _received(task, envelope["args"], envelope["kwargs"], envelope.get("claims"), is_from_code=True)
 
@@ -238,6 +244,7 @@ def _checked_output(envelope: Envelope | None, value: Any) -> Any:
     size = len(output_of(current(), output))
     if envelope and size > KEPT_ENVELOPE_MAX:
         value_size = len(dumps(value).encode())
+        # If the envelope makes up most of the output, a full cluster may evict the finished task early.
         state_of(current()).gives_way = size - value_size > max(KEPT_ENVELOPE_MAX, value_size)
     return output
 

@@ -28,7 +28,7 @@ class TenureConfig(AppConfig):
     def __init__(self, *args: Any) -> None:
         super().__init__(*args)
         configured()
-        # Models import tasks, so `ready` would be too late.
+        # The backend must be set before Django loads the models, which import tasks. `ready` would be too late.
         if not _has_chosen_backends():
             settings.TASKS = {"default": {"BACKEND": "tenure.django.backend.TenureBackend", "QUEUES": []}}
             for interface in INTERFACES:

@@ -2,6 +2,8 @@
 
 A result needs an id before the transaction commits, when the cluster does not know the task yet. The id is therefore
 random, and forms part of the task's idempotency key.
+
+The task's input is an *envelope*: the arguments together with Django's data about the call (see ``_results.py``).
 """
 
 from __future__ import annotations
@@ -120,7 +122,8 @@ class TenureBackend(_Base):
         if path not in DECLARED:
             raise self._interface.NoResult(f"{result_id} belongs to {path!r}, which this project does not declare")
         payload = None if view["state"] == "done" else _input(view["id"])
-        # This has the names of the workers, too. It is read last, because the task may have ended and lost its input.
+        # Read the full status, which has the names of the workers. It comes after the input: if the task has finished
+        # meanwhile and dropped its input, the status then has the output, which repeats the envelope.
         view = client().task(view["id"]).status()
         envelope = split_output(result_of(view))[0] if payload is None else _envelope(path, payload)
         # `tenure task resume` can replace the input or the output with a bare one.

@@ -1,4 +1,8 @@
-"""Shards for ``async`` code."""
+"""Shards for ``async`` code.
+
+The work on a shard is cancelled when the shard is about to be lost. ``give_up`` announces an intended release first, so
+that work which releases its own shard is not cancelled.
+"""
 
 from __future__ import annotations
 
@@ -69,10 +73,10 @@ class AsyncShardMembership:
 
     def _next(self, end: float) -> Shard | None:
         while True:
-            own_hangup()
+            own_hangup()  # Raises if the coroutine that waits for this thread was cancelled.
             left = end - time.monotonic()
-            shard = self._member.next(max(0.0, min(left, TURN)))
-            if shard or left <= TURN or self._member._is_leaving:
+            shard = self._member.next(max(0.0, min(left, CANCEL_CHECK_INTERVAL)))
+            if shard or left <= CANCEL_CHECK_INTERVAL or self._member._is_leaving:
                 return shard
 
     async def run(self, work: Callable[[AsyncShard], Awaitable[object]]) -> None:
@@ -169,4 +173,4 @@ def _release(shard: Shard | None) -> None:
 
 
 #: Time in seconds after which a wait for a shard notices that its coroutine was cancelled.
-TURN = 1.0
+CANCEL_CHECK_INTERVAL = 1.0

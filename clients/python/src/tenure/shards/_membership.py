@@ -44,6 +44,7 @@ class ShardMembership:
     ) -> None:
         self._http = http
         self._path = path
+        #: The client's set of memberships that have not ended, which it ends when it is closed.
         self._open_ones = open_ones
         self.session = session
         self._changed = threading.Condition()
@@ -229,7 +230,10 @@ class ShardMembership:
             view = self._ask("GET", f"?after={view['revision']}&wait={millis(LONG_POLL)}ms", wait=LONG_POLL)
 
     def _write(self) -> None:
-        """Write the drain and the releases. Shards that are released during one write share the next."""
+        """Send the releases, and on leaving also the *drain*, after which the cluster grants this member no shards.
+
+        Shards that are released during one request are sent together in the next one.
+        """
         is_draining = False
 
         def must_drain() -> bool:

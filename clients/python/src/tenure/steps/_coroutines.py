@@ -94,7 +94,7 @@ class Notifier:
             del self._waiters[event]
 
 
-#: A level of ``gather`` or ``TaskGroup`` takes two turns of the loop.
+#: The number of loop iterations that ``pass_turns`` yields. Each level of ``gather`` or ``TaskGroup`` takes two.
 TURNS = 16
 
 #: The number of requests that the ``async`` functions of one process have in flight.

@@ -97,6 +97,7 @@ def _is_in_pause_on(attempt: Attempt, error: Exception) -> bool:
     """Return true if the task's option ``pause_on`` names this error."""
     function = state_of(attempt).assignment.function
     chosen, errors = function.pause_on if function else (), [error, *members_of(error)]
+    # These errors say themselves how the attempt ends, so `pause_on` does not apply to them.
     has_meaning = any(isinstance(one, (Fatal, Retry, Stopped)) for one in errors)
     return not has_meaning and any(isinstance(one, chosen) for one in errors)
 

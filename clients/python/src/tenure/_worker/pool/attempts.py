@@ -133,6 +133,7 @@ class Pool:
             free += self._processes.room(state) if state.is_serving else 0
             busy += state.busy
             held += bool(state.holders)
+        # `held` counts the processes that waiting parents block. Together with the busy ones, they have a limit.
         return min(free, self.slots - busy, self._processes.limit - held - busy if held else free)
 
     def blocking_parents(self) -> list[Run]:
@@ -193,7 +194,8 @@ class Pool:
 
     def _may_await_process(self, start: Start, child: Child) -> bool:
         """Return true if an attempt can wait for the start of its process without losing much of its time limit."""
-        # Each attempt may get other GPUs, and so need another process. Its task must not be handed back for ever.
+        # The end `not-held` means that the previous attempt was handed back. Each attempt may get other GPUs, and so
+        # need another process, so this one must wait: otherwise its task could be handed back for ever.
         if start.env and (start.previous or {}).get("end") == "not-held":
             return True
         # The last holder of its GPU may spend that time in the exit handlers of the application.
@@ -209,7 +211,10 @@ class Pool:
                 state.lease = lease
 
     def stop(self, runs: list[Run], grace: float, *, may_wait: bool = False) -> None:
-        """Ask functions to stop, and kill them after ``grace`` seconds. With ``may_wait``, neighbours finish first."""
+        """Ask functions to stop, and kill them after ``grace`` seconds.
+
+        With ``may_wait``, the kill waits for their *neighbours*, the other attempts in the same process.
+        """
         for run in runs:
             self._stops.begin(run, grace, may_wait)
             self._timers.set()
@@ -243,6 +248,7 @@ class Pool:
         for message in messages:
             if isinstance(message, Output):
                 self._on_output(state, message)
+            # If the attempt has left programs running, its outcome is reported only after they have ended.
             elif isinstance(message, (Done, Failed, Suspension)) and state.has_leftovers:
                 with self.changed:
                     state.runs[message.fence].withheld = message
@@ -278,6 +284,7 @@ class Pool:
             if cannot_start:
                 self._processes.pause(state.broken or f"its process {end}")
                 if state.expected is not None:
+                    # A task was handed back to wait for this process, which has failed to start. It is no suspect.
                     self._suspects.note(state.expected, False)
             for run in runs:
                 self._stops.forget(run)
@@ -323,8 +330,8 @@ class Pool:
 
     def _on_output(self, state: State, output: Output) -> None:
         with self.changed:
-            is_clear = output.fence == 0 and len(state.runs) == 1
-            run = next(iter(state.runs.values())) if is_clear else state.runs.get(output.fence)
+            belongs_to_only_run = output.fence == 0 and len(state.runs) == 1
+            run = next(iter(state.runs.values())) if belongs_to_only_run else state.runs.get(output.fence)
         if run is not None:
             run.owner.write(run, output.data)
         if output.stream is not None:

@@ -1,8 +1,11 @@
-"""The children of a pool: their starts, renewals and ends.
+"""The children of a pool: their starts, replacements and ends.
 
 Suppose that each process has one slot, and a function that is not ``async`` waits for a child task. That function
 **holds** its process, but lends its slot. The slot goes to a further process, which starts when no other one is free,
 and ends when it is not needed.
+
+Besides the children of the plan, there are two kinds of **extra** processes. A **quarantine** process runs suspects,
+the tasks that may have crashed a shared process. Others run attempts that need their own environment variables.
 """
 
 from __future__ import annotations
@@ -78,7 +81,7 @@ class State:
     has_leftovers: bool = False
     #: The time by which it must have ended, after it was told to.
     exit_at: float | None = None
-    #: The last task that was handed back because this child was still starting.
+    #: The last task that was handed back because this child was still starting, and is expected to come again.
     expected: str | None = None
     #: The time at which an extra process ends if it is idle.
     spare_until: float = float("inf")
@@ -188,6 +191,7 @@ class Processes:
         usable = [state for state in present if not state.holders]
         if len(usable) <= self._plan.children:
             self._needed_at = now()
+        # Held children are replaced only if no other child has a free slot.
         counted = present if any(map(self.room, usable)) else usable
         for _ in range(min(self._plan.children - len(counted), self.limit - self.held() - len(usable))):
             if not self.is_closed and now() >= self._next_launch:

@@ -1,4 +1,9 @@
-"""An attempt as the supervisor sees it."""
+"""An attempt as the supervisor sees it.
+
+The supervisor talks to the cluster, and runs the attempt's function in a child process or thread. An attempt that waits
+*lends* its slot to other tasks. An attempt that is *handed back* runs again without using a retry. In a *move*, the
+worker takes its registration and its attempts to another node (see ``link.py``).
+"""
 
 from __future__ import annotations
 
@@ -50,7 +55,8 @@ class Run:
     moves_at_stop: int | None = None
     #: True if it was stopped because the worker's lease ended. Its outcome is not reported.
     is_given_up: bool = False
-    #: True if a move has listed it after that, because its function still held resources. Its end must release them.
+    #: True if it was given up, but a move has still listed it to the new node because its function held resources. The
+    #: attempt must then be handed back at its end, which frees them.
     needs_release: bool = False
     #: True if the worker itself has stopped it at its time limit. It fails, whatever the function returns.
     is_late: bool = False
@@ -85,7 +91,7 @@ class Run:
         return self.is_parent or self.is_suspended or self.is_set_aside
 
     def end(self, outcome: Outcome) -> None:
-        """Tell the owner that the function has ended. After a recall, even a result may be partial."""
+        """Tell the owner that the function has ended. A recalled attempt is handed back: its result may be partial."""
         if self.recalled is None:
             self.owner.end(self, self.ending or outcome)
         else:

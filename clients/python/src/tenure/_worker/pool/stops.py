@@ -118,6 +118,7 @@ class Stops:
             return late
         parents = {run for state in self._processes.states.values() for run in state.runs.values() if run.is_parent}
         if sum(not run.is_waiting for run in late) >= self._plan.children * self._plan.slots:
+            # The late attempts fill all slots, so no awaited task can start here.
             return late | parents
         blocked, found = set(late), late
         while tasks := {run.start.task for run in found}:

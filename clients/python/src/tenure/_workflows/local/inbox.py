@@ -18,7 +18,10 @@ class Signal:
 
 
 class Inbox:
-    """The signals as one task sees them. It receives a queued signal once, and a plain signal once in each round."""
+    """The signals as one task sees them. It receives a queued signal once, and a plain signal once in each round.
+
+    A *plain* signal is one that is not queued: it has one value for each name. A *round* lasts until the task restarts.
+    """
 
     def __init__(self) -> None:
         self._taken: set[Signal] = set()
@@ -65,5 +68,6 @@ def check_queue(signals: Sequence[Signal]) -> None:
 #: The number of signals in the queue of a task.
 QUEUED_MAX = 1000
 
+#: The signals that the test has given: the queued ones in their order, and the plain ones by name.
 QUEUED: list[Signal] = []
 PLAIN: dict[str, Signal] = {}

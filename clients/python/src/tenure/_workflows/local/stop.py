@@ -43,6 +43,7 @@ class StoppingWorkflow(Workflow):
         sys.settrace(_ignore)
 
     def _trace(self, position: int, frame: FrameType, event: str, _: object) -> Any:
+        # An instruction before `position`, where the frame was at the refusal, means that a loop has jumped back.
         if event == "line" and frame.f_lasti < position:
             self.operations.refuse_after_ending()
         return frame.f_trace

@@ -3,6 +3,9 @@
 Events happen only while the task waits: first the signals of the test arrive, then children end, and then the clock
 jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead. Of several awaited
 steps, the one that the function began first gets its event first.
+
+A *round* is the life of a task from one ``restart`` to the next. A wait for a signal is *withdrawn* when the function
+has stopped awaiting it, and its signal then returns to the queue (see ``abandoned.py``).
 """
 
 from __future__ import annotations
@@ -38,13 +41,13 @@ class _Round:
 
     steps: dict[str, dict[str, Any]] = field(default_factory=dict)
     undos: dict[str, Described] = field(default_factory=dict)
-    #: The ends of open waits and of backoffs.
+    #: The times at which open waits and backoffs end.
     timers: dict[str, float] = field(default_factory=dict)
     #: The children that have not run.
     unstarted: dict[str, list[Described]] = field(default_factory=dict)
     #: The steps that have ended, in that order.
     ended: list[str] = field(default_factory=list)
-    #: The ends that withdrawn waits keep, in case they begin again.
+    #: The deadlines that withdrawn waits keep, in case they begin again.
     withdrawn: dict[str, float] = field(default_factory=dict)
     #: The waits that are open, or have a signal that no code has received.
     unreceived: set[str] = field(default_factory=set)
@@ -55,7 +58,7 @@ class _Round:
 class LocalStore:
     """The steps of a task at this ``level`` of its tree, with the rules and the limits of a cluster.
 
-    An undo task gets the step that it has ``undone``.
+    For an undo task, ``undone`` is the record of the step that it undoes.
     """
 
     def __init__(self, run_child: RunChild, level: int, undone: Record | None = None) -> None:

@@ -44,7 +44,9 @@ class LocalTask:
     """A call with its description. It runs in this thread, with the arguments that a worker would get."""
 
     call: Call[Any]
+    #: The description of the task, as it would be submitted to a node.
     new: Mapping[str, Any]
+    #: Runs the coroutine of an ``async`` function to its end.
     finish: Finish = finish_alone
     #: True for the child or the undo task of a step.
     is_of_step: bool = False
@@ -156,7 +158,8 @@ class LocalTask:
 class SingleStep(Workflow):
     """One operation of a function that was called directly.
 
-    The stand-in for the attempt outlasts the call, so an error must not be recorded as its ending.
+    Direct calls share a stand-in for the attempt, which outlasts each call. So an error must not be recorded as the end
+    of that attempt.
     """
 
     def __init__(self, attempt: Attempt) -> None:

@@ -1,4 +1,8 @@
-"""``manage.py tenure_worker``."""
+"""The command ``manage.py tenure_worker``, which runs a worker for the tasks of a Django project.
+
+The script that starts the worker, usually ``manage.py``, may prepare Django. So each child process runs that script
+again, up to this command, where the exception ``Prepared`` ends it.
+"""
 
 from __future__ import annotations
 
