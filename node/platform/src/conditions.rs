@@ -4,6 +4,9 @@
 //! The program that starts a test cluster names a directory in the environment variable [`VARIABLE`] of each node. Each
 //! condition is a file in that directory, and lasts while the file exists.
 //!
+//! A *sweep* is the pass in which a node deletes the files that are not needed any more. A test can order one instead
+//! of waiting for it.
+//!
 //! # Invariants
 //!
 //! * Only the environment at the start of the process switches this on. No message of a peer or a client can.
@@ -66,7 +69,8 @@ pub fn delay_command_files() {
     }
 }
 
-/// Waits until a test orders a sweep. After a pause, it returns the same order again until [`confirm_sweep`] is called.
+/// Waits until a test orders a sweep. The order stays in place until [`confirm_sweep`] is called, so until then each
+/// further call returns after one polling interval.
 pub async fn sweep_ordered() {
     loop {
         tokio::time::sleep(SWEEP_POLL).await;

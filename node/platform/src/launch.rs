@@ -1,4 +1,5 @@
-//! The description of a child that must not outlive this process.
+//! The description of a child process that must not outlive this process. "The fallback" is the portable implementation
+//! of `System`, which macOS uses.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -9,7 +10,7 @@ use crate::Abort;
 
 /// A program with its arguments, environment and directory.
 ///
-/// The type of the standard library cannot describe it: its getters replace a string that contains a NUL byte with
+/// `std::process::Command` cannot serve as this description: its getters replace a string that contains a NUL byte with
 /// another string.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
@@ -74,8 +75,9 @@ impl Launch<'_> {
 pub struct ProcessMark(pub(crate) u64);
 
 impl ProcessMark {
-    /// Creates a mark from the lower 62 bits of a random number. As a limit, it is above any real one, and not
-    /// infinite.
+    /// Creates a mark from the lower 62 bits of a random number. Linux stores the mark as a resource limit of the
+    /// process. Bit 62 is set and bit 63 is clear, so the value is above any real limit, and differs from the value for
+    /// "unlimited".
     #[must_use]
     pub fn new(number: u64) -> Self {
         Self((number % (1 << 62)) | (1 << 62))

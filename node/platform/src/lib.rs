@@ -6,6 +6,10 @@
 //! [`files`] replaces a file atomically, and needs no fallback. On macOS, [`File::sync_all`] and [`File::sync_data`]
 //! use `F_FULLFSYNC`, which also flushes the cache of the drive.
 //!
+//! A *session* in this crate is a Unix session, as `setsid` creates it. Its *inner* sessions are the ones that its
+//! processes have started. A *mark* is a number that all descendants of a child inherit, and by which they can be
+//! found. A process is *visible* if the system shows it to this process.
+//!
 //! # Invariants
 //!
 //! * A process uses one implementation from its start to its end.
@@ -147,8 +151,8 @@ pub trait System: Sync {
     /// Returns the memory that this process may use, in bytes.
     fn memory_limit(&self) -> Option<u64>;
 
-    /// Returns the settings that limit the tables of neighbours in a subnet, with their values. The fallback knows
-    /// none.
+    /// Returns the settings that limit the kernel's neighbour tables (the ARP and NDP caches), with their values. The
+    /// fallback knows none.
     fn neighbour_limits(&self) -> Vec<(&'static str, u64)> {
         Vec::new()
     }
@@ -193,8 +197,9 @@ pub trait System: Sync {
         None
     }
 
-    /// Returns the ids of the other sessions that have a process with this mark, or a child of a session's process, and
-    /// so on. The fallback knows none.
+    /// Returns the ids of the inner sessions of the session with this leader. A session is inner if one of its
+    /// processes has this mark, or is the child of a process of the leader's session or of another inner session. The
+    /// fallback knows none.
     fn inner_sessions(&self, _leader: Pid, _mark: ProcessMark) -> Vec<Pid> {
         Vec::new()
     }

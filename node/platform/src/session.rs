@@ -1,8 +1,9 @@
 //! A Unix session of processes, as `setsid` creates it. Each command runs in a session of its own, so that all its
 //! processes can be found and signalled.
 //!
-//! Programs like `timeout`, and shells with job control, leave their process group. Daemons leave their session, and so
-//! do the workers of some launchers, whose parent waits for them.
+//! A process group would not be enough, because programs like `timeout`, and shells with job control, leave their
+//! group. Some processes even leave the session: daemons, and the workers of some launchers. Their new sessions are
+//! called *inner* sessions.
 
 use std::cell::LazyCell;
 use std::collections::BTreeSet;
@@ -91,8 +92,8 @@ impl ProcessSession {
     /// Sends a signal to the process group that `command` leads. SIGTERM also goes to all other groups except the
     /// leader's group.
     ///
-    /// The filters of a script's output get no signal, and end when their input ends. If they were killed first, the
-    /// script would die of SIGPIPE when it writes its last output.
+    /// The filters of a script's output, such as `tee` in `exec > >(tee log)`, get no signal, and end when their input
+    /// ends. If they were killed first, the script would die of SIGPIPE when it writes its last output.
     pub fn signal(self, command: Pid, signal: Signal) {
         let is_end = signal == Signal::SIGTERM;
         let processes = LazyCell::new(|| system().processes());
@@ -139,6 +140,8 @@ impl ProcessSession {
 fn filters(members: &[Pid]) -> Vec<Pid> {
     let feeds = |writer, pipe| [STDOUT_FILENO, STDERR_FILENO].iter().any(|&fd| system().pipe(writer, fd) == Some(pipe));
     let mut readers = pipe_readers(members);
+    // A script is a process that writes to the stdin of its own child. The loop follows the pipes from each script, and
+    // every process that it reaches is a filter.
     let script_of = |&(id, input)| Some(system().process(id)?.parent).filter(|parent| feeds(*parent, input));
     let (mut writers, mut filters) = (readers.iter().filter_map(script_of).collect::<Vec<_>>(), Vec::new());
     while let Some(writer) = writers.pop() {

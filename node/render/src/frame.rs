@@ -19,7 +19,7 @@ pub struct RenderedFrame {
 
 impl RenderedFrame {
     /// Draws frame `number` of [`FRAMES`]. Returns `None` if there is no such frame. It takes at most about a second,
-    /// so it cannot be stopped before the end.
+    /// so there is no way to cancel it.
     #[must_use]
     pub fn draw(number: u32) -> Option<Self> {
         if number >= FRAMES {
@@ -80,7 +80,7 @@ fn shade(x: f64, y: f64) -> u8 {
 }
 
 /// Returns the palette index for an escape count. The count gets a fraction that depends on the length of the last
-/// step. So neighbouring pixels differ by little, and no bands are visible.
+/// step. So neighbouring pixels differ by little, and no bands are visible. `size` is |z|^2 after that step.
 fn tint(count: u32, size: f64) -> u8 {
     // |z|^2 has just passed 2^16: the logarithm of its logarithm grows by one with every further step.
     let fraction = log2(log2(size) / 16.0);
@@ -111,8 +111,10 @@ pub const HEIGHT: usize = 360;
 /// The point to which the zoom leads: a valley of the set with spirals at every depth.
 const CENTRE: (f64, f64) = (-0.743_643_887_037_158_7, 0.131_825_904_205_311_97);
 
+/// The width of the part of the plane that the first frame shows.
 const WIDTH_FIRST: f64 = 3.6;
 
+/// The factor by which the shown part of the plane narrows from one frame to the next.
 const SHRINK: f64 = 0.8;
 
 const ITERATIONS: u32 = 2000;

@@ -86,6 +86,7 @@ fn palette() -> Vec<u8> {
     colours
 }
 
+/// The colours between which the palette interpolates, as red, green and blue.
 const STOPS: [[u8; 3]; 6] = [[0, 7, 100], [32, 107, 203], [237, 255, 255], [255, 170, 0], [140, 40, 10], [20, 2, 40]];
 
 /// Frames per row of the contact sheet.
@@ -93,6 +94,7 @@ pub const COLUMNS: usize = 8;
 
 const SCALE: usize = 4;
 
+/// The width and the height of one frame on the contact sheet, in pixels.
 const THUMB: (usize, usize) = (WIDTH / SCALE, HEIGHT / SCALE);
 
 const GAP: usize = 4;

@@ -19,8 +19,8 @@ impl Canonical {
     }
 }
 
-/// A value whose hash maps and hash sets are serialized in a fixed order. serde hides a flattened map, which stays as
-/// it is.
+/// A value whose hash maps and hash sets are serialized in a fixed order. A map with `#[serde(flatten)]` is not sorted,
+/// because serde passes its entries on one by one.
 pub(crate) struct Sorted<T>(pub(crate) T);
 
 impl<T: Serialize> Serialize for Sorted<T> {
@@ -29,8 +29,8 @@ impl<T: Serialize> Serialize for Sorted<T> {
     }
 }
 
-/// Returns true for a hash map or hash set, or a reference to one. serde tells nothing but the type. If one is missed,
-/// equal values may seem to differ, but different ones never seem equal.
+/// Returns true for a hash map or hash set, or a reference to one. It goes by the name of the type, because serde
+/// offers nothing else. If one is missed, equal values may seem to differ, but different ones never seem equal.
 pub(crate) fn is_hashed<C>() -> bool {
     is_in_hash_module(type_name::<C>().trim_start_matches('&'))
 }
@@ -50,6 +50,8 @@ fn is_in_hash_module(path: &str) -> bool {
 /// A serializer that sorts hashed collections, and passes everything on to another one.
 struct Sorter<S>(S);
 
+// The three macros below generate the methods of `Serializer` that only forward: for plain values, for values that wrap
+// one other value, and for the beginnings of compound values.
 macro_rules! scalars {
     ($($method:ident($($name:ident: $type:ty),*)),*) => {$(
         fn $method(self, $($name: $type),*) -> Result<S::Ok, S::Error> {

@@ -90,10 +90,12 @@ pub struct Client {
     claim_permits: Arc<Semaphore>,
     /// The slot of the attempt to which this client was given.
     pub(crate) slot: Slot,
-    /// The [depth](protocol::sharding::Callers::depth) of the actor to which this client was given.
+    /// The [depth](protocol::sharding::Callers::depth) of the actor to which this client was given: the number of
+    /// handlers that wait for its current message in a chain of nested calls.
     #[cfg(feature = "ractor-0-16")]
     pub(crate) actor_depth: Option<Arc<std::sync::atomic::AtomicU8>>,
-    memo: Arc<Memo>,
+    memo: Arc<SharedCaches>,
+    /// Batches concurrent messages to actors into one request.
     outbox: Arc<Outbox>,
     witness: Option<Witness>,
 }
@@ -115,7 +117,7 @@ impl Client {
 
 /// The data that all clients of one backend share.
 #[derive(Default)]
-struct Memo {
+struct SharedCaches {
     version: SeenVersion,
     received: Received,
     steps: crate::handler::known_steps::StepCache,
@@ -159,7 +161,8 @@ pub trait Backend: Send + Sync + 'static {
         Box::pin(std::future::ready(None))
     }
 
-    /// Asks about the stored outputs of a node. The caller has checked that its user may read them.
+    /// Sends a request to the node `holder` about the outputs of commands that it stores as files. The caller has
+    /// checked that its user may read them.
     fn ask_stored(&self, _holder: NodeId, _question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
         Box::pin(std::future::ready(StoredAnswer::Unavailable("this client reaches no files of nodes".into())))
     }
@@ -207,6 +210,8 @@ impl Client {
         }
     }
 
+    // Returns a client for the handler of an attempt. While the handler waits for other tasks through this client, it
+    // lends its `slot` to the worker, which can run another attempt in it.
     #[doc(hidden)]
     #[must_use]
     pub fn lending(self, slot: Slot) -> Self {

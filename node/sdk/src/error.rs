@@ -389,6 +389,7 @@ impl From<Error> for Diagnostic {
                     "the request was not executed; try again when a majority of the voters answers"
                 })
             }
+            // The error does not say what was too large, so the hint is chosen by the value of the limit.
             Error::TooLarge { limit, .. } if limit == MAX_IMPORTED_PARENTS as u64 => {
                 diagnostic.hint("import fewer keys at a time")
             }

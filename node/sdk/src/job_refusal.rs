@@ -9,7 +9,7 @@ pub enum JobRefusal {
     /// The job was replaced: the job that has this name has a different id.
     #[error("the job was removed, and another one has its name")]
     Replaced,
-    /// The job was created with another signature.
+    /// The job was created with another signature, which stands for its command and its options.
     #[error("the job exists with another command or other options: its signature differs")]
     OtherSignature,
     /// The job already has a task with this number, but with a different task type or input.

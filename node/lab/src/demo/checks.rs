@@ -11,7 +11,7 @@ use harness::Processes;
 use render::{FRAMES, golden};
 
 use super::faults::{DemoFault, Late};
-use super::job::{self, Result as Drawn};
+use super::job::{self, Result as FrameResult};
 
 /// One check and its result.
 #[derive(Clone, Debug)]
@@ -22,7 +22,7 @@ pub(super) struct DemoCheck {
 }
 
 /// Checks that every frame exists and matches the checksum in the source.
-pub(super) fn frames(results: &BTreeMap<u32, Drawn>) -> DemoCheck {
+pub(super) fn frames(results: &BTreeMap<u32, FrameResult>) -> DemoCheck {
     let wrong: Vec<String> = golden()
         .enumerate()
         .filter_map(|(number, sum)| {
@@ -44,7 +44,7 @@ pub(super) fn frames(results: &BTreeMap<u32, Drawn>) -> DemoCheck {
 }
 
 /// Checks that every task has exactly one recorded result, by the histories of the tasks and by the cluster's count.
-pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, Drawn>) -> Result<DemoCheck, Diagnostic> {
+pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, FrameResult>) -> Result<DemoCheck, Diagnostic> {
     let (mut recorded, mut attempts, mut doubled) = (0, 0, 0);
     for result in results.values() {
         let history = job::history(cluster, &result.task).await?;

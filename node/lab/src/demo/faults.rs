@@ -1,4 +1,6 @@
-//! Faults that the demo causes on purpose, and their consequences.
+//! Faults that the demo causes on purpose, and their consequences. Each task of the demo renders one *frame* of a
+//! picture. A `Reign` is one master in one epoch. A *late result* is the result of an attempt that the cluster has
+//! already replaced.
 //!
 //! # Invariants
 //!
@@ -54,7 +56,9 @@ pub(super) struct Late {
 /// Access to the cluster for causing faults.
 pub(super) struct FaultInjector<'a> {
     pub(super) processes: &'a mut Processes,
+    /// The poller that finds out which node is the master.
     pub(super) watch: &'a NodePoller,
+    /// The progress of the job: its unfinished tasks, and the number of finished ones.
     pub(super) open: watch::Receiver<JobProgress>,
 }
 
@@ -104,7 +108,7 @@ impl FaultInjector<'_> {
     /// Freezes the master while it runs a frame, and continues it later. Returns when its late result was refused.
     pub(super) async fn pause(&mut self, screen: &Screen<'_>) -> Result<(Failover, Late), Diagnostic> {
         for _ in 0..PAUSE_TRIES {
-            let from = self.until_it_works().await?;
+            let from = self.until_master_renders().await?;
             let label = self.processes.label(from.index).to_owned();
             let words = format!("pause {label} (master, epoch {}) for {} s — on purpose", from.epoch, PAUSE.as_secs());
             screen.event(Paint::Bad, "✕", &words);
@@ -137,6 +141,7 @@ impl FaultInjector<'_> {
         self.watch.now().ok_or_else(|| Diagnostic::new(Code::NoQuorum, "no node reports that it is the master"))
     }
 
+    /// Waits until another master has replaced `from`, and prints it. The fault began `at` the given time.
     async fn failover(
         &self,
         fault: DemoFault,
@@ -160,7 +165,7 @@ impl FaultInjector<'_> {
     }
 
     /// Waits until the master runs a frame, and returns the master of that moment.
-    async fn until_it_works(&self) -> Result<Reign, Diagnostic> {
+    async fn until_master_renders(&self) -> Result<Reign, Diagnostic> {
         loop {
             let reign = self.master()?;
             if !self.held(&reign).await?.is_empty() {
@@ -215,6 +220,7 @@ impl FaultInjector<'_> {
         Err(Diagnostic::new(Code::TaskFailed, message))
     }
 
+    /// Returns a client for all nodes except the one with this index.
     fn others(&self, index: usize) -> Cluster {
         let nodes: BTreeSet<String> = (0..self.processes.len())
             .filter(|other| *other != index)

@@ -19,6 +19,7 @@ use tokio::sync::{mpsc, watch};
 /// The tasks of all frames that were submitted so far.
 pub(super) struct RenderJob {
     cluster: Cluster,
+    /// A random prefix for the idempotency keys of the tasks, unique to this run of the demo.
     run: String,
     /// Number of frames that were submitted.
     submitted: u32,
@@ -68,8 +69,8 @@ impl RenderJob {
     }
 }
 
-/// Waits for all tasks that come through `tasks`, until the channel is closed and all of them have ended. `open`
-/// shows those that have not.
+/// Waits for all tasks that come through `tasks`, until the channel is closed and all of them have ended. Publishes the
+/// progress through `open`, and returns the results by frame number.
 pub(super) async fn collect(
     cluster: Cluster,
     mut tasks: mpsc::Receiver<(u32, String)>,
@@ -77,17 +78,17 @@ pub(super) async fn collect(
 ) -> std::result::Result<BTreeMap<u32, Result>, Diagnostic> {
     let mut waits = FuturesUnordered::new();
     let mut results = BTreeMap::new();
-    let mut is_open = true;
+    let mut may_receive_more = true;
     loop {
         tokio::select! {
-            task = tasks.recv(), if is_open => match task {
+            task = tasks.recv(), if may_receive_more => match task {
                 Some((frame, task)) => {
                     open.send_modify(|open| {
                         open.tasks.insert(task.clone());
                     });
                     waits.push(wait(&cluster, frame, task));
                 }
-                None => is_open = false,
+                None => may_receive_more = false,
             },
             Some(result) = waits.next() => {
                 let result: Result = result?;

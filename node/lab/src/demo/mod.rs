@@ -105,6 +105,7 @@ pub(crate) async fn run(args: Args, frame: &CliFrame) -> Result<Exit, Diagnostic
             () = expiry => {}
         }
     }
+    // Removes the context file through which other terminals find this cluster.
     Context::remove_own();
     ended.map(|(exit, _)| exit)
 }
@@ -219,7 +220,7 @@ async fn play(
     Ok(DemoResult { checks, failovers, ready, elapsed, picture })
 }
 
-/// Records the tasks and causes the faults.
+/// Submits the tasks, passes their ids to `tasks`, and causes the faults through the injector `at`.
 async fn cause(
     mut at: FaultInjector<'_>,
     faults: &BTreeSet<DemoFault>,
@@ -228,8 +229,8 @@ async fn cause(
     screen: &Screen<'_>,
 ) -> Result<(Vec<Failover>, Option<Late>), Diagnostic> {
     let (mut failovers, mut late) = (Vec::new(), None);
-    // The last quarter is recorded when the killed node is back. On a fast machine, no frame would otherwise be left
-    // by then.
+    // The last quarter of the frames is submitted only when the killed node is back. On a fast machine, no frame would
+    // otherwise be left for the pause.
     send_all(job.submit(FRAMES * 3 / 4).await?, &tasks).await;
     if faults.contains(&DemoFault::Kill) {
         at.until(FRAMES * 2 / 5).await?;

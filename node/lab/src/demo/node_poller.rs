@@ -84,6 +84,8 @@ impl NodePoller {
     }
 }
 
+/// Records that a node claims to be the leader. Publishes a new reign if the node also works as the master
+/// (`master_is_fresh`), and its epoch is the newest so far.
 fn note(index: usize, status: &Status, seen: &Mutex<NodeObservations>, sender: &watch::Sender<Option<Reign>>) {
     if status.role != Role::Leader {
         return;

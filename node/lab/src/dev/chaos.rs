@@ -79,7 +79,8 @@ impl FaultName {
     }
 }
 
-/// The additional time before each fault, in which an application that the user starts in another terminal can connect.
+/// The additional time before each fault if `tenure dev` runs no program itself, in which an application that the user
+/// starts in another terminal can connect.
 const CALM: Duration = Duration::from_secs(2);
 
 #[cfg(test)]

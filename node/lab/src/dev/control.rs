@@ -30,10 +30,12 @@ enum ControlCommand {
     Heal,
     Recover,
     Chaos(ChaosSettings),
+    /// Shuts down the copies of the tested program, of which one runs beside each node.
     End,
 }
 
-/// Carries out commands until stdin ends.
+/// Carries out commands until stdin ends. Sets `is_followed` during a `chaos` command, which makes the testbed's
+/// timeline print its events on stdout, too.
 ///
 /// If a program fails between two commands, the cluster keeps running, and the next `recover`, `chaos` or `end` reports
 /// it.

@@ -3,6 +3,9 @@
 //! It is meant for trying things out. A node can be killed from another terminal, and is started again a moment
 //! later. With `--chaos` or `--control`, it is also the test cluster for programs in any language.
 //!
+//! The user can name a program to test. One *copy* of it then runs beside each node. The `Testbed` owns the nodes and
+//! the copies, injects the faults, and prints them through its *timeline*.
+//!
 //! # Invariants
 //!
 //! * A context file names this cluster as long as it runs, so that a second terminal needs no flags.
@@ -123,6 +126,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         _ = processes.upgraded(UPGRADE_TIMEOUT) => {}
         exit = interrupts.next() => return Ok(exit),
     }
+    // While this flag is set, the events of the timeline also go to stdout as JSON. Only `--control` sets it.
     let is_followed = Arc::default();
     let mut testbed = testbed(processes, &args, frame, &is_followed).await?;
     let result = async {

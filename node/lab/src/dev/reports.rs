@@ -30,7 +30,8 @@ pub(super) fn timeline(output: Output, is_followed: Arc<AtomicBool>) -> Timeline
     })
 }
 
-/// Prints each new master after this epoch, and keeps the context file in place.
+/// Prints each new master after this epoch, and keeps the context file in place, through which other terminals find the
+/// cluster.
 pub(super) async fn masters(nodes: &[SocketAddr], mut epoch: u64, context: &Context, output: &Output) -> Infallible {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;

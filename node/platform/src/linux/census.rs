@@ -42,8 +42,9 @@ pub(super) fn members(session: Pid) -> Vec<Pid> {
 }
 
 /// Returns a session and then its inner sessions, each with its [`members`]. A session is **inner** while one of its
-/// processes has the mark, or is the child of an earlier member. Parents count, too, because a program can lose its
-/// mark. A member may be a worker that gives its own commands other marks, and these count like the first.
+/// processes has the mark, or is the child of a member of a session that was already found. The second rule is needed
+/// because a program can lose its mark. A member may itself be a Tenure worker that gives its own commands other marks.
+/// The search follows these marks, too.
 pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, Vec<Pid>)> {
     let (mut found, mut seen) = (Vec::new(), BTreeSet::from([session]));
     let mut marks = BTreeSet::from_iter(mark);
@@ -52,6 +53,7 @@ pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, V
     while let Some(session) = unread.pop().filter(|_| found.len() < SESSIONS_MAX) {
         let (members, mut threads) = (members(session), BTreeSet::new());
         for &member in &members {
+            // A member may be a thread of a process whose threads are already listed.
             if !threads.contains(&member) {
                 threads.extend(proc::threads(member));
             }
@@ -167,7 +169,8 @@ impl Census {
         marks.iter().filter(|(_, its)| *its == mark).map(|(id, _)| *id).chain(newer).collect()
     }
 
-    /// Returns the ids that the list may lack. Returns `None` if they are unknown or many, or have wrapped around.
+    /// Returns the ids that the list may lack, given the `last` id that the kernel has assigned so far. Returns `None`
+    /// if they are unknown or many, or have wrapped around.
     fn newer(&self, last: Option<i32>) -> Option<RangeInclusive<i32>> {
         let (then, now) = (self.last?, last?);
         (0..=NEWER_MAX).contains(&(now - then)).then(|| (then - OVERLAP).max(1)..=now)

@@ -7,7 +7,8 @@ use nix::unistd::{AccessFlags, access};
 
 /// Returns the number of devices that this process can use.
 ///
-/// Opening an idle device can take seconds. `access` does not, and also respects the control group of a container.
+/// Opening an idle device can take seconds. So each device is tested with `access`, which is fast, and also respects
+/// the control group of a container.
 pub(super) fn count() -> usize {
     // The files of devices may exist without a driver, and without the hardware.
     if File::options().read(true).write(true).open("/dev/nvidiactl").is_err() {

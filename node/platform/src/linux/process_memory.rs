@@ -11,13 +11,16 @@ use nix::unistd::Pid;
 
 use super::{kib, machine, read};
 
-/// Returns the bytes that the processes of a command own, with each shared page counted once.
+/// Returns the bytes that the processes of a command own, with each shared page counted once. The command started at
+/// `begun`.
 pub(super) fn own_memory(processes: &[Pid], begun: SystemTime) -> u64 {
     let round = || processes.iter().map(|&id| ProcessMemory::of(id, begun));
     // The share of a process that ends passes to the others, so a single round could count it twice.
     let first: Vec<ProcessMemory> = round().collect();
     thread::sleep(BETWEEN_ROUNDS);
     let shares = round().zip(&first).map(|(second, first)| second.share.min(first.share)).sum();
+    // The sum can be too low, because a process may hide its share. The command owns at least the anonymous pages of
+    // its largest process.
     first.iter().map(|pages| pages.anonymous).fold(shares, u64::max)
 }
 
@@ -42,11 +45,13 @@ impl ProcessMemory {
             .unwrap_or_else(|| Self { anonymous: kib(&file("status"), "RssAnon:").unwrap_or_default(), share: 0 })
     }
 
-    /// Reads the text of a file `smaps_rollup`. Calls `own_shared` only if the process may have shared memory.
+    /// Reads the text of a file `smaps_rollup`. `own_shared` returns the process's share of the shared memory that
+    /// belongs to the command. It is called only if the process may have shared memory.
     fn parse(rollup: &str, own_shared: impl FnOnce() -> u64) -> Option<Self> {
         let size = |name| kib(rollup, name);
         let anonymous = size("Anonymous:")?;
-        // Kernels before 5.3 have only the total, which includes files.
+        // Kernels before 5.3 have only the total share, `Pss`, which includes files. Subtracting all resident pages
+        // that are not anonymous gives a lower bound.
         let share = size("Pss_Anon:").or_else(|| Some((size("Pss:")? + anonymous).saturating_sub(size("Rss:")?)))?;
         let shared = if size("Pss_Shmem:") == Some(0) { 0 } else { own_shared() };
         // Pages that were given back with `MADV_FREE` stay until the kernel needs them.
@@ -55,7 +60,8 @@ impl ProcessMemory {
     }
 }
 
-/// Returns the bytes of the shared, writable mappings whose names count, in the text of a file `smaps`.
+/// Returns the bytes of the shared, writable mappings for whose names `counts` returns true, in the text of a file
+/// `smaps`.
 fn writable_share(smaps: &str, counts: impl Fn(&str) -> bool) -> u64 {
     let (mut lines, mut sum) = (smaps.lines(), 0);
     while let Some(line) = lines.next() {

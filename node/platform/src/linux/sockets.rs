@@ -86,8 +86,9 @@ const TOTAL_RETRANS: usize = 25;
 const DATA_SEGS_OUT: usize = 39;
 const DSACK_DUPS: usize = 54;
 
-/// Longer than most commits of the store, so that the kernel can send its acknowledgement together with our reply. If
-/// the round trip takes longer, the kernel waits for as long as that.
+/// The value for `RtoMinUs`, in microseconds. It is longer than most commits of the store, so that the kernel can send
+/// its acknowledgement together with our reply. If the round trip takes longer, the kernel waits for the round trip
+/// before it sends data again.
 const RESEND_MIN_US: usize = 20_000;
 
 /// The state of a listener in `/proc/net/tcp`.

@@ -40,7 +40,7 @@ pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
         census::STARTS.note(id, begun);
         return Ok(id);
     };
-    // The reader may have ended.
+    // The negative id withdraws the child's announcement. An error is ignored, because the reader may have ended.
     let _ = launch.announce_to.map(|pipe| rustix::io::write(pipe, &(-id.as_raw()).to_ne_bytes()));
     while waitpid(id, None) == Err(Errno::EINTR) {}
     Err(error.into())
@@ -72,6 +72,7 @@ struct SpawnArguments<'a> {
     parent: Pid,
     /// The files that may be the program, in the order of the search.
     files: Vec<CString>,
+    /// The descriptors above stderr that stay open in the child.
     inherited: &'static [RawFd],
     arguments: Strings,
     environment: Strings,
@@ -118,9 +119,11 @@ impl<'a> SpawnArguments<'a> {
             // SAFETY: The pointer points to a C string.
             Errno::result(unsafe { libc::chdir(folder.as_ptr()) })?;
         }
-        (1..=libc::SIGRTMAX()).filter(|&signal| is_handled(signal)).for_each(|signal| set(signal, libc::SIG_DFL));
+        (1..=libc::SIGRTMAX())
+            .filter(|&signal| is_handled(signal))
+            .for_each(|signal| set_signal_action(signal, libc::SIG_DFL));
         // Rust programs ignore this signal, but their children expect it.
-        set(libc::SIGPIPE, libc::SIG_DFL);
+        set_signal_action(libc::SIGPIPE, libc::SIG_DFL);
         SigSet::empty().thread_set_mask()?;
         Err(self.execute())
     }
@@ -150,8 +153,9 @@ impl<'a> SpawnArguments<'a> {
 /// Writes the id of this process to a pipe. Runs in the child.
 fn announce(pipe: BorrowedFd<'_>) {
     if rustix::io::write(pipe, &Pid::this().as_raw().to_ne_bytes()).is_err() {
-        // A reader that has ended must not end the child. This drops the signal, which is still blocked.
-        set(libc::SIGPIPE, libc::SIG_IGN);
+        // A reader that has ended must not end the child. The failed write has raised SIGPIPE, which is pending because
+        // all signals are still blocked. Ignoring the signal discards it.
+        set_signal_action(libc::SIGPIPE, libc::SIG_IGN);
     }
 }
 
@@ -214,7 +218,7 @@ fn is_handled(signal: c_int) -> bool {
 
 /// Gives a signal the action `SIG_DFL` or `SIG_IGN`.
 #[expect(unsafe_code, reason = "`signal` has no safe interface")]
-fn set(signal: c_int, action: libc::sighandler_t) {
+fn set_signal_action(signal: c_int, action: libc::sighandler_t) {
     // SAFETY: Neither action runs code of this process.
     unsafe { libc::signal(signal, action) };
 }

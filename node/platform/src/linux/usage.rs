@@ -1,4 +1,7 @@
 //! The CPU time and the memory that the processes of a session use.
+//!
+//! The session is the Unix session of a command. Its *inner* sessions are the ones that its processes have started. A
+//! *mark* is a number that all descendants of the command inherit.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -12,8 +15,9 @@ use crate::{ProcessMark, ProcessSample};
 
 /// Measures a session and its inner ones by the counters of the kernel, which are cheap to read.
 ///
-/// The search for inner sessions reads one file for each thread. A command without a limit needs it, too: users choose
-/// the limit by its peak. Orphans in other sessions are found only by a mark, which a command with resources has.
+/// The search for inner sessions reads one file for each thread. It is also made for a command without a memory limit,
+/// because users choose a limit from the measured peak. A process in another session whose parent has ended is found
+/// only by its mark, and only a command that requests resources has a mark.
 pub(super) fn sample(leader: Pid, mark: Option<ProcessMark>) -> ProcessSample {
     let ids = census::with_inner(leader, mark).into_iter().flat_map(|(_, members)| members);
     let members: BTreeMap<Pid, ProcessCounters> =

@@ -1,9 +1,12 @@
 //! A message of a client on its way to an actor, and the wait for the reply.
 //!
+//! The cluster stores each reply until it expires, or until a client *confirms* that it has received the reply. A
+//! confirmation travels with a later request for the same actor type.
+//!
 //! # Invariants
 //!
-//! * After the cluster has accepted a message, every error except the actor's own failure says that it may have been
-//!   executed.
+//! * After the cluster has accepted a message, every error except the actor's own failure tells the caller that the
+//!   message may have been handled.
 
 use std::collections::HashMap;
 use std::future::IntoFuture;
@@ -53,7 +56,9 @@ pub struct Call<R> {
 /// The source of the result of a [`Call`].
 #[derive(Debug)]
 pub(super) enum ResultSource<R> {
+    /// The caller waits for the actor's reply, which this function decodes.
     Reply(fn(Bytes) -> Result<R, Error>),
+    /// The caller waits only until the message is in the mailbox. This function converts the id of the message.
     Accepted(fn(MessageId) -> R),
 }
 
@@ -89,8 +94,8 @@ impl<R> Call<R> {
         Self { keep, ..self }
     }
 
-    /// Decides if a failure frees the idempotency key. A key that only guards against late copies of one request must
-    /// stay.
+    /// Sets whether a failed turn frees the idempotency key, as it does by default. Pass false if the key only
+    /// deduplicates delayed copies of one request, because such a copy must not run after the failure.
     #[doc(hidden)]
     pub fn frees_key(self, frees_key: bool) -> Self {
         Self { frees_key, ..self }
@@ -149,6 +154,7 @@ impl ActorRequests {
         let mut ids = match self.client.outbox().send(&self.client, &self.actor, &message).await? {
             Some(Sent::Accepted(ids)) => ids,
             Some(Sent::MailboxFull) => return Err(Error::MailboxFull),
+            // The message is sent alone if it could not join a batch, or if it has to wait for a host.
             Some(Sent::NoHost) | None => self.send(vec![message]).await?,
         };
         Ok(ids.pop().unwrap_or_default())
@@ -184,7 +190,7 @@ impl ActorRequests {
     async fn keyed_reply(&self, id: MessageId, frees_key: bool) -> Result<Bytes, Error> {
         let result = self.result(id).await?;
         if frees_key && result.as_ref().is_err_and(ActorFailure::is_transient) {
-            // After an error, the next try gets the same failure and frees the key.
+            // If this confirmation fails, a retry of the call gets the stored failure, and confirms it then.
             let _ = self.write(Vec::new(), vec![id]).await;
         }
         result.map_err(|failure| self.error(failure))
@@ -225,6 +231,7 @@ impl ActorRequests {
 }
 
 impl Received {
+    /// Removes and returns the replies to confirm for this actor type, at most as many as one request may carry.
     pub(super) fn take(&self, kind: &SetId) -> Vec<MessageId> {
         let mut all = self.0.lock();
         all.get_mut(kind).map(|ids| ids.split_off(ids.len().saturating_sub(MAX_ACTOR_STEPS))).unwrap_or_default()

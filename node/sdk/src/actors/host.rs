@@ -38,7 +38,7 @@ use crate::error::Error;
 /// A kind of durable or sharded actor, or a singleton, with its code.
 #[derive(Clone)]
 pub struct Hosted {
-    /// The name.
+    /// The name of the actor type, which also identifies its set of hosts.
     pub kind: SetId,
     version: u32,
     shards: u32,
@@ -47,7 +47,7 @@ pub struct Hosted {
     driver: SessionDriver,
 }
 
-/// The code that works under one session.
+/// The code that hosts the actors for the life of one session.
 #[derive(Clone)]
 enum SessionDriver {
     /// Durable actors and singletons: the mailboxes are in the replicated state, and an [`ActorHost`] makes the
@@ -74,7 +74,7 @@ pub(super) trait ActorRunner: Send {
     }
 }
 
-/// The requests and handlers in progress. An error ends the host.
+/// The *jobs* of a host: its requests and handlers in progress. An error ends the host.
 pub(super) type HostFutures = JoinSet<Result<(), Error>>;
 
 /// The results of the [`HostFutures`]. Their number is bounded, because each one follows from an order of the host.
@@ -112,12 +112,14 @@ pub struct Joining(Vec<CancellationToken>);
 pub(super) struct HostLifecycle {
     /// The node has joined the hosts, or the cluster has refused that.
     joined: CancellationToken,
-    /// Set when the node is about to leave. The host of sharded actors holds a receiver until it has quiesced.
+    /// Set when the node is about to leave. The host of sharded actors holds a receiver until it has *quiesced*, which
+    /// means that the work of its actors has come to an end.
     pub(super) quiescing: watch::Sender<bool>,
-    /// The longest wait for that host. It is zero for the other kinds of actor.
+    /// The longest wait for that host to quiesce. It is zero for the other kinds of actor.
     pub(super) quiescing_max: Mutex<Duration>,
+    /// The node is shutting down, and must hand its shards over.
     pub(super) leaving: CancellationToken,
-    /// The node hosts the kind no longer.
+    /// The node has stopped hosting the kind.
     ended: CancellationToken,
     /// The node has left the set of hosts, so the cluster does not take the end of a running turn for a crash.
     left: CancellationToken,
@@ -161,8 +163,8 @@ impl ActorHosts {
     /// Lets the work of the sharded actors come to an end while all of them still run, because their handlers may need
     /// each other, and no other node may be left to host them. `flush` delivers the messages that they send meanwhile.
     ///
-    /// The singletons stop in the middle: sharded actors may call them, and their `post_stop` may call sharded actors.
-    /// Cancellation safe.
+    /// The singletons stop after the sharded actors have quiesced, but before these stop: sharded actors may call
+    /// singletons, and a singleton's `post_stop` may call sharded actors. Cancellation safe.
     pub async fn quiesce<F: Future>(&self, flush: impl Fn() -> F) {
         let limit = self.kinds.iter().map(|kind| *kind.quiescing_max.lock()).max().unwrap_or_default();
         let steps = async {
@@ -250,7 +252,8 @@ impl Hosted {
     async fn host_until_leaving(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
         let HostLifecycle { joined, leaving, left, ended, .. } = &*signals;
         let _ended = ended.clone().drop_guard();
-        // An ordinary ractor actor has no turns to hand over, so its guard is dropped immediately.
+        // Dropping this guard signals `left`. Singletons and sharded actors have no turns to hand over, so for them it
+        // is dropped immediately.
         let _left = Some(left.clone().drop_guard()).filter(|_| is_fenced(&self.kind));
         let mut pause = BACKOFF.first;
         loop {
@@ -266,6 +269,7 @@ impl Hosted {
             if !why.is_retryable() {
                 joined.cancel();
             }
+            // `NotFound` is the normal end after a drain.
             if why != Error::NotFound && !leaving.is_cancelled() {
                 tracing::warn!(%why, "this node does not host {} at the moment", self.kind);
             }

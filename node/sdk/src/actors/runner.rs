@@ -41,6 +41,7 @@ impl<A: DurableActor> ActorRunner for DurableRunner<A> {
 
 async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: MessageBatch) -> HostInput {
     let (key, fence, stamp, began) = (batch.key.clone(), batch.fence, batch.stamp, Instant::now());
+    // The version of the cluster.
     let cluster = client.seen_version().unwrap_or_default();
     let (mut run, mut decoded) = (BatchRun::new(batch, A::VERSION, A::RETRY, cluster), None);
     while let Some(message) = run.message() {
@@ -87,6 +88,8 @@ async fn take_turn<A: DurableActor>(
     let json = encode("state", &state).map_err(Failed)?;
     // Two equal hash maps differ in the order of their JSON.
     let is_unchanged = || before.is_some() && before == Canonical::of(&state);
+    // True if the `known` JSON stands for the new state: it has the same bytes, or it is the state from before the turn
+    // in another order.
     let is_same = |known: &Bytes| *known == json || (is_reordering(known, &json) && is_unchanged());
     // A message that leaves the default state unchanged must not create an actor that does not exist.
     if turn.is_deleted || (stored.is_none() && encode("state", &A::State::default()).is_ok_and(|it| is_same(&it))) {
@@ -97,13 +100,14 @@ async fn take_turn<A: DurableActor>(
         .filter(|&(known, version)| version == A::VERSION && is_same(known))
         .map_or(&json, |(known, _)| known)
         .clone();
-    // For example, JSON has no NaN. Such a state would fail all later turns.
+    // The new state must be readable again, or it would fail all later turns. For example, JSON cannot represent NaN.
     let unreadable = |error| Failed(format!("the new state cannot be read back from JSON: {error}"));
     *decoded = Some((json.clone(), serde_json::from_slice(&json).map_err(unreadable)?));
     Ok(Handled { reply, state: Some(json), effects })
 }
 
-/// Returns true if both slices have the same bytes, in any order. They differ if decoding has filled in a new field.
+/// Returns true if both slices have the same bytes, in any order. This is false for a stored state and its new JSON if
+/// decoding has filled in a new field, so that the new JSON is stored then.
 fn is_reordering(one: &[u8], other: &[u8]) -> bool {
     let counts = |bytes: &[u8]| {
         let mut counts = [0u32; 256];

@@ -30,6 +30,7 @@ pub(super) async fn run(client: Client, node: Arc<str>, singletons: Vec<Offered>
         moves += usize::from(yield_one(&client, &node, &singletons).await == Ok(true));
         // A singleton comes back if it cannot start elsewhere, and must not be restarted again and again.
         if moves > 2 * singletons.len() {
+            // After the long pause, about one more move per singleton is allowed before the next long pause.
             (pause, moves) = (LONG_PAUSE, singletons.len());
         } else {
             pause = PAUSE;

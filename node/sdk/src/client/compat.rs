@@ -3,6 +3,9 @@
 //! A node of an earlier release drops a request that it does not know, without a response. So the client checks each
 //! request before it sends it. A process with the log reads the version there, and any other process asks the cluster.
 //!
+//! A node *speaks* a version if its build supports that version. The version of the cluster rises only when all nodes
+//! speak the new one.
+//!
 //! # Invariants
 //!
 //! * A version never falls, so the client asks only while the one that it remembers is too low.
@@ -69,11 +72,13 @@ pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) ->
     Ok(work)
 }
 
-/// Returns true if a request waits for its version: in a new cluster, and for shards and actors, which an application
-/// uses as soon as its node starts.
+/// Returns true if a request should wait until the cluster has the version that it needs. That is so in a new cluster,
+/// which starts at the first version and raises it step by step. It is also so for shards and actors (version 6), which
+/// an application uses as soon as its node starts.
 ///
-/// Other requests are refused immediately. An upgrade seems complete for as long as its last old node is down, and an
-/// optional request, such as the warning before a result, must not hold up its caller meanwhile.
+/// Other requests are refused immediately. While the last old node of an upgrade is down, all running nodes are new,
+/// but the version cannot rise. An optional request, such as a warning that an attempt stores before its result, must
+/// not hold up its caller for that long.
 fn is_worth_waiting(seen: Option<Version>, needed: Version, consistency: Consistency) -> bool {
     needed == Version::V6 || (seen == Some(Version::FIRST) && consistency == Consistency::Linearizable)
 }

@@ -68,7 +68,8 @@ pub trait ClientInternals {
     /// Returns true if the builds of all nodes with a session speak this version, even if it has not risen yet.
     async fn builds_speak(&self, version: Version) -> Result<bool, Error>;
 
-    /// Returns a new client of the same cluster, whose backend passes its calls on to this one.
+    /// Returns a new client that uses `backend`, and shares this client's caches. `backend` must pass its calls on to
+    /// the same cluster, for example after it has checked permissions.
     fn behind(&self, backend: Arc<dyn Backend>) -> Client;
 
     /// Returns a client that shows each of its calls to this function.
@@ -98,7 +99,7 @@ pub trait ClientInternals {
     /// Returns the task as soon as it has ended, or its current state after `timeout`.
     async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error>;
 
-    /// Does the same, and adds the remarks about the result. It needs cluster version 11, whereas an
+    /// Does the same, and adds the remarks about the result, such as a warning. It needs cluster version 11, whereas an
     /// [`OutcomeReader`](crate::tasks::details::OutcomeReader) works with every version.
     async fn wait_for_outcome(&self, task: TaskId, timeout: Duration) -> Result<TaskOutcome, Error>;
 
@@ -120,13 +121,14 @@ pub trait ClientInternals {
     /// Does the same as [`Client::events`] for the events that a client with this prefix may see.
     async fn events_of(&self, prefix: &str, after: EventId, wait: Duration) -> Result<EventPage, Error>;
 
-    /// Adds an undo record to a live attempt.
+    /// Registers `by` as an undo task of the running attempt that has this fencing token.
     async fn undo_attempt(&self, task: TaskId, fence: Fence, by: TaskDefinition) -> Result<(), Error>;
 
     /// Returns the brief details of tasks, in the same order.
     async fn describe(&self, tasks: &[TaskId]) -> Result<Vec<Option<TaskDetails>>, Error>;
 
-    /// Returns true if the cluster has this version, as far as [`Self::require`] can tell.
+    /// Returns true if the cluster understands the requests of this version. Unlike [`Self::has_reached`], this relies
+    /// on the builds of the nodes if they are too old to report the cluster version.
     async fn speaks(&self, version: Version) -> Result<bool, Error>;
 
     /// Records tasks that fit into one log entry, all or none.

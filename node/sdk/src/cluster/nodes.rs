@@ -111,6 +111,7 @@ struct Following {
     client: Client,
     /// The last list that was reported; `None` before the first one.
     known: Option<Vec<NodeView>>,
+    /// The events that the stream has not returned yet.
     ready: VecDeque<NodeEvent>,
 }
 
@@ -123,6 +124,7 @@ impl Following {
             }
             let query = match &following.known {
                 None => Query::Nodes,
+                // The query waits until the checksum of the cluster's list differs from the checksum of the known list.
                 Some(known) => Query::AwaitNodes { known: NodeView::sum(known) },
             };
             match long(&following.client, query).await.and_then(|answer| Ok(answer.try_into()?)) {

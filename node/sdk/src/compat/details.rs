@@ -1,5 +1,8 @@
 //! Reads the details of tasks and schedules from a cluster before version 8. Such a cluster has a separate query for
 //! each fact, so the client sends several queries and combines their responses.
+//!
+//! A `TaskPart` selects how many facts about a task are read, for example only those for a row of a list. A task's
+//! *view* is the basic record that every release returns.
 
 use std::time::Duration;
 
@@ -23,7 +26,7 @@ pub(crate) async fn have_warnings(client: &Client) -> Result<bool, Error> {
     client.speaks(Version::V8).await
 }
 
-/// Returns the part that has most of the facts for a list.
+/// Returns the part to request for the rows of a list: `Row`, or the closest one that an older cluster knows.
 pub(crate) async fn part_of_rows(client: &Client) -> Result<TaskPart, Error> {
     Ok(if client.speaks(Version::V9).await? { TaskPart::Row } else { TaskPart::Brief })
 }
@@ -54,7 +57,8 @@ pub(crate) async fn tasks(
 /// Reads the further facts that `part` asks for.
 async fn add_part(client: &Client, details: &mut TaskDetails, part: TaskPart) -> Result<(), Error> {
     let task = details.task;
-    // A task that has had an attempt waits for no other one.
+    // `unmet` has the dependencies of a task that died before they were met. A task that has had an attempt has none,
+    // so the query is needed only for a dead task without failed or lost attempts.
     if matches!(part, TaskPart::Input | TaskPart::View)
         && details.stage.is_dead()
         && details.failures + details.deaths == 0
@@ -74,7 +78,8 @@ async fn add_part(client: &Client, details: &mut TaskDetails, part: TaskPart) ->
     Ok(())
 }
 
-/// Assembles the response to [`Query::ScheduleDetails`]. Only the client's token limits the names on a page.
+/// Assembles the response to [`Query::ScheduleDetails`]. The old query cannot filter by a prefix, so a page has all
+/// names that the client's token allows.
 pub(crate) async fn schedules(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleDetails>, Error> {
     let query = match range {
         ScheduleRange::Named(name) => Query::Schedule(name),
@@ -86,7 +91,7 @@ pub(crate) async fn schedules(client: &Client, range: ScheduleRange) -> Result<V
     let names = skipping.iter().map(|schedule| schedule.name.clone()).collect();
     let all: Vec<Skips> = client.read_if_known(Query::Skips(names)).await?.unwrap_or_default();
     for (schedule, skips) in skipping.into_iter().zip(all) {
-        // The reasons were read later than the total.
+        // The counts of skipped ticks by reason were read later than their total, so their sum may be greater.
         schedule.skipped =
             schedule.skipped.max(skips.overlap.saturating_add(skips.missed).saturating_add(skips.draining));
         schedule.skips = Some(skips);

@@ -21,7 +21,7 @@ use crate::error::Error;
 use crate::tasks::details;
 use crate::tasks::replays::{ReplaySettings, dead, describe_own, older};
 
-/// Returns true if the cluster makes replays itself, and finds them by the keys of their work.
+/// Returns true if the cluster builds replays itself, so that this module is not needed.
 pub(crate) async fn are_known(client: &Client) -> Result<bool, Error> {
     client.has_reached(Version::V9).await
 }
@@ -68,6 +68,7 @@ struct Replays<'a> {
     /// The replays that are not submitted yet. Each entry has the dead task, a dependency that its replay lacks, if
     /// any, and the replay.
     gathered: Vec<((TaskId, Option<TaskId>), TaskDefinition)>,
+    /// The result for each dead task that was replayed or left out.
     done: BTreeMap<TaskId, Replayed>,
 }
 
@@ -75,8 +76,10 @@ impl Replays<'_> {
     /// Builds the replay of a dead task, or records why the task is left out.
     async fn add(&mut self, dead: TaskDetails) -> Result<(), Error> {
         let (options, choice) = (&dead.definition.options, self.wanted.choice);
+        // A child, and a task that is still closing, cannot be replayed.
         let child = options.parent.filter(|_| options.is_child).map(|parent| Replayed::Child(parent.task));
-        // The cluster would refuse these, and with them all others.
+        // The cluster would refuse such a replay, and with it the whole batch. So it is left out, unless the user has
+        // named the task and should get that error.
         if let Some(why) =
             child.or(dead.is_closing.then_some(Replayed::Closing)).filter(|_| choice != ReplayChoice::Named)
         {
@@ -87,8 +90,12 @@ impl Replays<'_> {
         replay.options.from_step.clone_from(&self.wanted.from_step);
         self.wanted.changes.apply_to(&mut replay);
         let mut lacks = None;
+        // `unmet` has the dependencies that the task still waited for when it died. With `any_end`, a dependency may
+        // end in any state, even without a result.
         if let Some(PlanView { after, any_end, .. }) = dead.unmet.filter(|_| dead.replay.is_none()) {
             let (after, lacking) = self.successors(&after).await?;
+            // Decides if a dependency without a result prevents the replay. It never does for a task that the user has
+            // named. For a task from a list, it does only if this call has already dealt with that dependency.
             let is_obstacle = |need: &TaskId| match choice {
                 ReplayChoice::Named => false,
                 ReplayChoice::Listed => self.done.contains_key(need),
@@ -168,7 +175,8 @@ async fn line_ends(
     Ok(ends)
 }
 
-/// Returns the replay of a task. Any client can choose such an idempotency key, so only a later task counts.
+/// Returns the replay of a task. The cluster finds the replay by its idempotency key. Any client could use that key for
+/// an unrelated task, so only a task with a greater id counts.
 fn newer(known: &TaskDetails) -> Option<TaskId> {
     known.replay.filter(|replay| *replay > known.task)
 }

@@ -60,13 +60,13 @@ pub(crate) async fn until_renewal<E>(change: impl Future<Output = Result<(), E>>
     tokio::time::timeout(PROGRESS_KEPT / 2, change).await.unwrap_or(Ok(()))
 }
 
-/// Returns true if the cluster has its reports in keys.
+/// Returns true if the cluster is older than version 4, so that checkpoints and progress are stored in keys.
 pub(crate) async fn are_used(client: &Client) -> Result<bool, Error> {
     Ok(!client.speaks(Version::V4).await?)
 }
 
 pub(crate) async fn store_checkpoint(cx: &TaskCx, state: Bytes) -> Result<(), Error> {
-    // The cluster cannot tell if another attempt has begun.
+    // An old cluster accepts the write even from an attempt that was replaced, so the attempt checks that itself.
     if cx.is_cancelled() {
         return Err(Error::NotHeld { current: Fence(0) });
     }
@@ -104,7 +104,8 @@ pub(crate) async fn store_output(client: &Client, task: TaskId, output: Bytes) -
     client.kv().put(output_key(task), output).ttl(OUTPUT_KEPT).await.map(drop)
 }
 
-/// Returns the output in the key, which outlasts the rise to version 8. A token with a prefix finds none.
+/// Returns the output in the key, which outlasts the rise to version 8. A client whose token is restricted to a prefix
+/// cannot read that key, and gets `None`.
 pub(crate) async fn output(client: &Client, task: TaskId) -> Option<Bytes> {
     Some(client.kv().get(output_key(task)).await.ok()??.value)
 }

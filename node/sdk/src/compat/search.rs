@@ -1,4 +1,5 @@
-//! The search for tasks in old clusters. Before version 3, replicas only list them.
+//! The search for tasks in old clusters. Before version 3, a cluster can list tasks but cannot search them, so the
+//! client reads page after page and filters them itself.
 
 use std::time::{Duration, Instant};
 
@@ -24,7 +25,8 @@ pub async fn find(
     }
 }
 
-/// Returns true if searches find the tasks that stem from others, and the records with a key.
+/// Returns true if the cluster can search for the tasks that stem from another task, and for the tasks with a given
+/// key.
 pub async fn knows_sources(client: &Client) -> Result<bool, Error> {
     client.speaks(Version::V10).await
 }

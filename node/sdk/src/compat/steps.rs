@@ -1,4 +1,8 @@
-//! The actions of steps and the suspensions that older clusters do not know.
+//! Adapts the requests of workflows to older clusters, which do not know all actions on steps, or all reasons for which
+//! an attempt can be suspended.
+//!
+//! A *patch* is a step that records whether a workflow uses a changed part of its code. To *withdraw* a wait for a
+//! signal is to tell the cluster that the handler does not await it, so that the signal stays available to other waits.
 
 use std::time::Duration;
 
@@ -32,7 +36,8 @@ fn plain(fence: Fence, value: Bytes) -> StepAction {
     StepAction::Store { fence, value, effects: Vec::new(), took: Duration::ZERO }
 }
 
-/// Returns a suspension that the cluster knows. Tries for as long as the attempt runs.
+/// Returns the suspension, or an older form of it if the cluster does not know it. Tries for as long as the attempt
+/// runs.
 pub(crate) async fn lowered(client: &Client, suspension: Suspension) -> Suspension {
     let since = suspension.since();
     if since <= Version::V8 || knows(client, since).await { suspension } else { suspension.lowered() }
@@ -54,7 +59,7 @@ pub(crate) async fn await_pauses(client: &Client, on_wait: impl Fn(Error) + Send
     let _ = client.await_upgrade(Version::V8, on_wait).await;
 }
 
-/// Returns the reason for a pause if the cluster is too old for this action.
+/// Returns the reason for which the task must pause, if the cluster is too old for this action.
 pub(crate) async fn why_unsupported(client: &Client, action: &StepAction) -> Option<String> {
     let what = match action {
         StepAction::First { .. } => "a wait for the first of several events",

@@ -81,6 +81,7 @@ impl Pass {
     /// Returns true for exactly one process of each round.
     #[must_use]
     pub fn is_leader(&self) -> bool {
+        // Each party gets its own fencing token, and a round is identified by the token of its first party.
         self.held.grant().fence == self.held.grant().round
     }
 

@@ -311,7 +311,8 @@ pub fn written(answer: Answer) -> Result<Revision, Error> {
     Ok(answer.try_into()?)
 }
 
-/// Time limit for a claim. It is longer than a session lives without renewal, and the claim ends with its session.
+/// The time limit of a request that must be retried until its result is known. It is longer than a session lives
+/// without renewal, and the claim ends with its session.
 const UNTIL_KNOWN: Duration = Duration::from_secs(24 * 3600);
 
 /// Pause before a refused release is repeated.

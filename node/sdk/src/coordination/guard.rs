@@ -87,15 +87,17 @@ pub(crate) async fn run_under<F: Future, O: Future<Output = Lost>>(
     loop {
         let mut next_check = pin!(tokio::time::timeout(check()?, lost()));
         let step = std::future::poll_fn(|cx| {
-            // A real process can be frozen right after the check, so a test cluster assumes that it was.
-            let is_checked = ready!(pauses.poll_running(cx));
+            // A real process can be frozen right after its check. To simulate this worst case, the first poll after a
+            // pause of a test cluster skips the check. Outside of tests, `skips_check` is always false.
+            let skips_check = ready!(pauses.poll_running(cx));
             // This check comes before every poll, because the process may have been paused in between.
-            if !is_checked && let Err(why) = check() {
+            if !skips_check && let Err(why) = check() {
                 return Poll::Ready(Err(why));
             }
             if let Poll::Ready(output) = work.as_mut().poll(cx) {
                 return Poll::Ready(Ok(Some(output)));
             }
+            // A timeout only means that the next check is due, which `Ok(None)` tells the outer loop.
             next_check.as_mut().poll(cx).map(|reason| reason.map_or(Ok(None), Err))
         });
         if let Some(output) = step.await? {

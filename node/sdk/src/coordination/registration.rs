@@ -117,7 +117,8 @@ impl RegistrationTask {
         match self.renew().await? {
             0 => {}
             1 => return Ok(()),
-            // A delayed claim has arrived after its replacement.
+            // The session has several claims: a delayed one has arrived after its replacement. Start over with a new
+            // session.
             _ => self.leave().await?,
         }
         let session = match &self.session {
@@ -133,13 +134,15 @@ impl RegistrationTask {
     async fn renew(&mut self) -> Result<u32, Error> {
         let Some(session) = &self.session else { return Ok(0) };
         let (id, client) = (session.id(), self.client.clone().timeout(self.ttl() / 3));
-        // The client renews a session only until it has expired by the local clock.
+        // The client renews a session automatically only until it has expired by the local clock. The cluster may still
+        // have it, so this task renews it from then on.
         if session.is_lost() {
             match client.renew_session(id).await {
                 Ok(()) | Err(Error::NoSession(_)) => {}
                 Err(error) => return Err(error),
             }
         }
+        // The query lists the sessions after an id, so this asks for the one session with our id.
         let found = client.sessions(SessionId(id.0.saturating_sub(1)), 1).await?;
         let own = found.first().filter(|view| view.id == id && view.about.label == self.label);
         if own.is_none() {

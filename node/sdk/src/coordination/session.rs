@@ -254,6 +254,7 @@ impl Session {
                 Err(why) => return why,
             };
             tokio::select! {
+                // `Until` means that the session is still valid up to some time, and has not been reported as ended.
                 changed = validity.changed() => if changed.is_err() && matches!(*validity.borrow(), Validity::Until(_)) {
                     // The client state machine has stopped, so nothing renews the session.
                     return SessionLoss::Silence;

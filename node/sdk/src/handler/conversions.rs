@@ -1,7 +1,7 @@
 //! The conversions between [`TaskError`] and the errors of applications.
 //!
 //! `?` must work on errors that are not `Send`, such as the error of `Mutex::lock`. So the general conversion starts
-//! from `Box<dyn Error>`, and coherence allows no second one from `Box<dyn Error + Send + Sync>`.
+//! from `Box<dyn Error>`, and Rust's coherence rules allow no second one from `Box<dyn Error + Send + Sync>`.
 
 use std::error::Error;
 use std::{fmt, iter};
@@ -66,7 +66,8 @@ pub(crate) use wrappable;
 
 wrappable!(TaskError);
 
-/// A [`TaskError`] as an `Error`. The original is its source, because only a source is `'static` and can be downcast.
+/// A [`TaskError`] as an `Error`. The `TaskError` itself is exposed as the wrapper's `source`. That lets `converted`
+/// recover it from a chain of errors, in which only sources are `'static` and can be downcast.
 #[derive(Debug)]
 pub(crate) struct Wrapper(Original);
 

@@ -162,6 +162,7 @@ impl Effects {
     fn step_of_caller(&self) -> Result<Option<Arc<Self>>, EffectError> {
         match self.steps.lock().as_slice() {
             [] => Ok(None),
+            // The caller is polled as part of the handler's own future, so `IN_STEP` tells exactly if it is in a step.
             _ if Slot::current_holder().is_some() => Ok(IN_STEP.try_with(Arc::clone).ok()),
             [only] => Ok(Some(Arc::clone(only))),
             _ => Err(EffectError::Ambiguous),
@@ -179,6 +180,7 @@ impl Effects {
         if name == 0 || name > MAX_KEY {
             return Err(EffectError::Name { len: name, limit: MAX_KEY });
         }
+        // An earlier effect stays unless the new one changes the same key. Additions to counters have no key.
         let stays = |other: &TaskEffect| effect.key().is_none() || other.key() != effect.key();
         if gathered.iter().filter(|other| stays(other)).count() == MAX_EFFECTS {
             return Err(EffectError::TooMany { limit: MAX_EFFECTS });

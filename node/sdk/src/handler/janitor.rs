@@ -130,6 +130,7 @@ fn read_running_commands(mut pipe: impl Read) -> (BTreeSet<i32>, BTreeSet<Proces
         match i32::from_ne_bytes(message) {
             0 if pipe.read_exact(&mut number).is_ok() => {
                 let mark = ProcessMark::new(u64::from_ne_bytes(number));
+                // A mark is sent twice: the first message adds it, and the second removes it.
                 if !marks.remove(&mark) {
                     marks.insert(mark);
                 }
@@ -146,7 +147,7 @@ struct Batched<P>(P);
 
 impl<P: Read + AsFd> Read for Batched<P> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        // Linux ends this pause as soon as the pipe closes. Other systems may not.
+        // A poll for no events is a pause. Linux ends it as soon as the pipe closes, but other systems may not.
         if !platform::is_portable() {
             let _ = poll(&mut [PollFd::new(self.0.as_fd(), PollFlags::empty())], GATHER_MS);
         }

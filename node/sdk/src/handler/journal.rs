@@ -12,7 +12,8 @@
 //! # Invariants
 //!
 //! * The first halt is the end of the attempt, whatever the handler returns. No step begins after it.
-//!   Only a halt for code that has run without a stored outcome replaces it, so that this code does not repeat.
+//!   There is one exception: if the code of a step has run and its outcome cannot be stored, that halt replaces the
+//!   first. Otherwise the next attempt would run this code again.
 //! * The future of the handler is dropped before the halt is reported (W4).
 //! * Only the handler's own future runs steps. So each halt is seen at the end of the same poll.
 
@@ -42,8 +43,9 @@ pub(crate) struct StepJournal {
     outcome_halt: OnceLock<TaskError>,
     /// The first step that was dropped between the beginning of its code and its end.
     pub(crate) cut_off: OnceLock<String>,
-    /// The error for a handler that has dropped a step because another step returned first, although the order of that
-    /// other step is not stored. The error is ignored if the handler fails.
+    /// The error for a race that a later attempt could decide differently: the handler has dropped a step because
+    /// another step returned first, but the cluster has not stored the order in which that step ended. The error is
+    /// ignored if the handler fails.
     pub(crate) lost_race: OnceLock<TaskError>,
     /// Set when the stored steps have been read.
     pub(crate) loaded: OnceCell<()>,
@@ -51,7 +53,8 @@ pub(crate) struct StepJournal {
     facts: Mutex<JournalFacts>,
     /// The steps at the last read, once the attempt has read any.
     known: Mutex<Option<KnownSteps>>,
-    /// Set when the attempt has warned of a value that is read in another order.
+    /// Set when the attempt has warned that a step's value has another order after it is read back, so that it warns
+    /// only once.
     pub(crate) order_warning: OnceLock<()>,
     /// The head of a linked list of step contexts. The list only grows, so the code of a step can borrow its context
     /// for as long as the attempt's context lives.
@@ -74,8 +77,9 @@ struct JournalFacts {
     is_draining: bool,
     /// The number of steps that have returned an error, a timeout or a failed child.
     setbacks: usize,
-    /// The number of setbacks after which the cluster knows that the handler has continued.
+    /// The number of setbacks that are *announced*: the cluster knows that the handler has caught them and continued.
     announced: usize,
+    /// The steps that have returned a failure to the handler, in that order.
     failures: Vec<FailedStep>,
     /// The steps whose setbacks the handler has not followed with another step.
     last_setbacks: Vec<String>,
@@ -85,7 +89,8 @@ struct JournalFacts {
     unreceived: Vec<String>,
     /// The stored waits whose signals an earlier attempt may have received, with the times of their ends.
     received: BTreeMap<String, ClusterTime>,
-    /// The greatest number of a wait for a signal that has returned to the handler.
+    /// The greatest `end_order` (position in the order in which steps ended) of the waits for signals that have
+    /// returned to the handler.
     last_wait: u32,
     withdrawals: Option<Withdrawals>,
     /// The number of batches of withdrawals that have ended.
@@ -189,7 +194,7 @@ impl StepJournal {
         facts.used.insert(name.to_owned())
     }
 
-    /// Reads the steps that the worker lacks, and wakes the parked steps that are ready.
+    /// Reads the steps that the worker lacks, and wakes the waiting (parked) steps whose records are ready.
     pub(crate) async fn read(&self, client: &Client, task: TaskId) -> Result<(), Error> {
         let cursor = self.known.lock().get_or_insert_with(|| client.step_cache().take(task)).cursor();
         let batches = self.facts.lock().withdrawn_batches;
@@ -235,7 +240,10 @@ impl StepJournal {
     ) -> Option<Withdrawals> {
         let JournalFacts { cancelled, stored, unreceived, received, used, withdrawals, .. } = &mut *self.facts.lock();
         if withdrawals.is_none() {
-            // New code may drop a wait whose signal earlier code has used for steps that the attempt leaves out.
+            // After a deployment, the new code may drop a wait whose signal the old code has received and acted on. The
+            // sign of that is a stored step that began after the wait ended, and that this attempt has not reached.
+            // Such a wait is not withdrawn, or its signal would be used twice. With a checkpoint, unreached steps are
+            // normal, and prove nothing.
             let is_built_on = |end: &ClusterTime| stored.values().any(|it| it.attempt > 0 && it.began >= Some(*end));
             cancelled.retain(|name| has_checkpoint || !received.get(name).is_some_and(is_built_on));
             let unreached = unreceived.drain(..).filter(|name| !used.contains(name)).map(|name| (name, false));
@@ -252,13 +260,14 @@ impl StepJournal {
             return;
         }
         facts.withdrawn_batches += 1;
+        // A wait that was withdrawn has no beginning any more.
         for record in records.into_iter().filter(|record| record.began.is_none()) {
             self.open().forget_end(&record.name);
             facts.stored.entry(record.name.clone()).and_modify(|stored| *stored = record);
         }
     }
 
-    /// Returns the greatest number of a wait for a signal that has returned to the handler.
+    /// Returns the greatest `end_order` of the waits for signals that have returned to the handler.
     pub(crate) fn last_wait(&self) -> u32 {
         self.facts.lock().last_wait
     }
@@ -288,6 +297,7 @@ impl StepJournal {
 
     /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet.
     pub(crate) fn is_behind(&self) -> bool {
+        // A withdrawn wait has lost its beginning, but its `attempt` shows that an attempt has changed it.
         let is_withdrawn = |step: &StepRecord| step.kind == StepKind::Signal && step.attempt > 0;
         self.facts.lock().stored.values().any(|step| step.began.is_some() || is_withdrawn(step))
     }
@@ -311,7 +321,8 @@ impl StepJournal {
         let mut facts = self.facts.lock();
         facts.has_stored = true;
         facts.is_draining = record.is_draining;
-        // A suspension at a wait would say that the handler has not seen its signal.
+        // A suspension may name `last_ended` as its step. If it named a wait for a signal, the cluster would conclude
+        // that the handler has not seen that signal.
         if record.outcome.is_some() && record.kind != StepKind::Signal {
             facts.last_ended = Some(record.name.clone());
         }

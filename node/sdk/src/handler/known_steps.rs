@@ -78,6 +78,8 @@ impl KnownSteps {
 
     /// Applies the result of a read that was made with the cursor of these steps.
     pub(crate) fn apply(&mut self, Update { steps, is_partial, cursor }: Update) {
+        // A cursor covers only steps that have ended, and so have an `end_order`. A partial read returns all other
+        // steps again, and a complete read replaces everything.
         self.by_name.retain(|_, step| is_partial && step.end_order > 0);
         self.by_name.extend(steps.into_iter().map(|step| (step.name.clone(), step)));
         self.cursor = cursor;

@@ -76,6 +76,8 @@ impl LostAttempt {
     /// none, or if it was suspended.
     fn before(current: u32, history: &[HistoryLine], has_steps: bool) -> Option<Self> {
         let earlier = || history.iter().rev().filter(|line| (1..current).contains(&line.attempt));
+        // An open grant is an attempt that was assigned and has no other line, so it was suspended. `end_in` then
+        // returns `None` below.
         let Some(last) = earlier().find(|line| end_in(line).is_some() || line.is_open_grant(history)) else {
             let is_complete = history.first().is_some_and(|line| line.attempt <= 1);
             return (!is_complete).then(|| Self::unknown(current - 1, has_steps));
@@ -86,7 +88,8 @@ impl LostAttempt {
             _ => None,
         });
         let before = earlier().filter(|line| line.attempt < number);
-        // A task may pause before it has stored a step.
+        // Counts the earlier attempts that have not failed or been lost. A task may pause before it has stored a step,
+        // so an open grant also indicates suspensions.
         let skipped = if has_steps || earlier().any(|line| line.is_open_grant(history)) {
             (number - 1).saturating_sub(before.filter_map(end_in).count() as u32)
         } else {

@@ -8,12 +8,14 @@ use serde_json::{Error, Value};
 /// parameter.
 pub(super) fn is_newer<T: DeserializeOwned>(input: &Value, error: &Error) -> bool {
     let error = error.to_string();
+    // A task with one parameter has that value as its input, and a task with several has an array. So an array whose
+    // first element fits `T` comes from code that has added a parameter.
     let has_second_parameter = |list: &Vec<Value>| list.len() > 1 && T::deserialize(&list[0]).is_ok();
     ADDITIONS.iter().any(|words| error.starts_with(words)) || input.as_array().is_some_and(has_second_parameter)
 }
 
-/// The beginnings of serde's errors, which have no codes. In valid JSON, only the further elements of a tuple can
-/// trail.
+/// The beginnings of serde's messages for such additions. Its errors have no codes. For valid JSON, "trailing
+/// characters" can only mean that a tuple has more elements than expected.
 const ADDITIONS: [&str; 3] = ["unknown variant", "unknown field", "trailing characters"];
 
 #[cfg(test)]

@@ -2,8 +2,8 @@
 //!
 //! Suppose that a handler races a signal against a timer, and the timer wins. Later the signal arrives, too, and the
 //! task runs again. Now both steps have a stored outcome, but the timer must win again, or the handler would take
-//! another branch. So the cluster numbers the steps in the order in which they end, and each attempt returns them in
-//! that order.
+//! another branch. So the cluster numbers the steps in the order in which they end (the *number* of a step is its
+//! `end_order`), and each attempt returns them in that order.
 //!
 //! A step is **open** from its beginning until it returns to the handler. A step that has its outcome waits for its
 //! **turn** to return. The handler is **at rest** when it has reacted to the last outcome and only waits. Then the
@@ -84,7 +84,8 @@ struct OpenStep {
     /// The time at which an earlier attempt began the step. It is `NEVER` if no attempt did, and zero if the time is
     /// unknown.
     began: ClusterTime,
-    /// The names for which it will wait, until the cluster has its wait.
+    /// The names of the events, such as signals, for which the step will wait. The list is emptied when the cluster has
+    /// recorded the wait.
     unsent_sources: Vec<String>,
     waker: Waker,
     /// The record that has ended its wait.
@@ -227,7 +228,8 @@ impl OpenSteps {
         ticket <= self.overtaken && (self.is_reacting || self.steps.get(&ticket).is_some_and(|it| !it.is_polled()))
     }
 
-    /// Returns true if each attempt gets the last outcome at the same point.
+    /// Returns true if the cluster has stored the order of the step that returned last, so that every attempt gets its
+    /// outcome at the same point.
     pub(crate) fn is_order_stored(&self) -> bool {
         self.is_order_stored
     }
@@ -276,7 +278,7 @@ impl OpenSteps {
         waiting.map(|step| step.name.clone()).collect()
     }
 
-    /// Returns the numbers of the steps that hold a clone of this waker, and of those that hold another one.
+    /// Counts the open steps that hold a clone of this waker, and the open steps that hold another waker.
     pub(crate) fn holders_of(&self, waker: &Waker) -> (usize, usize) {
         let holders = self.steps.values().filter(|step| step.waker.data() == waker.data()).count();
         (holders, self.steps.len() - holders)
@@ -298,7 +300,8 @@ impl OpenSteps {
     pub(crate) fn note_read<'a>(&mut self, records: impl Iterator<Item = &'a StepRecord>) {
         let ready: BTreeMap<&str, &StepRecord> =
             records.filter(|record| is_ready(record)).map(|record| (record.name.as_str(), record)).collect();
-        // A replay lacks the numbers of the steps that it has not inherited.
+        // A read returns all steps, so every end up to the greatest number counts as known. The numbers may have gaps,
+        // because a replay lacks the steps that it has not inherited.
         self.ends.complete = ready.values().map(|record| record.end_order).fold(self.ends.complete, u32::max);
         ready.values().for_each(|record| self.note_end(record));
         for step in self.steps.values_mut().filter(|step| step.phase == StepPhase::Parked) {
@@ -344,6 +347,7 @@ impl OpenSteps {
         }
         let may_have_ended = |step: &OpenStep| self.rank(step).is_none();
         match self.steps[&ticket].phase {
+            // An end with a lower number is still unknown, and it may belong to another open step.
             StepPhase::Returning if rank > self.ends.complete && polled().any(|(_, it)| may_have_ended(it)) => {
                 NextStepEvent::Read
             }
@@ -361,6 +365,7 @@ impl OpenSteps {
         let (changes, mut has_woken) = (self.changes, false);
         let mut claimed = BTreeSet::<String>::new();
         for (ticket, step) in &mut self.steps {
+            // A step does not begin yet if an earlier step is about to wait for one of the same events.
             let is_queued = step.unsent_sources.iter().any(|source| claimed.contains(source));
             if next == NextStepEvent::Begin && step.is_polled() {
                 claimed.extend(step.unsent_sources.iter().cloned());
@@ -387,7 +392,8 @@ impl OpenSteps {
         !self.ends.has_checkpoint && missing.is_some_and(|order| *order < end.order) && Some(step.began) >= end.time
     }
 
-    /// Returns the position of a step among those that return, if it is known.
+    /// Returns the position of a step among those that return, if it is known. It is the step's stored number. It is
+    /// zero, which goes first, for a start and for a step that has an outcome without a stored number.
     fn rank(&self, step: &OpenStep) -> Option<u32> {
         let stored = self.ends.by_name.get(&step.name).map(|end| end.order).filter(|_| !step.is_start);
         stored.or((step.is_start || step.phase == StepPhase::Returning).then_some(0))

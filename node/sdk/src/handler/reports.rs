@@ -111,6 +111,7 @@ impl Reports {
 
     pub(crate) async fn store_checkpoint(&self, cx: &TaskCx, state: Bytes) -> Result<(), Error> {
         self.0.has_checkpoint.store(true, Ordering::SeqCst);
+        // An old cluster stores the checkpoint in an ordinary key.
         if report_keys::are_used(cx.client()).await? {
             return report_keys::store_checkpoint(cx, state).await;
         }
@@ -175,6 +176,7 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
     let mut key = report_keys::ProgressKey::new(attempt);
     loop {
         let progress = changes.borrow_and_update().clone();
+        // An old cluster stores the progress in an ordinary key. `store` returns false for a newer one.
         if !key.store(&client, &progress).await {
             let progress = state::Progress::new(progress.fraction, &progress.text);
             let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;

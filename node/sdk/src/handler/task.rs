@@ -197,7 +197,8 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
                     Err(error)
                 }
             };
-            // This comes before a pause, because the attempt after a pause has no previous one.
+            // `recover` runs before an unreadable input pauses the task. After the pause, the next attempt would not
+            // learn of the lost attempt, and could not clean up.
             if let Some(previous) = cx.previous().await {
                 self.0.recover(cx, &previous).await?;
             }
@@ -216,9 +217,11 @@ impl<H: TaskHandler> RawHandler for Typed<H> {
     }
 }
 
-/// Returns true if an input that cannot be decoded pauses its task instead of failing it.
+/// Returns true if an input that cannot be decoded pauses its task instead of failing it. `is_newer` is true if the
+/// input seems to come from newer code.
 async fn waits_for_other_code(cx: &TaskCx, is_newer: bool) -> bool {
-    // A bad deployment must neither undo the steps of the task or its parent, nor skip the undo of a step.
+    // In a workflow, a failure would undo the steps of the task or its parent, or would skip the undo of a step. A bad
+    // deployment must not cause that.
     let is_in_workflow = cx.has_steps() || cx.is_child() || cx.undoes_step();
     is_in_workflow || (is_newer && cx.may_repeat && knows_pauses(cx.client()).boxed().await)
 }

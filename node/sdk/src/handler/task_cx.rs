@@ -61,7 +61,7 @@ pub struct TaskCx {
     pub(crate) may_repeat: bool,
     /// True if the handler may decline the attempt in favour of another worker, even though it could run the attempt.
     pub(crate) may_pass_on: bool,
-    /// The uploads that the task holds.
+    /// The hashes of the uploads that are sent with the task's command.
     pub(crate) uploads: Vec<protocol::state::UploadHash>,
     restarts: u32,
     lease: Option<SharedLease>,
@@ -82,8 +82,8 @@ struct Shared {
     /// The idempotency key. A [`default_key`] is computed only at its first use, because few handlers read it.
     once_key: OnceLock<String>,
     effects: Effects,
-    /// The prefix of the idempotency keys of the steps, if the task is a replay, has restarted, or has the idempotency
-    /// key of undone work.
+    /// The prefix of the idempotency keys of the steps, if it differs from the task's own key. That is so if the task
+    /// is a replay, has restarted, or reuses the key of an earlier task whose steps were undone.
     resumed_key: Option<String>,
     journal: OnceLock<Box<StepJournal>>,
     pauses_on_errors: AtomicBool,
@@ -100,7 +100,7 @@ pub struct StopSignal(Arc<EndingState>);
 #[derive(Debug)]
 struct EndingState {
     cancel: CancellationToken,
-    /// True if the handler then has [`LAST_WORDS`] to end, instead of only [`GRACE`].
+    /// True if the stop allows the longer grace period, [`LAST_WORDS`], instead of only [`GRACE`].
     has_time: AtomicBool,
     /// True if the handler has asked for the longer time.
     needs_time: AtomicBool,
@@ -113,7 +113,8 @@ impl From<CancellationToken> for StopSignal {
 }
 
 impl StopSignal {
-    /// Cancels the attempt. The handler gets more time if no other attempt waits for its end.
+    /// Cancels the attempt. `has_time` allows the longer grace period. The caller passes true if no other attempt waits
+    /// for the end of this one.
     pub fn begin(&self, has_time: bool) {
         self.0.has_time.store(has_time, Ordering::SeqCst);
         self.0.cancel.cancel();
@@ -358,14 +359,16 @@ impl TaskCx {
     /// # Ok(()) }
     /// ```
     pub fn cancelled(&self) -> WaitForCancellationFuture<'_> {
-        // The executor waits for the same event beside each handler.
+        // Records that the handler itself watches for the stop. Other callers do not count, because the executor waits
+        // for the same event beside each handler.
         if self.is_in_handler() {
             self.shared.watches_cancellation.store(true, Ordering::Relaxed);
         }
         self.stop_requested()
     }
 
-    /// Like [`Self::cancelled`], for a wait that ends before the handler continues.
+    /// Like [`Self::cancelled`], but does not record that the handler watches for the stop. It is for the SDK's own
+    /// waits, which end before the handler continues.
     pub(crate) fn stop_requested(&self) -> WaitForCancellationFuture<'_> {
         self.ending.token().cancelled()
     }

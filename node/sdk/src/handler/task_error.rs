@@ -32,11 +32,14 @@ use protocol::state::{FailureCause, Suspension};
 #[derive(Clone, Debug, Eq)]
 pub struct TaskError {
     message: String,
+    /// The retry that the error asks for.
     next: RetryRequest,
     output: Bytes,
     /// The step that has stored or caused this error. Comparisons ignore it, as they ignore `fault`.
     step: Option<Box<str>>,
+    /// The internal classification, which decides whether steps are undone.
     fault: ErrorCause,
+    /// The cause that clients see in the field `failure` of the task.
     cause: Option<FailureCause>,
 }
 
@@ -163,8 +166,8 @@ impl TaskError {
         self.output
     }
 
-    /// Turns the error into the report that the attempt has not started, and should go to another worker. `could_run`
-    /// is true if this worker runs the task when it gets the task again.
+    /// Turns the error into a decline: the attempt has not started, and should go to another worker. `could_run` is
+    /// true if the decline is only a preference, so that this worker runs the task if it gets it again.
     pub(crate) fn declining(self, could_run: bool) -> Self {
         Self { next: RetryRequest::Elsewhere { could_run }, ..self }
     }

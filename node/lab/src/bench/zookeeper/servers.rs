@@ -1,4 +1,5 @@
-//! Three servers of either system, as the benchmark sees them.
+//! The three servers that the ZooKeeper benchmark measures: either Tenure nodes with their ZooKeeper gateway, or
+//! ZooKeeper itself, which is called the *reference*.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -45,7 +46,7 @@ impl Servers {
         while begin.elapsed() < TIMEOUT {
             let (mut leader, mut followers) = (None, Vec::new());
             for (index, address) in addresses.iter().enumerate() {
-                match tokio::time::timeout(LOOK_MAX, summary(*address)).await {
+                match tokio::time::timeout(SRVR_TIMEOUT, summary(*address)).await {
                     Ok(Ok(text)) if text.contains("Mode: leader") => leader = Some((index, address.to_string())),
                     Ok(Ok(text)) if text.contains("Mode: follower") => followers.push(address.to_string()),
                     _ => {}
@@ -86,4 +87,4 @@ async fn summary(address: SocketAddr) -> std::io::Result<String> {
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const LOOK_EVERY: Duration = Duration::from_millis(100);
-const LOOK_MAX: Duration = Duration::from_secs(2);
+const SRVR_TIMEOUT: Duration = Duration::from_secs(2);

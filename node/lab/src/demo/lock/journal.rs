@@ -14,6 +14,7 @@ impl JournalLine {
         Some(Self { attempt, what, fence: words.next()?.parse().ok()? })
     }
 
+    /// Returns the line as a sentence for the user.
     pub(super) fn words(&self) -> String {
         let Self { attempt, what, fence } = self;
         match what.as_str() {
@@ -33,7 +34,8 @@ case $TENURE_ATTEMPT in *'#1') while [ ! -e "$GATE" ]; do sleep 0.05; done;; esa
 echo "$TENURE_ATTEMPT ends $TENURE_FENCE" >> "$JOURNAL"
 "#;
 
-/// The script that runs under the lock. It finds the fencing token of the lock in `TENURE_FENCE`.
+/// The script that runs under the lock. It finds the fencing token of the lock in `TENURE_FENCE`. The demo replaces the
+/// word `EFFECT` with the command that causes the side effect.
 pub(super) const UNDER_LOCK: &str = r#"
 echo "$TENURE_ATTEMPT locks $TENURE_FENCE" >> "$JOURNAL"
 EFFECT

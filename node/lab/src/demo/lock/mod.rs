@@ -71,7 +71,8 @@ struct Story {
     locks: Vec<u64>,
 }
 
-/// Runs all stories and prints their outcomes. Returns true if these are as expected.
+/// Runs all stories and prints their outcomes. Returns true if these are as expected. `is_shown` enables the lines that
+/// narrate each story, and `ready` is the time that the cluster took to start.
 pub(super) async fn play(
     processes: &mut Processes,
     output: &Output,
@@ -84,6 +85,7 @@ pub(super) async fn play(
     for way in &WAYS {
         stories.push(stage.delayed(way).await?);
     }
+    // For comparison, the last way runs once more, with a worker that is frozen only after its report.
     let reported = stage.reported(&WAYS[3]).await?;
     let effects: Vec<usize> = stories.iter().map(|story| story.effects).collect();
     let pass = effects == EXPECTED && (reported.effects, reported.attempts.len()) == (1, 1);

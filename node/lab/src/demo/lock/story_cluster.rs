@@ -1,5 +1,9 @@
 //! The cluster of the demo `lock-is-not-enough`. It runs each *story*, one task whose worker is frozen at a chosen
 //! moment, and prints what happens.
+//!
+//! A `Way` is one way to guard the side effect of the task. Each attempt runs a shell script that appends its progress
+//! to a *journal* file, which the demo follows. The first attempt cannot end until the *gate* file exists, so the demo
+//! has time to freeze its worker before the result is reported.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -50,7 +54,7 @@ impl<'a> StoryCluster<'a> {
         std::fs::write(self.file("gate", way), "")
             .map_err(|error| failed(format!("cannot create the gate file: {error}")))?;
         self.until(&task, 1, ENDS, way).await?;
-        tokio::time::sleep(SETTLE).await;
+        tokio::time::sleep(SCRIPT_EXIT_TIME).await;
         self.wake(first).await?;
         let words = if self.is_refused(&task).await? {
             format!("{} wakes up: its late result of {task}#1 is refused", self.processes.label(first))
@@ -211,7 +215,7 @@ impl<'a> StoryCluster<'a> {
     /// lease has expired. It then sends no result.
     async fn is_refused(&self, task: &str) -> Result<bool, Diagnostic> {
         let begin = Instant::now();
-        while begin.elapsed() < LATE {
+        while begin.elapsed() < LATE_RESULT_TIMEOUT {
             let history = job::history(&self.cluster, task).await?;
             if history.iter().any(|line| line.event == TaskEventKind::LateResultRefused) {
                 return Ok(true);
@@ -263,9 +267,9 @@ impl<'a> StoryCluster<'a> {
 }
 
 /// Time between the last line of a script and its end.
-const SETTLE: Duration = Duration::from_millis(100);
+const SCRIPT_EXIT_TIME: Duration = Duration::from_millis(100);
 
 /// Time limit for a late result. A worker sends it as soon as it wakes up.
-const LATE: Duration = Duration::from_secs(1);
+const LATE_RESULT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const LOOK_EVERY: Duration = Duration::from_millis(20);

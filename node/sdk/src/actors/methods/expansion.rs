@@ -1,4 +1,7 @@
 //! The items that the code of `#[tenure::actor]` names. Applications do not use them, and they may change.
+//!
+//! An *answer* is the result of a task or the reply of another actor, which is delivered to the asking actor as a later
+//! message.
 
 use std::fmt::Display;
 use std::marker::PhantomData;
@@ -23,8 +26,9 @@ pub type Reply = Box<RawValue>;
 
 /// The result of a method.
 ///
-/// Coherence does not let `anyhow::Error` be a [`MethodFailure`], because it might become a rejection. So the macro
-/// selects the implementation with [`Returned::IS_ANYHOW`].
+/// Every serializable error is a [`MethodFailure`], as a rejection. Rust's coherence rules forbid a separate
+/// implementation for `anyhow::Error`, because a later version of it might be serializable, too. So this trait has two
+/// implementations, and the macro selects the implementation with [`Returned::IS_ANYHOW`].
 pub trait MethodResult<const IS_ANYHOW: bool> {
     /// The reply.
     type Value: DeserializeOwned;
@@ -161,7 +165,7 @@ pub fn call<A: DurableActor, T: DeserializeOwned, E>(
     MethodCall::new(to.prepare(&message))
 }
 
-/// Has an answer delivered with this message.
+/// Makes the cluster send this message to the asking actor when the answer to `pending` is available.
 pub fn await_with<A, X>(pending: Pending<'_, A, X>, message: Invocation<impl Serialize>) {
     pending.await_with(&message);
 }

@@ -38,7 +38,7 @@ impl Invocation {
         serde_json::from_str(json).map_err(|error| self.unreadable(&format!("has other arguments: {error}")))
     }
 
-    /// Refuses the message of a client.
+    /// Returns an error if the message comes from a client. Only actors and timers may call an internal method.
     pub fn require_internal<A: DurableActor>(&self, turn: &Turn<A>) -> Result<(), ActorError> {
         if turn.is_internal() {
             return Ok(());
@@ -46,7 +46,8 @@ impl Invocation {
         Err(self.unreadable("is internal: only actors and timers reach it"))
     }
 
-    /// Returns the answer that the message brings.
+    /// Returns the answer that arrived with the message: the result of a task or the reply of another actor, for which
+    /// an earlier turn has asked.
     pub fn answer<A: DurableActor, T: DeserializeOwned, E: From<Error>>(
         &self,
         turn: &Turn<A>,
@@ -55,7 +56,7 @@ impl Invocation {
         Ok(answer.map_err(E::from))
     }
 
-    /// Returns the error of an actor that has only these public methods.
+    /// Returns the error for a method that does not exist. It lists the actor's `public` methods.
     pub fn unknown(&self, public: &[&str]) -> ActorError {
         self.unreadable(&format!("does not exist; the methods are: {}", public.join(", ")))
     }

@@ -23,7 +23,8 @@ pub trait ActorMethods: DurableActor {
     type Handle: From<Address<Self>>;
     /// The public and internal methods, for a turn of the actor `A`.
     type Sender<'t, A>: From<Outgoing<'t, A>>;
-    /// The methods that can receive an answer of the type `X`.
+    /// The methods that can receive an answer of the type `X`, which is the result of a task or the reply of another
+    /// actor.
     type Answers<'t, X>: From<Pending<'t, Self, X>>;
 }
 

@@ -40,7 +40,9 @@ impl ActorCx {
         Self { fence, ..self }
     }
 
-    /// Lets the calls through this context's client count as calls of the instance, also if a child makes them.
+    /// Shares the instance's call depth, the number of nested calls that led to its current message, with this
+    /// context's client. Calls through that client then count as calls of the instance, also if a child actor makes
+    /// them.
     pub(super) fn with_depth(mut self, depth: Arc<AtomicU8>) -> Self {
         self.client.actor_depth = Some(depth);
         self

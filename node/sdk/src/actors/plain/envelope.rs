@@ -16,7 +16,8 @@ pub(in crate::actors) type EncodedReplyPort = RpcReplyPort<Vec<u8>>;
 /// The variant, the arguments and the metadata. A version other than zero follows them.
 type MessageEnvelope = (String, Vec<u8>, Option<Vec<u8>>);
 
-/// Returns the encoded form of a message, which may have `limit` bytes, and its port if it is a call.
+/// Encodes a message in at most `limit` bytes. Also returns its reply port if it is a call. `version` is the
+/// application's version of the actor type.
 pub(in crate::actors) fn seal<M: Message>(
     message: M,
     version: u32,
@@ -86,6 +87,7 @@ pub(in crate::actors) fn check_serializable<M: Message>() -> Result<(), Error> {
         .ok_or_else(|| Error::Invalid(format!("`{found}` cannot be sent to another node; {remedy}")))
 }
 
+/// Returns the failure for a message whose version, `sender`, differs from the version of the actor.
 pub(in crate::actors) fn other_version(sender: u32, actor: u32) -> ActorFailure {
     ActorFailure::UnreadableMessage(format!("the message has version {sender}, but the actor has version {actor}"))
 }
@@ -98,8 +100,9 @@ pub(in crate::actors) fn unreadable_reply<R>() -> Error {
     Error::UnreadableReply(format!("it is not a `{}`", std::any::type_name::<R>()))
 }
 
-/// Returns a call that `M` cannot decode, because it names no variant. Returns `None` if `M` has its own decoder that
-/// accepts even this call.
+/// Returns a call that `M` cannot decode, because it names no variant. The actor drops such a call and its `port`
+/// without running a handler, so the call can mark a position in the mailbox. Returns `None` if `M` has its own decoder
+/// that accepts even this call.
 pub(super) fn undecodable<M: Message>(port: EncodedReplyPort) -> Option<SerializedMessage> {
     let call = |reply| SerializedMessage::Call { variant: String::new(), args: Vec::new(), metadata: None, reply };
     decode::<M>(call(tokio::sync::oneshot::channel().0.into())).is_none().then(|| call(port))

@@ -26,6 +26,7 @@ pub(in crate::actors) type Make<A> = Arc<dyn Fn(ActorCx) -> (A, <A as Actor>::Ar
 /// The actor. It keeps the session alive, so the next instance starts only after this one is dropped.
 pub(in crate::actors) struct GuardedActor<A> {
     actor: A,
+    /// The session with which this node hosts the actor type.
     member: HostSession,
     cx: ActorCx,
     life: Arc<ActorLifecycle>,
@@ -53,6 +54,7 @@ impl<A> GuardedActor<A> {
         myself: ActorCell,
         callback: impl Future<Output = GuardedOutcome<T>>,
     ) -> GuardedOutcome<T> {
+        // The actor's children are killed if the callback fails or is dropped. Success disarms the guard.
         let mut children = KillOnDrop(Some(myself));
         self.run_guarded(false, callback).await.inspect(|_| children.0 = None)
     }
@@ -69,7 +71,9 @@ impl<A> GuardedActor<A> {
         let has_begun = AtomicBool::new(is_post_stop);
         let is_exempt = || has_begun.load(Ordering::Relaxed) && self.member.signals.no_quorum.is_cancelled();
         let HostSession { kind, session, .. } = &self.member;
+        // The lock is held during the callback, so a reader of the failure waits until the callback has ended.
         let mut failure = self.life.failure.lock().await;
+        // The check returns the time for which the session remains valid. An exempt callback gets one second at a time.
         let check = || {
             let validity = session.check_validity(false).inspect(|_| has_begun.store(true, Ordering::Relaxed));
             validity.or_else(|lost| if is_exempt() { Ok(Duration::from_secs(1)) } else { Err(lost) })

@@ -1,4 +1,5 @@
-//! The facts about one instance of an actor that its callbacks and its node share.
+//! The state of one instance of a sharded actor or a singleton, which its ractor callbacks and its host share: its
+//! start, its failure, and the message that the host has last handed over to it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -27,7 +28,8 @@ pub(in crate::actors) struct ActorLifecycle {
     pub(super) failure: tokio::sync::Mutex<Option<String>>,
     /// True if `post_stop` has succeeded.
     pub(super) has_stopped_in_order: AtomicBool,
-    /// The [depth](protocol::sharding::Callers::depth) of its last message.
+    /// The [depth](protocol::sharding::Callers::depth) of its last message: how deeply the calls in that message's
+    /// batch are nested. A call from outside an actor has depth zero.
     pub(super) depth: Arc<AtomicU8>,
     intake: Mutex<Intake>,
 }
@@ -69,7 +71,9 @@ impl ActorLifecycle {
         self.has_stopped_in_order.load(Ordering::Acquire)
     }
 
-    /// Gives the instance a message by calling `send`. No handler begins meanwhile.
+    /// Gives the instance a message by calling `send`. No handler begins meanwhile. `mark` puts a marker into the
+    /// mailbox before and after the message, from which the result finds out whether the instance has taken the
+    /// message.
     pub(in crate::actors) fn hand_over(
         &self,
         actor: &ActorCell,

@@ -1,10 +1,10 @@
 //! Passes one message to a ractor actor, and finds out whether the actor has taken it. A message that the actor has not
 //! seen can safely go to the next instance.
 //!
-//! ractor drops the mailbox of an actor that ends, and does not tell which messages were in it. Nor can the actor's
-//! guard tell our message from one that the actor has sent itself. So we put a *marker* into the mailbox before the
-//! message, and another one after it. A marker is a call that cannot be decoded. ractor drops it when its turn comes,
-//! which closes its reply channel.
+//! ractor drops the mailbox of an actor that ends, and does not tell which messages were in it. Nor can our wrapper
+//! around the actor's callbacks (`GuardedActor`) tell our message from one that the actor has sent itself. So we put a
+//! *marker* into the mailbox before the message, and another one after it. A marker is a call that cannot be decoded.
+//! ractor drops it when its turn comes, which closes its reply channel.
 //!
 //! * If no handler has begun since the first marker was dropped, the actor has not seen the message.
 //! * If the second marker was dropped while the actor was running, the handler has returned.
@@ -43,17 +43,18 @@ pub(in crate::actors) struct MessageInFlight(Mutex<DeliveryProgress>);
 #[derive(Default)]
 struct DeliveryProgress {
     /// The marker in front of the message.
-    before: MessagePosition,
+    before: MarkerState,
     /// The marker behind the message.
-    after: MessagePosition,
+    after: MarkerState,
     is_taken: bool,
     outcome: Option<MessageOutcome>,
+    /// The waker of the task that waits for the outcome.
     observer: Option<Waker>,
 }
 
 /// The state of one marker.
 #[derive(Default)]
-enum MessagePosition {
+enum MarkerState {
     #[default]
     Unsent,
     Queued(Marker),
@@ -74,18 +75,19 @@ impl MessageInFlight {
         let is_sent = !matches!(before, Err(Unmarked::Closed)) && send();
         match before {
             Ok(before) if is_sent => {
-                let after = mark(actor).map_or(MessagePosition::Unsent, MessagePosition::Queued);
+                let after = mark(actor).map_or(MarkerState::Unsent, MarkerState::Queued);
                 Self(Mutex::new(DeliveryProgress {
-                    before: MessagePosition::Queued(before),
+                    before: MarkerState::Queued(before),
                     after,
                     ..DeliveryProgress::default()
                 }))
             }
+            // Without markers, a message that the mailbox has accepted counts as handled.
             _ => Self::finished(if is_sent { MessageOutcome::Handled } else { MessageOutcome::NotTaken }),
         }
     }
 
-    /// Returns a hand-over whose outcome is known without the actor.
+    /// Returns a message whose outcome is known without the actor.
     pub(in crate::actors) fn finished(outcome: MessageOutcome) -> Self {
         let is_taken = outcome != MessageOutcome::NotTaken;
         Self(Mutex::new(DeliveryProgress { is_taken, outcome: Some(outcome), ..DeliveryProgress::default() }))
@@ -103,13 +105,13 @@ impl MessageInFlight {
     /// Is ready when the outcome is known. Only one task may wait for that.
     pub(in crate::actors) fn poll_outcome(&self, cx: &mut Context<'_>, actor: &ActorCell) -> Poll<()> {
         let progress = &mut *self.0.lock();
-        if let MessagePosition::Queued(marker) = &mut progress.after
+        if let MarkerState::Queued(marker) = &mut progress.after
             && marker.poll_unpin(cx).is_ready()
         {
-            progress.after = MessagePosition::Dropped;
+            progress.after = MarkerState::Dropped;
         }
         // A kill drops the markers with the mailbox, after the status has changed.
-        if matches!(progress.after, MessagePosition::Dropped)
+        if matches!(progress.after, MarkerState::Dropped)
             && progress.is_taken
             && actor.get_status() < ActorStatus::Stopping
         {
@@ -141,7 +143,7 @@ impl MessageInFlight {
     }
 }
 
-impl MessagePosition {
+impl MarkerState {
     fn is_dropped(&mut self) -> bool {
         if let Self::Queued(marker) = self
             && marker.try_recv() == Err(TryRecvError::Closed)

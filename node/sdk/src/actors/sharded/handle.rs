@@ -1,4 +1,7 @@
 //! The handle through which an application reaches the sharded actors of one kind.
+//!
+//! The *depth* of a call is the number of handlers that wait for it in a chain of nested calls. It is zero for a call
+//! from outside an actor.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -176,7 +179,9 @@ impl ShardedKind {
         self.wait_for_capacity(&key, depth, timeout).await?;
         let left = timeout.saturating_sub(began.elapsed());
         self.outgoing.submit(&key, body, Some((OutcomeReceiver::Waiting(caller), depth)), left)?;
-        // The sender reports a call that it has not sent, but only at its next review.
+        // The sender (the state machine `ShardSender`) reports the expiry of an unsent call only at its next periodic
+        // check. Waiting a little longer lets the caller learn that the call was not sent, instead of an unknown
+        // outcome.
         let outcome = tokio::time::timeout(left.saturating_add(LATE_FAILURE), outcome).await;
         let outcome = outcome.ok().and_then(Result::ok).unwrap_or(Err(DeliveryFailure::Unknown));
         outcome.map_err(|why| self.outgoing.error(&key, why, began.elapsed()))

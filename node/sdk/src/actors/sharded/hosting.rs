@@ -4,10 +4,14 @@
 //! changes of the granted shards, events of the actors and timers. It then carries out the host's orders: it starts and
 //! stops actors, passes messages to them, and sends responses.
 //!
+//! A session's *holding* is the list of the shards that are granted to it. Before a shutdown, the host *quiesces*: it
+//! refuses new work, so that the running handlers can finish.
+//!
 //! # Invariants
 //!
 //! * The host is told that an instance has stopped only after its task has ended, and after the outcome of its message.
-//! * When this work is dropped, all its actors are killed, and the messages that they have not taken are returned.
+//! * When this work is dropped, all its actors are killed, and the messages that they have not taken go back to their
+//!   senders.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -81,6 +85,8 @@ impl ShardHostDriver {
         let no_quorum = self.member.signals.no_quorum.clone();
         let mut holding = self.next_holding(Revision(0));
         let (mut timer, mut deadline) = (Box::pin(tokio::time::sleep(Duration::ZERO)), None);
+        // The host is closed when the node shuts down without a quorum. The loop then continues only until the actors
+        // have stopped.
         let mut is_closed = false;
         while !is_closed || self.host.actors() > 0 {
             tokio::select! {
@@ -113,8 +119,9 @@ impl ShardHostDriver {
             }
             self.carry_out();
             if let Some(receiver) = quiescing.take_request_if(|| self.host.has_quiesced()) {
-                // The shutdown must also wait for running callbacks. The host does not know the handlers of timers, and
-                // a slow handler may outlast the time for which the host refuses new work.
+                // The shutdown continues when `receiver` is dropped. It must also wait for running callbacks. The host
+                // does not know the handlers of timers, and a slow handler may outlast the time for which the host
+                // refuses new work.
                 let callbacks = Vec::from_iter(self.instances.values().filter_map(ShardedInstance::present_callback));
                 self.pending
                     .push(futures_util::future::join_all(callbacks).map(|_| drop(receiver)).map(|()| None).boxed());
@@ -128,7 +135,8 @@ impl ShardHostDriver {
         Ok(())
     }
 
-    /// Sends the last responses. An actor that has stopped may have given the port of a call to another task.
+    /// Sends the last responses. It waits briefly for replies, because an actor that has stopped may have given the
+    /// reply port of a call to another task.
     async fn finish(&mut self, mut deliveries: Deliveries) {
         // If an operator has ended the session, actors still run, and the shards have other holders.
         self.abort();
@@ -148,7 +156,7 @@ impl ShardHostDriver {
         let _ = tokio::time::timeout(LAST_REPLIES, last_responses).await;
     }
 
-    /// Kills all actors, and returns the messages that they have not taken.
+    /// Kills all actors, and sends the messages that they have not taken back to their senders.
     fn abort(&mut self) {
         if let Some(example) = self.instances.keys().next() {
             let (kind, count) = (&*self.member.kind.name, self.instances.len());
@@ -236,6 +244,8 @@ impl ShardHostDriver {
         }
     }
 
+    /// Starts an instance. `grant` is the fencing token of its shard, and `token` is the instance's own fencing token.
+    /// `depth` is the call depth of the messages that cause the start.
     fn start(&mut self, key: Arc<str>, (grant, token): (Fence, Fence), depth: u8) {
         let cx = ActorCx::new(&self.member, key.clone(), grant).with_token(token);
         let (instance, end) = match ShardedInstance::start(&*self.code, &self.member, cx, depth) {

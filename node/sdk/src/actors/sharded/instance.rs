@@ -1,4 +1,7 @@
 //! One instance of a sharded actor: its start, its messages and its end, without the types of the application.
+//!
+//! The *depth* of a message is the number of handlers that wait for it in a chain of nested calls. A *marker* is an
+//! entry in the actor's mailbox that tells when all earlier messages are handled (see `message_in_flight`).
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -100,7 +103,7 @@ impl ShardedInstance {
         let end = async move {
             task.await;
             life.close(false);
-            // The start is awaited even if it never completes.
+            // The host waits in `started` even for an instance whose start has failed, so that wait must end here.
             life.started.notify_one();
             match life.failure().await {
                 None if life.has_stopped_in_order() => InstanceEnd::Orderly,
@@ -169,7 +172,8 @@ impl ShardedInstance {
                     actor.stop(None);
                 }
                 Err(Unmarked::Closed) => {}
-                // A draining actor fails when it sends itself a message, so it is drained only if there is no other way.
+                // Without a marker, only ractor's `drain` stops the actor after its messages. That is the last resort,
+                // because a draining actor fails when it sends itself a message.
                 Err(Unmarked::Unsupported) => drop(actor.drain()),
             }
         }

@@ -4,6 +4,9 @@
 //! Callers step the sender themselves, under a lock, so a message reaches its link without a detour through a task.
 //! One task handles the responses, the timers and the changes of the placement. It runs on the runtime of the client's
 //! links, and ends only with them.
+//!
+//! A *cast* is a message without a reply. The *placement* says which node holds each shard. The *depth* of a call is
+//! the number of handlers that wait for it in a chain of nested calls.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
@@ -45,6 +48,7 @@ pub(super) struct OutgoingMessages {
 #[derive(Default)]
 struct State {
     sender: ShardSender,
+    /// The receivers of the calls in progress, by the id that the sender has given each message.
     callers: HashMap<u64, OutcomeReceiver>,
     /// True if the links have ended, so that no message can be sent any more.
     has_ended: bool,
@@ -52,6 +56,7 @@ struct State {
     refusal: Option<Error>,
     /// The number of buffered messages that this sender has added to the metric.
     shown_messages: usize,
+    /// The number of messages that have failed without an error for their senders.
     dropped: u64,
     /// The keys whose dropped messages were logged in the present interval of `drop_log`.
     logged_keys: HashSet<Box<str>>,
@@ -65,6 +70,7 @@ struct State {
 pub(super) enum OutcomeReceiver {
     /// The port of a ractor call, which can only be dropped if the call fails.
     Port(envelope::EncodedReplyPort),
+    /// A caller that waits for the reply or for the reason of the failure.
     Waiting(oneshot::Sender<Result<Bytes, DeliveryFailure>>),
 }
 
@@ -78,7 +84,8 @@ impl OutgoingMessages {
         set.check()?;
         let router = client.backend().router().ok_or_else(no_links)?;
         let runtime = router.runtime().ok_or_else(no_links)?;
-        // Sessions, whose ids are the ports of hosts, count up from zero.
+        // The router addresses hosts and senders by port numbers. A host uses the id of its session, and these ids
+        // count up from zero. So a random number in the upper half cannot clash with a host.
         let (port, deliveries) = router.open(rand::random_range(1 << 63..=u64::MAX));
         let labels = [("kind", set.name.to_string())];
         let outgoing = Arc::new(Self {
@@ -134,7 +141,8 @@ impl OutgoingMessages {
         }
     }
 
-    /// Accepts a message. A call has its receiver and its depth. It fails if it cannot be sent within the timeout.
+    /// Buffers a message. For a call, `call` has the receiver of its outcome and its depth. The message fails later if
+    /// it cannot be sent within `timeout`.
     pub(super) fn submit(
         &self,
         key: &Arc<str>,

@@ -13,7 +13,8 @@ use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
 use crate::error::Error;
 
-/// Reports each placement, and each error that a retry may not cure. It keeps trying, because a secret can be corrected.
+/// Reports each placement, and each error that a retry may not cure. It keeps trying, because the cause of a refusal,
+/// such as a wrong secret, can be corrected.
 pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<ShardPlacement, Error>)) -> Infallible {
     let mut known = PlacementInputs::default();
     loop {
@@ -45,7 +46,9 @@ pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<
 /// The facts from which the last placement was made.
 #[derive(Default)]
 struct PlacementInputs {
+    /// The revision of the set of shards.
     revision: Option<Revision>,
+    /// The cluster version that determines the format of the frames to the hosts.
     version: Option<Version>,
     hosts: BTreeMap<SessionId, Option<Endpoint>>,
 }
@@ -66,7 +69,8 @@ impl PlacementInputs {
     }
 }
 
-/// Waits until the cluster was replaced or upgraded. Neither needs to change the revision of the set.
+/// Waits until the cluster was replaced or upgraded. Both can happen without a change of the set's revision, so the
+/// wait for such a change would miss them.
 async fn outdated(client: &Client, cluster: Option<protocol::ClusterId>, version: Option<Version>) {
     let is_old = version.is_some_and(|version| version < ShardPlacement::NEWEST_FRAMES_SINCE);
     if cluster.is_none() && !is_old {
@@ -83,6 +87,7 @@ async fn outdated(client: &Client, cluster: Option<protocol::ClusterId>, version
 
 /// Returns the address of the host with this session. A member that is no node, or that has just left, has none.
 async fn host_of(client: &Client, session: SessionId) -> Result<(SessionId, Option<Endpoint>), Error> {
+    // The query lists the sessions after an id, so this asks for the one session with our id.
     let found = client.sessions(SessionId(session.0 - 1), 1).await?.into_iter().find(|view| view.id == session);
     Ok((session, found.and_then(|view| view.about.host).map(|host| Endpoint { node: host.node, port: session.0 })))
 }

@@ -1,4 +1,5 @@
-//! The first step of a host's shutdown, in which its handlers finish while all actors of the node still run.
+//! *Quiescing*: the first step in the shutdown of a host of sharded actors, in which its handlers finish while all
+//! actors of the node still run.
 //!
 //! The host refuses new work from other processes, so that no further handler begins. If the kind has other hosts, it
 //! does so only briefly: a slow handler must not hold up the other keys, and two hosts that stop together must take
@@ -14,8 +15,10 @@ use tokio::time::{Instant, sleep_until};
 /// The progress of one host.
 pub(super) struct Quiescing {
     node: NodeId,
-    /// The node waits until this is dropped.
+    /// The node's request to quiesce, which turns true when the shutdown begins. The node waits until this receiver is
+    /// dropped.
     request: Option<watch::Receiver<bool>>,
+    /// The time at which the request arrived.
     began: Option<Instant>,
     is_refusing: bool,
     /// True if the host holds all shards.
@@ -36,6 +39,7 @@ impl Quiescing {
                 self.began = Some(Instant::now());
             }
             (Some(began), _) if self.is_refusing && !self.is_only_host => sleep_until(began + REFUSAL_MAX).await,
+            // The host had reopened, and has since become the only host. It refuses new work again.
             _ if !self.is_refusing && self.is_only_host => {}
             _ => std::future::pending().await,
         }

@@ -38,8 +38,9 @@ pub(super) struct References(Mutex<ReferenceTable>);
 #[derive(Default)]
 struct ReferenceTable {
     keys: HashMap<Arc<str>, KeyReferences>,
-    /// The number of references, and the last number that one has got.
+    /// The number of references for all keys.
     count: usize,
+    /// The serial number of the newest reference.
     last_number: u64,
     has_warned: bool,
 }
@@ -48,6 +49,7 @@ struct ReferenceTable {
 struct KeyReferences {
     /// The references, oldest first.
     mailboxes: Vec<ReferenceMailbox>,
+    /// True if the application has stopped a reference for this key, so that these references must not be shared.
     has_seen_stop: bool,
 }
 
@@ -112,7 +114,8 @@ impl References {
 }
 
 impl ReferenceTable {
-    /// Returns an existing reference if the application does not stop the references for this key.
+    /// Returns an existing reference to share, if the client has too many references and the application has never
+    /// stopped one for this key.
     fn shared<M: Message>(&mut self, key: &str) -> Option<ActorCell> {
         let known = self.keys.get(key).filter(|it| !it.has_seen_stop && self.count >= self.keys.len() + SPARE_MAX)?;
         let newest = &known.mailboxes.last()?.actor;
@@ -166,6 +169,7 @@ impl<M> Reference<M> {
 
 impl<M: Message> Reference<M> {
     fn send(&self, message: M) -> Result<(), Error> {
+        // The depth of a call is the number of handlers that wait for it in a chain of nested calls.
         let depth = self.owner.as_ref().map_or(0, |life| life.call_depth());
         // This comes before the encoding, so that a flood is dropped faster than it arrives.
         if !self.kind.outgoing.has_room(&self.key, depth) {

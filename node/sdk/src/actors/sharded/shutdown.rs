@@ -1,4 +1,4 @@
-//! The delivery of a client's buffered messages when its node shuts down.
+//! The delivery of the messages for sharded actors that a client still buffers when its node shuts down.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -75,5 +75,6 @@ const ROUNDS: usize = 8;
 /// The interval at which a hurried shutdown looks for kinds that a handler has used for the first time.
 const NEW_KINDS_POLL: Duration = Duration::from_millis(100);
 
-/// The time in which the closing shards of this node still take the calls that its handlers have begun.
+/// The delay between the loss of the quorum and the failure of calls. During it, the actors of this node can still
+/// handle the calls that its handlers have already made.
 const LOCAL_CALLS_MAX: Duration = Duration::from_secs(1);

@@ -1,4 +1,6 @@
-//! The log lines, metrics and problems with which a host shows the trouble of its sharded actors.
+//! Reports the trouble of a host's sharded actors: in the log, in metrics, and to the cluster, which lists a stuck
+//! actor among its problems. An actor is *stuck* if its start or a handler takes too long, or if its start keeps
+//! failing.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -60,6 +62,7 @@ impl TroubleReporter {
         self.warn(key, &format!("has dropped a message: {why}"));
     }
 
+    /// Logs that an actor is stuck.
     pub(super) fn is_stuck(&mut self, key: &str, trouble: &Trouble) {
         self.warn(key, &in_words(trouble));
     }
@@ -87,6 +90,8 @@ impl TroubleReporter {
 
     /// Tells the cluster that an actor is stuck, or that none is any more.
     pub(super) fn report(&mut self, stuck: Option<&(Arc<str>, Trouble)>, jobs: &mut HostFutures) {
+        // There is nothing to send if no actor was or is stuck, or if an actor is still stuck and the last report is
+        // recent.
         if self.reported.map_or(stuck.is_none(), |at| stuck.is_some() && at.elapsed() < REPORT_INTERVAL) {
             return;
         }
@@ -116,8 +121,8 @@ fn in_words(trouble: &Trouble) -> String {
 
 const LINES_PER_SECOND: u32 = 20;
 
-/// The interval at which a report is repeated. It may have replaced the report of another host, or have been cleared by
-/// that host.
+/// The interval at which a report is repeated. The cluster stores one report for each actor type, so another host may
+/// have replaced or cleared this host's report.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The longest part of a key in a report, in bytes. The log has all of it.

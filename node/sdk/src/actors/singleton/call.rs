@@ -1,4 +1,5 @@
-//! A call of a singleton that tells why it has failed. The port of a ractor call can only be dropped.
+//! A call of a singleton that tells why it has failed. A call through an `ActorRef` cannot tell that, because ractor
+//! signals a failure only by dropping the reply port.
 
 use protocol::state::bounds::MAX_ACTOR_VALUE;
 use protocol::state::{ActorFailure, ActorId, NewMessage};

@@ -1,10 +1,14 @@
 //! The life of one instance of a singleton on the node that holds its grant.
 //!
+//! The *host* is the state machine `ActorHost` on this node. It fetches the singleton's messages from the log in
+//! batches, and orders the start and the stop. `HostInput::Capacity` tells it how many messages the next batch may
+//! have.
+//!
 //! # Invariants
 //!
 //! * The host is told of the stop only after the actor's task has ended, and after its replies.
-//! * After an instance has ended without an order from the host, its node leaves the set of hosts. So the next node
-//!   gets its turn.
+//! * After an instance has ended without an order from the host, its node leaves the set of hosts. So another node can
+//!   run the singleton.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -159,12 +163,13 @@ impl<M: Message> SingletonInstance<M> {
             self.handled().await;
             if self.actor.get_status() < ActorStatus::Draining {
                 let growth = BATCH_TIME.div_duration_f64(began.elapsed()).min(GROWTH_MAX);
+                // Sizes the next batch so that it takes about `BATCH_TIME` at the speed of this one.
                 self.member.tell(HostInput::Capacity((messages.len() as f64 * growth) as usize));
                 self.member.tell(HostInput::Ran { fence, stamp, turns: None });
             }
             while self.replies.try_join_next().is_some() {}
         }
-        // A draining actor refuses the messages that it sends itself, and would fail at that.
+        // ractor's `drain` is only the fallback, because a draining actor fails when it sends itself a message.
         if self.handled().await {
             self.actor.stop(None);
         } else {
@@ -175,6 +180,7 @@ impl<M: Message> SingletonInstance<M> {
     /// Waits until the actor has handled all that is in its mailbox. Returns false immediately if that cannot be
     /// determined.
     async fn handled(&self) -> bool {
+        // ractor drops the marker, which closes its channel, when all earlier messages are handled.
         match message_in_flight::mark::<M>(&self.actor.get_cell()) {
             Ok(marker) => marker.await.is_err(),
             Err(why) => why == Unmarked::Closed,

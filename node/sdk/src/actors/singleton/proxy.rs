@@ -1,4 +1,5 @@
-//! The local actor that stands for a singleton.
+//! The *proxy*: a local actor that stands for a singleton. It writes each message that it receives to the singleton's
+//! mailbox in the replicated log, and passes replies back.
 //!
 //! # Invariants
 //!
@@ -53,6 +54,7 @@ impl Client {
         let spec = singleton.into();
         let singleton = ActorId::singleton(&*spec.name);
         if !has_members(self, &singleton.kind).await? {
+            // Waits for the first change of the singleton's set of hosts, which is the first node that offers it.
             let offered = tokio::time::timeout(self.call_timeout(), look(self, &singleton.kind, Some(Revision(0))));
             offered.await.map_err(|_| Error::NoHost(spec.name.to_string()))??;
         }

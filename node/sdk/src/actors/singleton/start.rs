@@ -1,4 +1,4 @@
-//! Tells the cluster if a singleton does not start, so that it shows as a problem.
+//! Tells the cluster if a singleton does not start, so that the cluster lists it among its problems.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -9,7 +9,8 @@ use crate::actors::host::HostSession;
 use crate::client::ClientInternals as _;
 
 impl HostSession {
-    /// Runs a start, and reports it while it takes long. Then reports its failure, if it fails.
+    /// Runs the start of an instance. Tells the cluster at intervals that the start has not returned yet, and finally
+    /// its error, if it fails.
     pub(super) async fn watch_start<T>(&self, start: impl Future<Output = Result<T, String>>) -> Result<T, String> {
         let (mut start, mut waited) = (pin!(start), Duration::ZERO);
         loop {
@@ -26,7 +27,8 @@ impl HostSession {
         }
     }
 
-    /// Runs the work of an instance that has started, and ends the problem meanwhile.
+    /// Runs the work of an instance that has started, and concurrently tells the cluster to clear any problem that was
+    /// reported about the start.
     pub(super) async fn after_start(&self, work: impl Future<Output = ()>) {
         let mut work = pin!(work);
         tokio::select! {

@@ -109,6 +109,7 @@ impl GrantFollower {
     /// Passes the changes of the grants on to the application, until the session has left the set. All shards are lost
     /// when this future ends.
     async fn follow(&self, releases: mpsc::UnboundedSender<Fence>) -> Result<(), Error> {
+        // For each grant, `held` has the signal that revokes it, and a guard that signals its end when it is dropped.
         let (mut grants, mut held) = (Grants::default(), BTreeMap::new());
         while let Some(holding) = self.next_holding(&grants).await? {
             let mut granted = self.update.granted.lock();

@@ -1,4 +1,6 @@
 //! The creation and removal of a command's [`ReportFiles`] on other threads, because the disk may hang.
+//!
+//! These are the files through which the command reports its effects, its progress and its waits.
 
 use std::path::PathBuf;
 use std::time::Duration;

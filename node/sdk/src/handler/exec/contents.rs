@@ -26,7 +26,7 @@ use crate::handler::word::Word;
 /// The state of a directory at the start of its command.
 pub(super) struct DirectoryContents {
     pub(super) root: PathBuf,
-    /// The paths that the command must create.
+    /// The paths that the command must create, and that are returned to the client.
     returned: Vec<PathBuf>,
     /// The sent files below these paths.
     sent: HashMap<PathBuf, SentFile>,
@@ -114,7 +114,8 @@ impl DirectoryContents {
         })
     }
 
-    /// Returns a name that the command has added to the directory.
+    /// Returns a name that the command has added at the top level of the directory, and that will not be returned.
+    /// Hidden files and caches do not count.
     pub(super) fn first_new_name(&self) -> Option<OsString> {
         let is_returned = |name: &OsString| self.returned.iter().any(|path| Path::new(name).starts_with(path));
         names_in(&self.root)

@@ -30,11 +30,12 @@ use crate::handler::task_logs::AttemptLog;
 
 /// A command's own process (the child), and all processes that it has started.
 pub(super) struct ProcessGroup {
+    /// The child, through which all processes of the command are found and signalled.
     pub(super) leader: GroupLeader,
     pub(super) background: Background,
     /// The working directory. If it is temporary, it exists as long as the group.
     pub(super) place: WorkingDirectory,
-    /// See [`ExecPayload::split_log`](super::ExecPayload::split_log).
+    /// True if the log keeps stdout and stderr apart. See [`ExecPayload::split_log`](super::ExecPayload::split_log).
     pub(super) is_split: bool,
 }
 
@@ -52,6 +53,7 @@ pub(super) enum Background {
 /// The input of a command, and the receivers of its output and its usage.
 pub(super) struct Io {
     pub(super) input: Vec<u8>,
+    /// The buffers that capture stdout and stderr for the result.
     pub(super) written: Written,
     pub(super) log: AttemptLog,
     pub(super) meter: PeakUsage,
@@ -81,6 +83,8 @@ impl ProcessGroup {
         if meter.ignores_limit() {
             log.write_now(b"[tenure: the memory of this command is neither measured nor limited; that needs Linux]\n");
         }
+        // This token is cancelled if stdout cannot be stored. `LAST_WORDS` is the time that the worker gives a handler
+        // to stop, and the command gets half of it as its grace period.
         let is_lost = written.stdout.is_lost.clone();
         let stop = async {
             // The attempt cannot succeed if its stdout cannot be stored, and the command might keep printing forever.
@@ -113,13 +117,16 @@ impl ProcessGroup {
         } else if end.has_killed {
             log.write(b"[tenure: the command has left programs in the background, and they were killed]\n").await;
         }
+        // Targets are the files that the command is declared to create. A command that was stopped may have left them
+        // incomplete, so they are removed.
         for removal in self.place.targets.settle(end.cause != Cause::Exited).await {
             log.write(format!("[tenure: {removal}]\n").as_bytes()).await;
         }
         let status = self.leader.status()?;
         if let Some(loss) = self.place.lost_files_warning().await {
             log.write(loss.as_bytes()).await;
-            // The last line of a failed command is the message of its task.
+            // The warning goes to stderr only if the exit code is 0. The last line of a failed command's stderr is the
+            // error message of its task, and the warning must not replace it.
             if status.0 == Some(0) {
                 written.stderr.add_line(&loss);
             }
@@ -264,6 +271,7 @@ impl ProcessGroup {
     /// a process of another user cannot be killed. There is no time limit, because a GPU could otherwise be assigned to
     /// a second task while it is still in use.
     async fn await_resource_holders(&self, log: &AttemptLog) {
+        // Only a command that has requested resources has a mark.
         let Some(pid) = self.leader.mark().and_then(|_| self.leader.member()) else { return };
         let text = format!("process {pid} has not ended at SIGKILL; its task keeps its resources until it ends");
         tracing::warn!("{text}");

@@ -63,7 +63,8 @@ pub(super) struct ReportFiles {
 }
 
 impl ExecHandler {
-    /// Starts the thread that serves the children.
+    /// Creates the handler, and starts the thread that starts and supervises the commands. `is_binary` is true if this
+    /// process is the program `tenure`.
     pub fn new(is_binary: bool, http: Option<OsString>, data: Option<PathBuf>) -> io::Result<Self> {
         let data = data.map(std::path::absolute).transpose()?;
         Ok(Self {
@@ -134,6 +135,7 @@ impl ExecHandler {
         let exec: ExecPayload = crate::handler::task::decode(payload).map_err(|error| {
             TaskError::fatal(format!("expected a payload like {{\"command\":[\"echo\",\"hi\"]}}: {error}"))
         })?;
+        // Asks for a grace period when the attempt is stopped, so that the command can end after SIGTERM.
         cx.need_time();
         let files = tokio::select! {
             biased;
@@ -170,6 +172,7 @@ impl ExecHandler {
         let command = self.command(&exec, Variables::at_node(cx).await, files)?;
         let stop = async {
             cx.cancelled().await;
+            // The command gets four fifths of the attempt's grace period. The rest is for killing it and reporting.
             cx.grace() / 5 * 4
         };
         let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &exec)).unwrap_or_default();
@@ -197,7 +200,7 @@ impl RawHandler for ExecHandler {
         async move {
             let result = self.attempt(cx, &payload, cx.may_pass_on).await;
             // A cluster that does not support declines yet needs a fallback: if the decline was optional, run the
-            // command here after all, and otherwise fail the attempt.
+            // command here after all, and otherwise fail the attempt. `Some(true)` is an optional decline.
             match result.as_ref().err().and_then(TaskError::decline) {
                 Some(_) if Box::pin(compat::declines::are_known(cx.client())).await => result,
                 Some(true) => Box::pin(self.attempt(cx, &payload, false)).await,
@@ -228,7 +231,8 @@ impl ReportFiles {
         let [effects, progress] = [spare::EFFECTS, spare::PROGRESS].map(|name| directory.path().join(name));
         File::create(&effects)?;
         File::create(&progress)?;
-        // No command writes to this file, so it can also carry the locks of waiting processes (see `waiting`).
+        // The node removes this file when it evicts files of the directory, which `check_intact` detects. No command
+        // writes to it, so it can also carry the locks of waiting processes (see `waiting`).
         let waiting = directory.path().join(spare::INTACT);
         File::create(&waiting)?;
         Ok(Self { effects, progress, waiting, directory: directory.into() })
@@ -294,7 +298,8 @@ async fn with_progress_reports<T>(work: impl Future<Output = T> + Send, files: &
     }
 }
 
-/// Lends the slot of the calling handler whenever its command waits for other tasks.
+/// Lends the slot of the calling handler back to the worker whenever its command waits for other tasks, so that these
+/// tasks can run in it.
 async fn lend_slot(files: &ReportFiles) -> Infallible {
     let mut _lent = None;
     loop {

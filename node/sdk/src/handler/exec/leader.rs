@@ -61,6 +61,7 @@ impl GroupLeader {
         let input_pipe = rustix::fs::fstat(&stdin.0)?.st_ino;
         let outputs = OutputPipes { stdout: receiver(stdout.0)?, stderr: receiver(stderr.0)? };
         let mut launch = Launch::new(command, [stdin.0.into(), stdout.1.into(), stderr.1.into()]);
+        // The command gets the limit of open files that this process had before it raised its own.
         launch.open_files = open_files::before();
         launch.announce_to = janitor.as_deref().map(Janitor::pipe);
         launch.abort = abort;

@@ -47,14 +47,15 @@ pub struct ExecPayload {
     /// The name of the crontab that the command was imported from. It is empty for a crontab without a name.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub crontab: Option<String>,
-    /// True if the result needs only the last lines of a stdout that is in a file. Needs cluster version 8.
+    /// True if the result should contain only the last lines of stdout when the whole stdout is stored in a file. Needs
+    /// cluster version 8.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub short_result: bool,
     /// True if the node also keeps a log of each stream, for a client that prints them live. Needs cluster version 9.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub split_log: bool,
-    /// The path of `folder` or `preferred_folder` without symbolic links, for nodes that lack the links. Needs cluster
-    /// version 10.
+    /// The path of `folder` or `preferred_folder` with its symbolic links resolved, for nodes that lack the links.
+    /// Needs cluster version 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub real_folder: Option<Word>,
     /// Paths without which a node declines the attempt. Needs cluster version 10.

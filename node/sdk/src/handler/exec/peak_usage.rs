@@ -46,7 +46,8 @@ impl PeakUsage {
         self.limit.is_some() && platform::is_portable()
     }
 
-    /// Samples a session until it exceeds the limit. Cancellation safe.
+    /// Samples the Unix session of a command until it exceeds the limit. `mark` also finds processes that have left
+    /// that session. Cancellation safe.
     pub(super) async fn watch(&mut self, leader: Pid, mark: Option<ProcessMark>, log: &AttemptLog) {
         if platform::is_portable() {
             return std::future::pending().await;
@@ -61,6 +62,7 @@ impl PeakUsage {
             if self.limit.is_some() && after.has_hidden && !before.has_hidden {
                 log.write_now(b"[tenure: /proc hides a process of this command, so its memory is not limited]\n");
             }
+            // The pause grows to the pacer's usual interval. It is longer if the sample was expensive.
             pause = (pause * 3 / 2).min(pacer.interval).max(cost * pacer.pause_factor);
         }
     }
@@ -80,6 +82,7 @@ impl PeakUsage {
 
     /// Returns the meter after one more sample. This may block.
     fn sampled(mut self, leader: Pid, mark: Option<ProcessMark>) -> Self {
+        // The first sample also makes sure that the kernel kills the command before the node when memory runs out.
         if self.cpu_time.is_none() {
             system().raise_oom_scores(leader);
         }
@@ -91,7 +94,8 @@ impl PeakUsage {
         if sample.memory_of_largest <= limit {
             self.peak_memory = self.peak_memory.max(sample.memory_of_largest);
         }
-        // The exact amount is expensive. It matters only if it may exceed the limit, or be clearly above the peak.
+        // `memory_max` is an upper bound, which counts shared pages repeatedly. The exact amount is expensive. It
+        // matters only if it may exceed the limit, or be clearly above the peak.
         let threshold = (self.peak_memory + self.peak_memory / 32 + PEAK_TOLERANCE).min(limit);
         if sample.memory_max > threshold {
             let own = system().own_memory(&sample.processes, self.begun);

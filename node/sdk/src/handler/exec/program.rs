@@ -28,7 +28,7 @@ use crate::handler::word::Word;
 pub struct Program {
     command: Vec<OsString>,
     handler: ExecHandler,
-    /// The output that the node does not have yet.
+    /// A buffer in memory for the program's output, until the worker has sent it to its node.
     logs: TaskLogs,
     /// The file with the CA certificate of the nodes.
     authority: Option<PathBuf>,
@@ -179,7 +179,8 @@ impl Program {
                 TaskError::fatal(format!("the result is incomplete: {}", end.cut)).with_output(end.printed.result)
             );
         }
-        // Many scripts leave a program behind that prints nothing, so this is no failure.
+        // A background process has kept stdout open. Many scripts leave such a process behind, and it prints nothing,
+        // so this is only a warning.
         let warning = end.cut.stdout_open.then(|| format!("the output is cut: {}", end.cut));
         let invalid_effects = |why: String| TaskError::fatal(format!("TENURE_EFFECTS: {why}"));
         let effects = files.effects().map_err(|error| invalid_effects(error.to_string()))?;

@@ -58,6 +58,7 @@ impl Report {
             let report = ReportText { cut, exit_code, signal, stderr, stderr_encoding, stdout, stdout_encoding, usage };
             serde_json::to_vec(&WithFiles { report, files }).expect("a report is plain data")
         };
+        // `encoded` keeps valid UTF-8 as text, and `coded` always uses base64.
         let text = output(encoded);
         if text.len() <= limit { text.into() } else { output(coded).into() }
     }

@@ -38,6 +38,7 @@ use crate::os::child_signal;
 pub(super) struct CommandRunner {
     /// The runtime that supervises the commands. Its threads for blocking work start them.
     runtime: Handle,
+    /// Limits the number of commands that start concurrently.
     starts: Semaphore,
     /// True if this process is the `tenure` binary, which has a janitor, and reports a missing program as a shell does.
     is_binary: bool,
@@ -88,6 +89,8 @@ impl CommandRunner {
         let mut work =
             self.runtime.spawn(self.clone().run(exec, command, io, group::stop(limit, stopped), dropped.clone()));
         let handle = work.abort_handle();
+        // Dropping this future kills the command. If the command holds resources, its Tokio task is not aborted: it
+        // keeps `io.hold`, and so the resources, until the killed processes have ended.
         let _kill = OnDrop(move || if has_hold { dropped.cancel() } else { handle.abort() });
         let ended = tokio::select! {
             ended = &mut work => ended,
@@ -100,6 +103,7 @@ impl CommandRunner {
         let end = ended.map_err(|_| TaskError::retry("the thread that runs commands has stopped"))??;
         // Many programs exit with 0 after SIGTERM, so the exit code alone does not prove success.
         let has_succeeded = end.cause == Cause::Exited && end.printed.report.exit_code == Some(0);
+        // `loss` is the error of a stdout that could not be stored.
         if has_succeeded && end.printed.loss.is_none() { Ok(end) } else { Err(failure(end)) }
     }
 
@@ -149,7 +153,8 @@ impl CommandRunner {
         start.await?
     }
 
-    /// Does all steps of a start that may block.
+    /// Does all steps of a start that may block. If `may_pass_on` is true, the node declines a command whose preferred
+    /// directory it lacks, so that another node can try.
     fn launch(
         &self,
         exec: &ExecPayload,
@@ -171,6 +176,7 @@ impl CommandRunner {
         let (leader, input, outputs) =
             GroupLeader::start(command, has_resources, self.janitor(), abort).map_err(|error| {
                 let start_error = self.start_error(exec, &error, log);
+                // The program is missing from the directory that the user has named. Another node may have it.
                 if exec.folder.is_some() && !exec.has_workspace() && place.lacks_program(&exec.command[0]) {
                     start_error.declining(false)
                 } else {

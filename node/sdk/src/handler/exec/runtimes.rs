@@ -35,6 +35,7 @@ fn usable(memory: u64) -> u64 {
 /// version. So an empty value removes the variable, and a request for CPUs alone does not create it.
 fn configure_java(command: &mut Command, memory: Option<u64>, cpus: Option<&str>) {
     let given = command.variables.remove(OsStr::new(JAVA_OPTIONS));
+    // The variable stays removed if it was empty, or if it was unset and the task requests no memory.
     if given.as_ref().map_or(memory.is_none(), |given| given.is_empty()) {
         return;
     }
@@ -53,6 +54,7 @@ fn configure_gpus(command: &mut Command, ids: &str, has_inherited_ids: bool) {
     if !has_inherited_ids {
         set_default(command, "CUDA_DEVICE_ORDER", "PCI_BUS_ID");
     }
+    // AMD's runtime prefers its own variable, so an inherited value would override the assigned GPUs.
     if let Some(list) = command.variables.get_mut(OsStr::new(gpus::AMD_VARIABLE)) {
         *list = ids.into();
     }

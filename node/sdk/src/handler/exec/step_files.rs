@@ -50,6 +50,8 @@ impl StepFiles {
         Self::beside(std::env::var_os(waiting::VARIABLE).map(PathBuf::from).filter(|path| path.exists()), name)
     }
 
+    /// Does the work of `claim`. `intact` is a file in the attempt's directory. Without it, the files go into a
+    /// temporary directory, and a repeated name is not detected.
     fn beside(intact: Option<PathBuf>, name: &str) -> io::Result<Option<Self>> {
         let shared = intact.as_deref().and_then(Path::parent);
         let directory = shared.map_or_else(TempDir::new, TempDir::new_in)?;

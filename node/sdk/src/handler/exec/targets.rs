@@ -1,7 +1,8 @@
 //! The targets of a command: files that are removed if the command is interrupted after it has changed them.
 //!
 //! A build tool such as make takes a half-written file for a finished one. It removes the file itself if the command
-//! fails. But at Ctrl-C it does so only once, while a command on another machine still writes.
+//! fails. At Ctrl-C it removes the file, too, but a command on another machine may still be running, and write the file
+//! again.
 //!
 //! Both the node and the client remove the targets, because either of them may die.
 
@@ -23,7 +24,8 @@ impl TargetFiles {
         Self(paths.into_iter().map(|path| (path.clone(), fresh_stamp(&path))).collect())
     }
 
-    /// Makes the changes by other machines visible to the programs of this machine.
+    /// Makes the changes by other machines visible to the programs of this machine. Reading the stamps does that as a
+    /// side effect, because it refreshes the cache of an NFS client.
     pub fn refresh(&self) {
         for (path, _) in &self.0 {
             fresh_stamp(path);

@@ -18,11 +18,14 @@ pub(super) struct Variables {
     attempt: String,
     fence: u64,
     once_key: String,
+    /// The prefix of the idempotency keys of the task's steps.
     step_key: String,
+    /// The scheduled time of the run, if a schedule has submitted the task.
     planned_at: Option<String>,
     headers: Value,
     span: Option<Span>,
     previous: Option<PreviousAttempt>,
+    /// The variables that describe the attempt's resources, by name.
     allocation: BTreeMap<String, String>,
 }
 

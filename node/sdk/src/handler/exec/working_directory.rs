@@ -1,5 +1,8 @@
 //! The choice of a command's working directory and home directory.
 //!
+//! The payload can name two working directories. `folder` is required: a node that lacks it declines the attempt.
+//! `preferred_folder` is optional: a node that lacks it can use a *substitute*, an empty temporary directory.
+//!
 //! # Invariants
 //!
 //! * The node's data directory is never the working directory or the home directory of a command, unless the command's
@@ -46,6 +49,7 @@ pub(super) struct WorkingDirectory {
     pub(super) note: Option<String>,
     /// True if the preferred directory was replaced.
     pub(super) lacks_preferred: bool,
+    /// The files that are removed if the command is interrupted after it has changed them.
     pub(super) targets: OpenTargets,
 }
 
@@ -183,7 +187,8 @@ impl WorkingDirectory {
     }
 }
 
-/// Returns the path under which this node has the directory of a command.
+/// Returns the path under which this node has the directory of a command: `folder`, or else `real_folder`, which is the
+/// same path with the client's symbolic links resolved.
 fn local_name<'a>(folder: &'a Word, exec: &'a ExecPayload) -> &'a Word {
     let is_usable = |Word(path): &Word| why_unusable(Path::new(path)).is_none();
     exec.real_folder.as_ref().filter(|real| !is_usable(folder) && is_usable(real)).unwrap_or(folder)

@@ -1,7 +1,8 @@
 //! The output of a command, divided between the task's result and files on the node.
 //!
 //! A result has a limited size. If a command prints more, the result keeps the end of the stream, and the node stores
-//! the whole stdout in a file that the result names. The result of a job's member is especially small.
+//! the whole stdout in a file that the result names. The result of a job's *member*, which is one of the job's tasks,
+//! is especially small.
 
 use std::sync::Arc;
 
@@ -83,6 +84,8 @@ impl Written {
 
     /// Returns the longest report that fits into the result of a member, beside the names of its files.
     fn small_report(&self, status: CodeOrSignal, usage: Usage, cut: &mut Cut) -> Report {
+        // The pairs are limits for stdout and stderr, tried from the largest to the smallest. `NOTE_MAX` is the space
+        // for the line that says how much is missing, so a stream with that limit keeps only this line.
         let shorter = [5, 3, 2].map(|notes| (NOTE_MAX, notes * NOTE_MAX));
         for stream_limits in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shorter) {
             let report = self.report(status, stream_limits, cut);

@@ -22,7 +22,7 @@ pub struct LocalFile {
     pub dir: OutputDir,
     /// Its length.
     pub bytes: u64,
-    /// The time since its original was written.
+    /// The time since the file was written. For a copy, it counts from the writing of the original on the other node.
     pub age: Duration,
     /// Its path.
     pub path: PathBuf,

@@ -107,6 +107,7 @@ impl IncomingTransfers {
             let begin = Instant::now();
             file.sync_data()?;
             self.unsynced = 0;
+            // The pause lasts as long as the sync took, and the ends of two pauses are at least `SYNC_INTERVAL` apart.
             self.paused_until = (begin + begin.elapsed() * 2).max(self.paused_until + SYNC_INTERVAL);
         }
         Ok(())

@@ -56,6 +56,7 @@ impl OutputSpool {
         let filling = spawn_blocking(move || {
             let mut buffer = BufWriter::with_capacity(FILL_BYTES, &mut *draft);
             let written = write(&mut buffer).and_then(|()| buffer.flush());
+            // Unlike a plain drop, this does not try to write the buffered bytes again after an error.
             drop(buffer.into_parts());
             written.map_err(|error| draft.discard(&error)).map(|()| draft)
         });

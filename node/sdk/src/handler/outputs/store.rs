@@ -1,4 +1,12 @@
 //! The files of a node: its outputs, the copies of other nodes' outputs, and the logs of failed attempts.
+//!
+//! An `Intent` says why a node sends a file. `Pair` is the usual case: the sender keeps the file, and this node holds a
+//! second copy. With `Leave`, the sender is leaving the cluster, so the limits are more generous. Files that this node
+//! writes for itself get the limits of `Pair`.
+//!
+//! `Worth` ranks files for eviction: `spare::make_room` evicts the files up to a given worth. The *headroom* is the
+//! space that outputs leave free for the task history and the growth of the replicated log. A *draft* is a temporary
+//! file that gets its name when it is complete.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -202,8 +210,9 @@ impl OutputStore {
         OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)
     }
 
-    /// Frees disk space for `adding` more bytes of an output of this node, or returns `StorageFull`. Because the loss
-    /// of stdout fails the attempt, streams other than stderr first wait for other outputs to become evictable.
+    /// Frees disk space for `adding` more bytes of an output of this node, or returns `StorageFull`. Stderr fails
+    /// immediately, because it may be truncated. The loss of another stream fails the attempt, so its writer first
+    /// waits for other outputs to become evictable.
     pub(super) fn make_room(&self, stream: Stream, adding: u64) -> io::Result<()> {
         let (begin, root) = (Instant::now(), self.dirs.root()?);
         while !spare::make_room(&root, adding + spare::headroom(&root), Worth::Log) {

@@ -91,11 +91,12 @@ fn machine_prefix() -> String {
 }
 
 /// Returns true for a directory of this machine and user whose process has ended. A process locks its directory before
-/// it fills it.
+/// it fills it, so an empty directory may be new, and does not count.
 fn is_abandoned(entry: &DirEntry, prefix: &str) -> bool {
     let name = entry.file_name();
     let pid = name.to_str().and_then(|name| name.strip_prefix(prefix)?.split_once('-')?.0.parse().ok());
-    // In a container, a restarted node gets the same process id.
+    // Our own id may belong to a killed process, because in a container a restarted node gets the same process id. The
+    // lock tells the two apart.
     pid.map(Pid::from_raw).is_some_and(|pid| pid == Pid::this() || kill(pid, None) == Err(Errno::ESRCH))
         && entry
             .metadata()

@@ -9,7 +9,8 @@ use tar::{Archive, EntryType};
 use super::note::{self, EntryNote};
 use super::{ENTRIES_MAX, MODE_BITS, inner_name, with_path};
 
-/// An entry of an archive. Its name is relative, and has no `..`.
+/// An entry of an archive. Its name is relative, and has no `..`. Its *note* has the metadata for which tar has no
+/// field, such as the exact modification time.
 pub(super) enum TarEntry<'a> {
     /// An instruction to remove everything under this name before the following entries are unpacked.
     Replacement(PathBuf),
@@ -37,6 +38,7 @@ pub(super) fn for_each<R: Read>(
     archive: R,
     mut visit: impl FnMut(TarEntry<'_>) -> io::Result<()>,
 ) -> io::Result<BufReader<R>> {
+    // `allowance` is the number of bytes that the tar reader may still read. It is reset for each entry.
     let (allowance, mut count) = (Cell::new(HEADERS_MAX), 0);
     let mut archive =
         Archive::new(LimitedReader { inner: BufReader::with_capacity(READ_BYTES, archive), remaining: &allowance });

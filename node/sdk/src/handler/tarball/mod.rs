@@ -56,7 +56,8 @@ fn nanoseconds(seconds: i64, fraction: i64) -> u64 {
     u64::try_from(seconds).map_or(0, |seconds| seconds.saturating_mul(SECOND_NS).saturating_add(fraction as u64))
 }
 
-/// Makes a file just newer than a time of its file system, and returns its new time. Both are in nanoseconds since 1970.
+/// Sets the modification time of a file to just after `earlier_ns`, a timestamp from the same file system, and returns
+/// the new time. Both are in nanoseconds since 1970.
 ///
 /// # Errors
 ///

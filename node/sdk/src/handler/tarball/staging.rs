@@ -1,5 +1,8 @@
 //! Unpacking on a client: the returned files are written into a hidden directory, and then moved to their places.
 //!
+//! A file in the hidden directory is a *draft*. An entry's *note* is metadata from the node, such as its modification
+//! time there, and whether the command has written it.
+//!
 //! # Invariants
 //!
 //! * No file gets its name before all files of the archive are whole and durable.
@@ -79,7 +82,8 @@ struct StagedDirectory {
     note: Option<EntryNote>,
 }
 
-/// The local time for each time at which the command has written something, in nanoseconds since 1970.
+/// A map from the node's time of each write of the command to the time that the file gets on this machine. Both are in
+/// nanoseconds since 1970.
 struct NewTimes(BTreeMap<u64, u64>);
 
 impl Staging {
@@ -284,6 +288,8 @@ impl StagedFile {
     /// Returns the permissions of a replaced file, with the changes that the command has made to them.
     fn mode_after(&self, old: &Metadata) -> u32 {
         let old = old.mode() & MODE_BITS;
+        // A file that was not executable may become executable for all who can read it. The mask `self.mode` then
+        // removes each permission that the returned file lacks.
         let execute = if old & EXECUTE_BITS == 0 { (old & READ_BITS) >> 2 } else { 0 };
         (old | execute | OWNER_WRITE) & self.mode
     }
@@ -314,7 +320,8 @@ fn wanted_mode(mode: u32, note: Option<EntryNote>) -> u32 {
 
 /// Returns the most permissions that a returned file or directory may get.
 fn mode_limit(mode: u32, note: Option<EntryNote>) -> u32 {
-    // Without a note, the umask of the node is unknown, so a closed file may be meant to stay closed.
+    // Without a note, the umask of the node is unknown. A file with fewer permissions than the common umask allows is
+    // then treated as private.
     let is_private = note.map_or(is_restricted(mode, COMMONLY_ALLOWED), |note| note.is_private);
     if is_private { mode | OWNER_BITS } else { MODE_BITS }
 }
@@ -344,6 +351,7 @@ fn create_inside(root: &Path, name: &Path, mode: u32) -> io::Result<()> {
 /// Returns true if the process of a staging directory has ended. A process locks its directory before it fills it, so
 /// a directory without drafts may just have been created.
 fn is_abandoned(directory: &Path) -> bool {
+    // The first entry is the lock file, so a second one means that there is a draft.
     let has_drafts = fs::read_dir(directory).is_ok_and(|mut entries| entries.nth(1).is_some());
     let age = fs::metadata(directory).and_then(|found| found.modified()).ok().and_then(|time| time.elapsed().ok());
     let is_unlocked = || match File::options().write(true).open(directory.join(LOCK)) {

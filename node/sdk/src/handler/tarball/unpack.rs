@@ -1,5 +1,9 @@
 //! Unpacking on a node: the sent archives of a command are written into its private directory, one after the other.
 //!
+//! An archive can *replace* a name, for example when a job is retried with a new version of a sent path. The earlier
+//! version is then removed first. The empty name stands for `.`, the whole directory. A *note* is an entry's metadata
+//! for which tar has no field, and a *tree* is one sent path with its files.
+//!
 //! # Invariants
 //!
 //! * The directory has no symbolic link, because only this module writes to it before the command starts.
@@ -99,6 +103,8 @@ impl<'a> Unpacker<'a> {
                 if let Some(group) = note.and_then(|note| note.link_group) {
                     link_groups.entry(group).or_default().push(name.clone());
                 }
+                // An archive that replaces `.` also replaces each separately sent name that it contains. That name is
+                // removed at its first entry.
                 if let Some(top) = name.iter().next()
                     && top_level_names.insert(top.to_owned())
                     && replaced.as_ref().is_some_and(|name| name.as_os_str().is_empty())
@@ -116,6 +122,8 @@ impl<'a> Unpacker<'a> {
                 TarEntry::File { name, mode, note, content } => self.write(name, mode, time_of(note), content),
             }
         })?;
+        // Notes the names of an archive that is not `.`. Without a label, that is assumed if it has only one name at
+        // the top.
         if replaced.is_none() && label.name.map_or(top_level_names.len() == 1, |name| name != Path::new(".")) {
             self.separately_sent.extend(top_level_names);
         }
@@ -133,6 +141,9 @@ impl<'a> Unpacker<'a> {
         let (step, mut later) = (resolution_ns(*created_ns), *created_ns);
         let sent_times = files.iter().map(|(name, file)| (name, &file.modified_ns)).chain(&self.directories);
         let mut times = BTreeMap::from_iter(sent_times.clone().map(|(_, &time)| (time, time)));
+        // Maps each sent time to the time to set, from the newest to the oldest. A time is moved back if that is needed
+        // to keep it before the next later one. The newest time always ends up at least one step before the creation of
+        // the directory.
         for time in times.values_mut().rev() {
             if *time >= later || later == *created_ns {
                 *time = (*time).min(later.saturating_sub(step));

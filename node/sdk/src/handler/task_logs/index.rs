@@ -6,6 +6,8 @@
 //! one. It is not synced.
 //!
 //! An entry has the task (8 bytes), the number of the attempt (4), the length (8) and the owner (10), in little-endian.
+//!
+//! The *owner* of a log identifies its task type and tenant. It decides whose logs are evicted first.
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -68,7 +70,8 @@ impl LogIndex {
         })
     }
 
-    /// Returns the slot of an attempt. Each retry takes the slot of a much older task.
+    /// Returns the slot of an attempt. A first attempt uses the id of its task, modulo the number of slots. Each retry
+    /// is shifted by a 64th of all slots, so it overwrites the entry of a much older task, and not of a neighbour.
     fn slot(&self, Attempt { task, number }: Attempt) -> u64 {
         let slots = if matches!(self, Self::File(_)) { FILE_SLOTS } else { MEMORY_SLOTS };
         let retries = u64::from(number.saturating_sub(1));
@@ -76,7 +79,7 @@ impl LogIndex {
     }
 }
 
-/// The name of the file, beside the pieces.
+/// The name of the index file, in the directory of the log files.
 const FILE: &str = "index";
 
 /// The length of a slot, in bytes.

@@ -148,7 +148,7 @@ impl TaskLogs {
         let mut is_expired = wait.is_zero();
         loop {
             let changed = source.as_ref().map(|source| source.changed.notified());
-            // The state comes first. So the data is complete if the attempt had ended.
+            // The state is read before the data. So if the attempt had ended, the data is complete.
             let has_ended = source.as_ref().is_none_or(|source| source.state().has_ended());
             let store = Arc::clone(&self.store);
             let found = tokio::task::spawn_blocking(move || store.read(attempt, view, from)).await;
@@ -158,7 +158,8 @@ impl TaskLogs {
             if !bytes.is_empty() || has_ended || is_expired {
                 return Part { offset, bytes, is_last: has_ended && is_end };
             }
-            // The start of a tail must not move with the end.
+            // A request for the last `tail_bytes` continues from the position that it has found. Otherwise its start
+            // would move forward with new output.
             (from, view.tail_bytes) = (offset, None);
             let Some(changed) = changed else { continue };
             tokio::select! {
@@ -221,7 +222,8 @@ impl TaskLogStore {
     }
 
     /// Evicts files of tasks, up to the importance `up_to`, if the replicated log or another program has left too
-    /// little disk space. Returns true if there is enough space.
+    /// little disk space. `Worth::Log` stands for the logs of attempts, and `Worth::History` also includes the logs of
+    /// failed attempts and the task history. Returns true if there is enough space.
     fn free_disk_space(&self, data: &Path, up_to: Worth) -> bool {
         if DiskShortage::of(data, 0).exists() {
             spare::trim_reports(data);
@@ -249,7 +251,7 @@ impl TaskLogStore {
             source.lost.fetch_add(len, Ordering::Relaxed);
         }
         if let Some((stream, at)) = copy {
-            // A reader notices the gap.
+            // An error is ignored. It leaves a gap in the stream, which a reader notices.
             let _ = self.table().append(
                 TaskLogId { attempt: source.attempt, stream: Some(stream) },
                 source.owner,
@@ -357,7 +359,7 @@ impl AttemptLog {
     pub fn close(&self) {
         if let Some((logs, source)) = &self.target {
             if source.lost.load(Ordering::Relaxed) > 0 {
-                // The note about it comes with the next output.
+                // The note about lost bytes is written with the next output, so an empty write forces it.
                 source.send(logs, None, &[], logs.try_reserve(&[]));
             }
             source.change(|state| state.is_closed = true);

@@ -1,9 +1,10 @@
 //! The stored output of the attempts of a node, within its limits.
 //!
 //! A log is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a limit is exceeded,
-//! a piece is removed as a whole: the [shares](super::shares) choose the owner, who loses the oldest piece of an
-//! attempt that has ended, or else the first piece of its longest running log. When disk space is short, [`spare`] may
-//! also delete files without telling the table.
+//! a piece is removed as a whole: the [shares](super::shares) choose an owner, which is a group of task types or a
+//! tenant. That owner loses the oldest piece of an attempt that has ended. If all its attempts are running, it loses
+//! the first piece of its largest log. When disk space is short, [`spare`] may also delete files without telling the
+//! table.
 //!
 //! # Invariants
 //!
@@ -167,6 +168,7 @@ impl LogTable {
         last.len += bytes.len() as u64;
         last.written = SystemTime::now();
         self.all.add(last.owner, last.age, log, bytes.len() as u64);
+        // The index is updated only at the first write of a piece, and when a log is removed.
         if at == start {
             self.note_end(log, owner, at + bytes.len() as u64);
         }
@@ -177,6 +179,7 @@ impl LogTable {
     /// Evicts older output if necessary, and returns an error unless the disk then has space for `adding` more bytes.
     fn make_room(&mut self, adding: u64) -> io::Result<()> {
         let Some(data) = self.directory.as_deref().and_then(Path::parent).map(Path::to_owned) else { return Ok(()) };
+        // Logs that have a disk of their own (`is_elsewhere`) need no space on the disk of the data directory.
         let has_space = self.free_disk_space(&data, adding)
             || spare::make_room(&data, adding, Worth::Log)
             || Worth::Log.is_elsewhere(&data);
@@ -187,6 +190,7 @@ impl LogTable {
     /// This precedes the removal by [`spare`], which knows no owners.
     pub(super) fn free_disk_space(&mut self, data: &Path, adding: u64) -> bool {
         while !spare::make_room(data, adding, Worth::SpareOutput) {
+            // The disk lacks either bytes or inodes. Each piece takes one inode.
             let excess =
                 if DiskShortage::of(data, adding).bytes > 0 { ExceededLimit::Bytes } else { ExceededLimit::Pieces };
             if Worth::Log.is_elsewhere(data) || !self.evict(excess) {

@@ -1,4 +1,4 @@
-//! The spans of submissions and attempts.
+//! The OpenTelemetry spans of submissions and attempts.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -121,7 +121,9 @@ fn parse(Span { parent, state }: Span) -> Context {
     TraceContextPropagator::new().extract_with_context(&Context::new(), &headers)
 }
 
-/// Returns the current span. One that is not sampled travels, too, or the next program would begin a trace of its own.
+/// Returns the current span in the form of W3C trace headers. A span that is not sampled is returned, too, because the
+/// next program would otherwise begin a trace of its own. A sampled span that this process does not record is not
+/// returned.
 fn format(context: &Context) -> Option<Span> {
     if !context.span().is_recording() && context.span().span_context().is_sampled() {
         return None;
@@ -142,5 +144,6 @@ fn number(name: &'static str, value: u64) -> KeyValue {
     KeyValue::new(name, i64::try_from(value).unwrap_or(i64::MAX))
 }
 
-/// The longest span of a result. It outlasts a failover.
+/// The time limit of the span `result`, which lasts from the end of a handler until its task is recorded as done. It
+/// outlasts a failover.
 const RESULT_TIMEOUT: Duration = Duration::from_secs(30);
