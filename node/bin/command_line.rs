@@ -1,4 +1,4 @@
-//! The definition of the command line: its global flags and its verbs.
+//! The definition of the command line: its global flags and its verbs. A *verb* is a subcommand, such as `run`.
 //!
 //! A new verb also needs a place in `help/overview.rs` and an entry in `help/examples.txt`.
 
@@ -250,6 +250,8 @@ pub(crate) enum Verb {
     Version,
     /// Print help for a command, for the global options, or for the exit codes
     Help(crate::help::Args),
+    // The remaining verbs start helper processes. A guardian kills a command before its lock expires. A sentinel
+    // outlives many guardians, so that the node needs to watch only one process for all of them.
     /// Guard a command and all processes that it starts (used by `lock` and similar verbs)
     #[command(name = guardian::VERB, hide = true)]
     Guardian(guardian::Args),
@@ -261,7 +263,8 @@ pub(crate) enum Verb {
     Hold(bench::primitives::HoldArgs),
 }
 
-// Building all verbs takes a tenth of a node's start, so this one can be built alone.
+// Building clap's definition of all verbs takes a tenth of a node's start-up time. So `node` has an enum of its own,
+// and `main` builds only this enum for `tenure node`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum NodeVerb {
     /// Run a node, or manage the cluster's nodes: list, drain, promote, demote and remove them

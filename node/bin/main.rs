@@ -1,4 +1,4 @@
-//! The binary `tenure`: parses the arguments, runs the verb and turns its result into an exit code.
+//! The binary `tenure`: parses the arguments, runs the verb (the subcommand) and turns its result into an exit code.
 //!
 //! This crate has the commands that run a node or open its data directory. The others are in `tenure-cli` and
 //! `tenure-lab`.
@@ -45,21 +45,26 @@ mod sources;
 fn main() -> ExitCode {
     // The process that started this one may have left signals blocked.
     let _ = SigSet::all().thread_unblock();
+    // As the first process of a container, this process only acts as init, and a child does the work.
     if std::process::id() == 1
         && let Some(code) = init::run()
     {
         return code;
     }
+    // Hidden helper verbs run before the command line is built, because building it takes milliseconds.
     if let Some(code) = helpers::run() {
         return code;
     }
+    // A node starts faster if only the definition of its own verb is built.
     let is_node = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
     let command = if is_node { CommandLine::<NodeVerb>::command() } else { Cli::command() };
     let form = help::HelpLength::from_arguments(std::env::args_os());
+    // `forgiving` allows negative numbers and `~` in values. `arguments` normalises lists and expands short forms.
     let mut command = form.apply(words::forgiving(command));
     let mut words = words::arguments(&command, std::env::args_os());
     let settings = config::EffectiveSettings::load(&command, &words);
     if let Ok(settings) = &settings {
+        // The values from a node's configuration file are added as flags.
         settings.complete(&mut words);
     }
     let matches = command.try_get_matches_from_mut(&words);
@@ -84,6 +89,7 @@ fn main() -> ExitCode {
     if matches!(cli.verb, Verb::Node(_)) {
         memory::return_freed();
     }
+    // After `--`, a last argument such as `-` is a plain value, and does not mean stdin.
     let is_last_literal = words::is_last_literal(&words);
     let Global { format, nodes, timeout, stale, color, ascii, quiet, credentials } = cli.global;
     let output = Output::new(format, color, ascii, quiet).stale(stale);
@@ -111,6 +117,7 @@ fn main() -> ExitCode {
     };
     {
         let _entered = runtime.enter();
+        // If SIGCHLD was inherited as ignored, the kernel would not report the exit codes of children.
         let _ = child_signal::heed();
     }
     let result = runtime.block_on(run(verb, &settings.sources, &frame));

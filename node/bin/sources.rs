@@ -1,4 +1,7 @@
-//! The sources of a node's settings. They decide between two settings that exclude each other.
+//! The sources of a node's settings: a flag, an environment variable, the configuration file or the default.
+//!
+//! If two settings exclude each other, the one whose source takes precedence wins. A *key* is the name of a setting:
+//! its flag without the dashes.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -20,7 +23,7 @@ pub(crate) enum SettingSource {
 pub(crate) struct Sources {
     /// The source and the first value of each such key, as it was written.
     pub(crate) given: BTreeMap<String, (SettingSource, String)>,
-    /// The flags for clients that were given to a node.
+    /// The global flags, such as `--node`, that were given to `tenure node`, although they are meant for clients.
     pub(crate) client_flags: Vec<String>,
 }
 

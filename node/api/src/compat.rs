@@ -45,7 +45,8 @@ pub fn is_unknown_field(error: &Diagnostic) -> bool {
     error.code == Code::Invalid && error.message.contains("unknown field")
 }
 
-/// Adds the reason to the refusal of a node that knows no resources or no changes. Other errors stay as they are.
+/// Adds the reason to the refusal of a node whose release lacks the request field `resources` or `changes`. Other
+/// errors stay as they are.
 pub(crate) fn explained(error: Diagnostic) -> Diagnostic {
     let is_unknown =
         |field: &&str| error.code == Code::Invalid && error.message.contains(&format!("unknown field `{field}`"));
@@ -67,6 +68,7 @@ pub fn is_result_refused(task: &Task) -> bool {
 /// Returns the cause of a command's failure. Before cluster version 10, only the history and the message tell it.
 pub fn failure_of_command(task: &Task) -> Option<FailureCause> {
     let mut last_events = task.history.iter().filter(|event| event.attempt == task.attempts);
+    // The master has revoked the last attempt because it exceeded its timeout.
     let is_revoked = last_events.any(|event| event.cause == Some(ReleaseCause::TimedOut));
     let text = task.message.as_deref().unwrap_or_default();
     let starts_with = |starts: &[&str]| starts.iter().any(|start| text.starts_with(start));

@@ -5,7 +5,7 @@
 //! * An expression whose minute or hour begins with `*` follows the real time. It has no matches in an hour that is
 //!   skipped, and matches again in an hour that is repeated.
 //! * Any other expression counts once for each of its times. A repeated time counts at its first occurrence. Skipped
-//!   times count right after the change, one second apart, because a schedule has each date only once.
+//!   times count right after the change, one second apart, because two ticks of a schedule cannot have the same time.
 
 use std::str::FromStr;
 
@@ -16,7 +16,7 @@ use protocol::UnixTime;
 
 use crate::zones;
 
-/// The times that match an expression. Each number has one bit for each of its values.
+/// The times that match an expression. Each `u64` is a set of bits: bit `n` is set if the value `n` matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cron {
     minutes: u64,
@@ -91,11 +91,12 @@ impl FromStr for Cron {
         let [minutes, hours, days, months] =
             [FIELDS[0].values(minute)?, FIELDS[1].values(hour)?, FIELDS[2].values(day)?, FIELDS[3].values(month)?];
         let weekdays = FIELDS[4].values(weekday)?;
+        // Both 0 and 7 mean Sunday, so bit 7 is folded into bit 0.
         let weekdays = (weekdays | weekdays >> 7) & 0x7f;
         let is_either_day = !day.starts_with('*') && !weekday.starts_with('*');
         let follows_real_time = minute.starts_with('*') || hour.starts_with('*');
         let cron = Self { minutes, hours, days, months, weekdays, is_either_day, follows_real_time };
-        // For example the 30th of February.
+        // Reject an expression that never matches, such as the 30th of February.
         let begin = Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC);
         match cron.next(&begin) {
             Some(_) => Ok(cron),
@@ -177,7 +178,8 @@ impl Cron {
                 if has_hour && has(self.minutes, time.minute()) {
                     return Some(time);
                 }
-                // Clocks change only at a quarter of an hour.
+                // An hour that does not match is crossed in steps to the next quarter of an hour. Clocks change only at
+                // such times, so no matching hour is missed.
                 let step = if has_hour { 1 } else { 15 - time.minute() % 15 };
                 time = time.checked_add(step.minutes()).ok()?;
             }
@@ -187,13 +189,14 @@ impl Cron {
 
     /// Goes through the times that a clock on the wall shows.
     fn next_wall_clock_time(&self, after: &Zoned) -> Option<Zoned> {
-        // A time that does not exist counts up to some hours later.
+        // A time that the clocks skip counts after the change, so the search begins some hours before `after`.
         let begin = after.datetime().checked_sub(3.hours()).ok()?;
         let (zone, mut date) = (after.time_zone(), begin.date());
         for _ in 0..DAYS_MAX {
             if self.has_day(date) {
                 let mut last = Timestamp::MIN;
                 for time in self.times(date).filter(|time| *time >= begin) {
+                    // All skipped times map to the moment of the change. Keep them one second apart.
                     last = first_moment(time, zone)?.max(last.checked_add(1.second()).ok()?);
                     if last > after.timestamp() {
                         return Some(last.to_zoned(zone.clone()));

@@ -208,7 +208,8 @@ impl Diagnostic {
     /// ```
     #[must_use]
     pub fn status(&self) -> u16 {
-        // A request that ends with its token may have been executed, too. Its client needs another token first.
+        // A request may also have been executed if its token became invalid while it was in progress. The status then
+        // stays 401, because the client needs another token first.
         if self.maybe_applied && self.code != Code::Unauthorized { 504 } else { self.code.status() }
     }
 
@@ -370,6 +371,7 @@ impl Code {
         CODES.into_iter().find(|code| code.as_str() == name)
     }
 
+    /// Returns the name, the HTTP status, the exit code and the title.
     fn facts(self) -> (&'static str, u16, u8, &'static str) {
         match self {
             Self::Usage => ("usage", 400, 2, "Invalid request"),

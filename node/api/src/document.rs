@@ -1,4 +1,4 @@
-//! Parts that all documents have in common.
+//! Parts that all documents have in common. A document is the JSON body of a request or a response.
 
 use std::borrow::Borrow;
 use std::ops::Deref;
@@ -91,8 +91,8 @@ pub fn from_json<T: DeserializeOwned>(json: &Value) -> serde_json::Result<T> {
     serde_json::from_slice(json.to_string().as_bytes())
 }
 
-/// Maximum size of a request body, for the largest batch of tasks as JSON. One byte of text may take six bytes if it is
-/// escaped (`\u0007`), and so may a letter of two bytes.
+/// Maximum size of a request body, for the largest batch of tasks as JSON. It allows for JSON escapes such as `\u0007`,
+/// which turn a character of one or two bytes into six bytes.
 pub const BODY_MAX: usize = 8 * 1024 * 1024;
 
 #[cfg(test)]

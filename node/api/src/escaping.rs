@@ -10,8 +10,9 @@ pub fn line(text: &str) -> Cow<'_, str> {
     replace(text, is_control, |char| char.escape_default().to_string())
 }
 
-/// Returns a JSON text with the same value and without control characters in its strings. Its writer has escaped those
-/// below U+0020, as JSON demands, so the ones that are left belong to the layout.
+/// Returns a JSON text with the same value and without control characters in its strings. Characters below U+0020 stay:
+/// the serializer has already escaped them inside strings, as JSON demands, so the remaining ones are line breaks and
+/// indentation.
 pub fn json(text: &str) -> Cow<'_, str> {
     replace(text, |char| char > ' ' && is_control(char), |char| format!("\\u{:04x}", u32::from(char)))
 }

@@ -30,7 +30,8 @@ pub trait Paged {
     fn move_to(&mut self, next: &str) -> Result<(), Diagnostic>;
 }
 
-/// Implements [`Rows`] for a response whose type parameter is its row. With `next`, also implements [`Page`].
+/// Implements [`Rows`] for a response whose type parameter is its row. With `next`, also implements [`Page`]: `in`
+/// names the field with the rows, and the closure after `next` is the body of [`Page::next`].
 macro_rules! rows {
     ($answer:ident<$row:ty>) => {
         impl $crate::pages::Rows for $answer<$row> {

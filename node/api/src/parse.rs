@@ -105,7 +105,7 @@ fn past_from(text: &str, now: &Zoned) -> Result<UnixTime, String> {
     if let Some(start) = day.and_then(|day| day.start_of_day().ok()) {
         return Ok(UnixTime(unix_ms(&start)));
     }
-    // A whole date would pass for a time, too.
+    // A full date would also parse as a time of day, so a string with `-` or `+` is excluded.
     let time = text.trim().parse::<Time>().ok().filter(|_| !text.contains(['-', '+']));
     let last_time = time.and_then(|time| next_time(time, &now.yesterday().ok()?));
     Ok(match when(text)? {

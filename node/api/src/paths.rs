@@ -3,8 +3,8 @@
 //! # Invariants
 //!
 //! * No path creates a directory with the name `~` or `$HOME` by mistake.
-//! * If such a directory holds the named file, no other file takes its place. The directory may have the data of a
-//!   node.
+//! * If the path exists literally, for example as `./~/data`, it is never silently replaced by the expanded path,
+//!   because it may hold the data of a node. It is used as it is, or reported as ambiguous.
 
 use std::ffi::OsStr;
 use std::path::{Path, PathBuf};

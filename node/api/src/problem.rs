@@ -24,7 +24,7 @@ impl IntoResponse for Diagnostic {
     }
 }
 
-/// Returns the whole response as text, for a connection whose requests are not read.
+/// Returns a complete HTTP response as text, for a connection that the node rejects without reading its request.
 pub fn unread(problem: &Diagnostic) -> String {
     let (status, body) = (status(problem), problem.to_problem().to_string());
     let retry =
@@ -42,5 +42,5 @@ pub(crate) fn status(problem: &Diagnostic) -> StatusCode {
 /// The content type of errors (RFC 9457).
 pub(crate) const PROBLEM: &str = "application/problem+json";
 
-/// The response to plain HTTP.
+/// The error message for a plain HTTP request to a port that requires HTTPS.
 pub const ONLY_HTTPS: &str = "this address speaks only HTTPS";

@@ -78,6 +78,7 @@ impl<A> Request<A> {
         self
     }
 
+    /// Changes only the type of the expected response.
     pub(crate) fn answering<B>(self) -> Request<B> {
         let Self { method, path, headers, body, is_repeatable, gets_key, wait, .. } = self;
         Request { method, path, headers, body, is_repeatable, gets_key, wait, answer: PhantomData }
@@ -126,6 +127,7 @@ impl<A> Request<A> {
         self
     }
 
+    /// Builds the HTTP request for the node at `origin`. `share` is the time limit that the node is given.
     pub(crate) fn to_http(&self, origin: &str, share: Duration) -> Result<http::Request<Full<Bytes>>, Diagnostic> {
         let mut message = http::Request::builder()
             .method(self.method.clone())

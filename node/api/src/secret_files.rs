@@ -13,7 +13,8 @@ pub fn open(cluster: &str, secret: Option<PathBuf>, tls: Option<TlsFiles>) -> Re
     match (secret, tls) {
         (Some(secret), tls) => {
             let keyring = Keyring::open(cluster, KeyringFiles { secret, tls }).map_err(|error| explain(&error))?;
-            // The node starts all the same: it may have no peers, or its clock may not be set yet.
+            // `refusal` is the reason why other nodes would reject this node's certificate. It is only a warning: the
+            // node may have no peers, or its clock may not be set yet.
             if let Some(why) = keyring.refusal(unix_time()) {
                 tracing::warn!("other nodes refuse the certificate of --tls-cert: {why}");
             }

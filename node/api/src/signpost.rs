@@ -11,8 +11,8 @@
 //! # Invariants
 //!
 //! * A signpost grants nothing. Its text is no secret, and the Unix socket decides whom it admits.
-//! * Every user can take a free name in this namespace. So a reader believes only the user whose listener would get its
-//!   TCP connection.
+//! * Every user can take a free name in this namespace. So a command trusts a signpost only if its owner is the same
+//!   Unix user as the owner of the TCP listener that the command would otherwise connect to.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -69,6 +69,7 @@ impl Signpost {
 /// Returns the directions of the node that listens at `dialled`, and the id of its user. If no process is listening
 /// there and `is_any_address`, the node may have this port at another address of the machine.
 pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(Directions, u32)> {
+    // The portable fallback, which macOS uses, has no abstract sockets.
     if platform::is_portable() {
         return None;
     }
@@ -86,8 +87,8 @@ pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(D
     believed.contains(&Listener::new(address, user)).then_some((directions, user))
 }
 
-/// Returns the listener that gets a connection to `dialled`. If there is none and `is_any_address`, returns those that
-/// other machines can reach.
+/// Returns the listeners whose users may own the signpost: normally only the listener that gets a connection to
+/// `dialled`. If there is none and `is_any_address`, returns those that other machines can reach.
 fn believed(listeners: &[Listener], dialled: IpAddr, is_any_address: bool) -> Vec<Listener> {
     let at = |ip: IpAddr| listeners.iter().find(|listener| listener.address.ip() == ip);
     let any_v4 = at(Ipv4Addr::UNSPECIFIED.into()).filter(|_| dialled.is_ipv4());

@@ -46,7 +46,8 @@ impl Span {
         all.into_iter().filter_map(|(name, value)| Some((name, value?.try_into().ok()?)))
     }
 
-    /// Returns the variables for a command. An empty state hides the one that the command would inherit.
+    /// Returns the variables for a command. `TRACESTATE` is set even if it is empty, so that the command does not
+    /// inherit the value of this process.
     #[must_use]
     pub fn variables(&self) -> [(&'static str, String); 2] {
         [(VARIABLE, self.parent.clone()), (STATE_VARIABLE, self.state.clone().unwrap_or_default())]

@@ -5,9 +5,9 @@
 //!
 //! * A node reads requests strictly: an unknown field is an error, because it is nearly always a misspelled one.
 //! * A client reads responses tolerantly: unknown fields are ignored, missing fields get their default, and unknown
-//!   words are kept. So it understands nodes of other releases.
-//! * The names of times contain the unit. Node ids have 16 hexadecimal digits. Ids of tasks, sessions and claims look
-//!   like `t42`, `s42` and `c42`.
+//!   values of enums are kept. So it understands nodes of other releases.
+//! * The name of a field with a duration ends with its unit, as in `ttl_ms`. Node ids have 16 hexadecimal digits. Ids
+//!   of tasks, sessions and claims look like `t42`, `s42` and `c42`.
 
 #![allow(ambiguous_glob_reexports, reason = "callers name an endpoint, such as `LIST`, together with its module")]
 
@@ -55,7 +55,7 @@ pub use crate::tasks::task::*;
 pub use crate::tasks::uploads::{MissingUploads, NewUpload, NewUploads, UploadProgress};
 pub use crate::tasks::workers::*;
 
-/// Returns a time as the fields with `_ms` have it.
+/// Returns a duration in milliseconds, for a field whose name ends with `_ms`.
 #[doc(hidden)]
 #[must_use]
 pub fn millis(span: std::time::Duration) -> u64 {

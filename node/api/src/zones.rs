@@ -26,6 +26,8 @@ pub fn of_this_machine() -> Option<String> {
     }
 }
 
+/// Returns the name under which [`find`] knows a zone. A zone without such a name counts as UTC if its offset is zero
+/// and never changes again.
 fn name_of(zone: &TimeZone) -> Option<String> {
     let now = Timestamp::now();
     let is_utc = || zone.to_offset(now).is_zero() && zone.following(now).next().is_none() && !zone.is_unknown();

@@ -45,7 +45,7 @@ pub(super) struct ConfigEntry {
 }
 
 impl ConfigFile {
-    /// Reads a file. `node` has the flags of a node.
+    /// Reads a file. `node` is clap's definition of the flags of `tenure node`.
     pub(super) fn read(path: &Path, node: &Command) -> Result<Self, Diagnostic> {
         let unreadable = |why: String| {
             Diagnostic::new(Code::Config, format!("cannot read the configuration file {}: {why}", path.display()))
@@ -149,7 +149,8 @@ impl ConfigParser<'_> {
         if let Some(delimiter) = flag.get_value_delimiter() {
             return Ok(words::list(&text).split(delimiter).map(OsString::from).collect());
         }
-        // An empty path is a mistake, which the flag reports. It does not mean the directory. `-` is standard input.
+        // Only a local path is made relative to the file's directory. An empty path stays empty, so that the flag
+        // reports it as a mistake; `-` is standard input; and `://` marks a URL.
         let is_local = !text.is_empty() && text != "-" && !text.contains("://");
         let Some(directory) = self.path.parent().filter(|_| words::is_path(flag) && is_local) else {
             return Ok(vec![text.into()]);
@@ -177,7 +178,7 @@ impl ConfigParser<'_> {
 
     fn unknown(&self, key: &str, at: usize) -> Diagnostic {
         let unknown = self.error(at, &format!("there is no key `{}`", key.escape_debug()));
-        // The flags know which of their names is most similar.
+        // Parsing the key as a flag makes clap suggest the most similar name.
         let error = self.node.clone().try_get_matches_from(["node", &format!("--{key}")]).err();
         let similar = match error.as_ref().and_then(|error| error.get(ContextKind::SuggestedArg)) {
             Some(ContextValue::String(flag)) => flag.strip_prefix("--"),
@@ -207,8 +208,8 @@ impl ConfigParser<'_> {
     }
 }
 
-/// Returns the reason why a string is not an address, if the flag takes one. The flags themselves leave this to the
-/// start of the node, which does not know the line.
+/// Returns the reason why a string is not an address, if the flag takes one. The flag's parser does not check this. The
+/// node would check it when it starts, but could not name the line of the file.
 fn not_address(flag: &Arg, text: &OsStr) -> Option<String> {
     let names = flag.get_value_names()?;
     if !names.iter().any(|name| name.starts_with("ADDR")) {

@@ -74,10 +74,11 @@ fn show(flags: StartArgs, mut settings: EffectiveSettings, output: &Output) -> R
     if flags.config.is_none() {
         output.note("no configuration file is in use; to use one, set --config or TENURE_CONFIG");
     }
-    settings.overrule(flags.is_ephemeral(&settings.sources));
+    settings.show_storage_winner(flags.is_ephemeral(&settings.sources));
     let mut list = output.list("settings", &["KEY", "VALUE", "SOURCE"]);
     list.page(&settings.rows, |setting| &setting.key, PrintedSetting::cells);
     list.end(json!({}));
+    // `rehearse` runs the checks of a node's start without starting the node.
     for Diagnostic { message, hint, .. } in flags.rehearse(&settings.sources)? {
         output.note(format!("warning: {message}; {}", hint.unwrap_or_default()));
     }
@@ -86,7 +87,8 @@ fn show(flags: StartArgs, mut settings: EffectiveSettings, output: &Output) -> R
 
 impl EffectiveSettings {
     /// Finds the settings of the node that these arguments start or describe, and reads its configuration file. There
-    /// are no settings if the arguments do something else. `command` is the whole command line.
+    /// are no settings if the arguments do something else. `command` is clap's definition of the whole command line,
+    /// and `words` are the arguments of this process.
     pub(crate) fn load(command: &Command, words: &[OsString]) -> Result<Self, Diagnostic> {
         // Most commands do not start a node, and some of them must start fast.
         if !words.iter().any(|word| word == "node" || word == "config" || word == DOCTOR) {
@@ -135,8 +137,9 @@ impl EffectiveSettings {
         Self { rows, file, arguments, sources }
     }
 
-    /// Replaces the value of `ephemeral` or of `data` if the other one takes precedence.
-    fn overrule(&mut self, is_ephemeral: bool) {
+    /// Corrects the printed row of `ephemeral` or `data`. The two settings exclude each other. If the user has given
+    /// both, the one from the source with the lower precedence is shown as turned off, with the source of the other.
+    fn show_storage_winner(&mut self, is_ephemeral: bool) {
         let (winner, loser, value) =
             if is_ephemeral { ("ephemeral", "data", Value::Null) } else { ("data", "ephemeral", false.into()) };
         let source = self.sources.source_of(winner);

@@ -135,7 +135,7 @@ async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
     require_complete(lost, file)
 }
 
-/// Returns an error if a backup lacks results that the cluster has lost.
+/// Returns an error if a backup lacks archived results of which the cluster could supply no copy.
 fn require_complete(lost: u64, file: &Path) -> Result<Exit, Diagnostic> {
     if lost == 0 {
         return Ok(Exit::OK);
@@ -151,6 +151,7 @@ fn require_complete(lost: u64, file: &Path) -> Result<Exit, Diagnostic> {
     ))
 }
 
+/// Warns of missing results for which the backup does not say if they were lost, or expired while it was saved.
 fn warn_of_unexplained(missing: MissingResults, output: &Output) {
     if missing.unexplained > 0 {
         output.note(format!(
@@ -201,7 +202,9 @@ fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
         let results = counted(missing.lost, "archived result");
         output.note(format!("warning: the backup lacks {results}, which the new cluster reports as lost"));
     }
+    // Work in doubt is work that the old cluster may have done after the backup was saved.
     in_doubt.warn(output);
+    // The new cluster derives its first revisions and fencing tokens from the wall clock, so a wrong clock matters.
     warn_of_clock(saved.state(), Some(description.unix_ms), output);
     output.note(
         "note: a backup has no output files, task logs or history; to reach stored outputs, use `tenure node --store`",

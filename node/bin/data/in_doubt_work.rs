@@ -14,7 +14,8 @@ use serde::Serialize;
 #[derive(Clone, Serialize)]
 pub(crate) struct InDoubtWork {
     at_most_once: AtMostOnce,
-    /// The numbers of unfinished tasks with steps, by kind. `None` if no task can reach further steps.
+    /// The numbers of unfinished tasks with steps, by kind. `None` if the state has no task that could still run a
+    /// step.
     #[serde(skip_serializing_if = "Option::is_none")]
     workflows: Option<BTreeMap<String, u64>>,
 }
@@ -22,10 +23,15 @@ pub(crate) struct InDoubtWork {
 /// The amounts of at-most-once work that the lost cluster may have done.
 #[derive(Clone, Copy, Serialize)]
 struct AtMostOnce {
+    /// Waiting tasks, which are held until an operator decides.
     held_tasks: u64,
+    /// Running tasks, which end as lost.
     lost_tasks: u64,
+    /// Registered undo tasks, which are held when they become due.
     undo_tasks: u64,
+    /// Dead tasks, whose replays are held.
     dead_tasks: u64,
+    /// Schedules, whose missed runs are held.
     schedules: u64,
 }
 

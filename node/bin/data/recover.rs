@@ -2,8 +2,8 @@
 //! permanently.
 //!
 //! It works on files alone and asks no node. So it cannot know that the other voters are lost: it names them, and the
-//! operator decides. It also cannot know which of several directories holds the most: it shows the last entry, and the
-//! operator compares.
+//! operator decides. It also cannot know which of several directories has the newest log: it shows the last entry, and
+//! the operator compares.
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -57,6 +57,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         found.show(output);
     }
     found.in_doubt.warn(output);
+    // The new cluster derives its first revisions and fencing tokens from the wall clock, so a wrong clock matters.
     warn_of_clock(&recovery.remembered.state, None, output);
     if args.dry_run {
         if output.is_json() {
@@ -76,17 +77,20 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
     let target = recovery.remembered.state.roster().target;
-    let aside = recovery.finish(new, &found.name, actors::unix_ms()).map_err(|error| failure(&error))?;
+    let old_files_directory = recovery.finish(new, &found.name, actors::unix_ms()).map_err(|error| failure(&error))?;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(found.report(Some(Recovered {
             cluster_id: new.cluster.to_string(),
             node: new.node.to_string(),
-            old_files: &aside,
+            old_files: &old_files_directory,
         }))),
         Format::Name => output.line(new.cluster.to_string()),
         Format::Table | Format::Wide => {
             output.line(format!("{} recovered as cluster {}", output.symbol("✓"), new.cluster));
-            output.line(format!("  the old files are in {}; delete them when the new cluster works", aside.display()));
+            output.line(format!(
+                "  the old files are in {}; delete them when the new cluster works",
+                old_files_directory.display()
+            ));
         }
     }
     note_next_steps(&found.name, &args.data, target, output);
@@ -95,6 +99,7 @@ pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// The content of a data directory, as it is shown to the operator.
 struct DataSummary<'a> {
+    /// The persisted data of the node: its identity, the end of its log, the voters and the replicated state.
     remembered: &'a Remembered,
     folder: String,
     name: String,
@@ -113,6 +118,7 @@ struct Voter {
     #[serde(serialize_with = "as_text")]
     node: NodeId,
     label: String,
+    /// The address at which other nodes reached the voter, if this node has saved it.
     link: Option<String>,
 }
 

@@ -20,7 +20,8 @@ pub(crate) fn note_next_steps(cluster: &str, data: &Path, voters: u8, output: &O
 
 /// Returns the command that starts a node of a new cluster with this data directory, and the other flags that it needs.
 fn starting(cluster: &str, data: &Path) -> String {
-    // The name comes from a file, which anyone may have written.
+    // The name comes from a file that cannot be trusted. `cell` escapes control characters, and `quoted` adds quotes
+    // for the shell.
     let word = |text: &str| quoted(&cell(Some(text), None));
     let (cluster, data) = (word(cluster), word(&data.to_string_lossy()));
     format!("tenure node --cluster {cluster} --data {data}     with --secret, --listen, --http and --store as before")

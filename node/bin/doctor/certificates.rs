@@ -8,7 +8,7 @@ use super::finding::{Finding, FindingLevel};
 pub(super) fn check(files: KeyringFiles) -> Vec<Finding> {
     let secret = files.secret.display().to_string();
     let certificate = files.tls.as_ref().map(|tls| tls.certificate.display().to_string());
-    // The name of the cluster decides only which keys follow from the secret.
+    // Any cluster name works here: the name only affects the derived keys, not whether the files are usable.
     let keyring = match Keyring::open("tenure", files) {
         Ok(keyring) => keyring,
         Err(error) => return vec![unusable(&error)],

@@ -30,6 +30,7 @@ impl ClockOffset {
 
 /// Judges the greatest difference between two clocks. Returns `None` if there are fewer than two.
 pub(super) fn judge(clocks: &[(String, ClockOffset)]) -> Option<Finding> {
+    // The greatest certain difference is between the highest lower bound and the lowest upper bound.
     let (first, ahead) = clocks.iter().max_by_key(|(_, clock)| clock.least)?;
     let (last, behind) = clocks.iter().min_by_key(|(_, clock)| clock.most)?;
     if clocks.len() < 2 {

@@ -1,4 +1,8 @@
-//! A running cluster: its nodes, voters, releases, quota and elections.
+//! The checks of `tenure doctor` for a running cluster: its nodes, voters, releases, quota and elections.
+//!
+//! `ClusterResponses::ask` collects the responses, and each `judge_…` function turns some of them into findings. A
+//! `Seat` is a node in the list of voters, and its `is_here` is true if it responds to the master and keeps up with the
+//! log.
 
 use std::collections::BTreeMap;
 
@@ -25,6 +29,7 @@ pub(super) struct ClusterResponses {
     pub(super) quota: Option<Quota>,
     /// Empty if the node does not report them.
     problems: Vec<ClusterProblem>,
+    /// The responses of the individual nodes, and the findings about nodes that did not respond.
     nodes: NodeSurvey,
 }
 
@@ -52,15 +57,16 @@ impl ClusterResponses {
         status.map_or_else(|| "a cluster".to_owned(), |status| format!("cluster {}", status.cluster))
     }
 
-    /// Judges the responses. With `is_here`, the clock and the limits of this machine are compared with the cluster.
-    pub(super) fn judge(self, is_here: bool, profile: &Profile) -> Vec<Finding> {
+    /// Judges the responses. With `checks_this_machine`, the clock and the limits of this machine are compared with the
+    /// cluster.
+    pub(super) fn judge(self, checks_this_machine: bool, profile: &Profile) -> Vec<Finding> {
         let Self { members, roster, quota, problems, nodes: NodeSurvey { answers, missing } } = self;
         let mut findings = missing;
         findings.extend(judge_unready(&answers));
         findings.extend(roster.iter().flat_map(|roster| judge_voters(roster, &problems)));
         findings.extend(roster.iter().flat_map(|roster| judge_voter_placement(&roster.voters, &members)));
         findings.extend(judge_members(&members));
-        if is_here {
+        if checks_this_machine {
             findings.extend(limits::check_neighbours(members.len() as u64));
         }
         findings.push(judge_releases(&members, answers.iter().filter_map(|answer| answer.status.version).max()));
@@ -69,7 +75,7 @@ impl ClusterResponses {
         findings.extend(judge_election(&answers));
         findings.extend(answers.iter().filter_map(|answer| answer.judge_disk(profile)));
         let clocks = answers.iter().filter_map(|answer| Some((answer.status.label.clone(), answer.clock?)));
-        let own = is_here.then(|| ("this machine".to_owned(), ClockOffset::NONE));
+        let own = checks_this_machine.then(|| ("this machine".to_owned(), ClockOffset::NONE));
         findings.extend(clock::judge(&clocks.chain(own).collect::<Vec<_>>()));
         findings
     }
@@ -98,7 +104,8 @@ fn judge_unready(answers: &[NodeResponses]) -> Vec<Finding> {
         return vec![Finding::new(FindingLevel::Ok, "ready", "nodes that are ready", answers.len().to_string())];
     }
     let judged = problems.into_iter().map(|((check, why), Problem { nodes, hint })| {
-        // A node that does not have its final role yet works, but may have to replace a voter.
+        // The condition `seat` fails while a node does not have its final role, for example because it may have to
+        // replace a voter. Such a node works, so this is only a warning.
         let level = if check == "seat" { FindingLevel::Warning } else { FindingLevel::Fault };
         let finding = Finding::new(level, "ready", list(&nodes), why).should_be("ready");
         finding.remedy(hint.unwrap_or("see the log of the node"))
@@ -165,7 +172,7 @@ fn judge_voter_placement(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
     crowded.into_iter().chain(unwanted).collect()
 }
 
-/// Judges the nodes without a vote. The roster shows the voters.
+/// Judges the nodes without a vote. `judge_voters` covers the voters.
 fn judge_members(members: &[Member]) -> Vec<Finding> {
     let is_voter = |member: &Member| matches!(member.role, Some(Part::Master | Part::Voter));
     let is_foreign = |member: &Member| member.foreign_cluster.is_some();
@@ -215,10 +222,10 @@ fn judge_releases(members: &[Member], version: Option<u16>) -> Finding {
     let named = releases.iter().map(|(release, names)| format!("{release} ({})", list(names)));
     let named = named.collect::<Vec<_>>().join(", ");
     let version_text = version.map_or(String::new(), |version| format!("; cluster version {version}"));
-    let is_own = releases.keys().eq([&env!("CARGO_PKG_VERSION")]);
+    let runs_this_release = releases.keys().eq([&env!("CARGO_PKG_VERSION")]);
     let (level, remedy) = if releases.len() > 1 {
         (FindingLevel::Note, "upgrade the other nodes, one at a time")
-    } else if is_own && version.is_some_and(|version| version < Version::NEWEST.0) {
+    } else if runs_this_release && version.is_some_and(|version| version < Version::NEWEST.0) {
         (
             FindingLevel::Note,
             "the cluster version rises only when every voter and learner is running: start them, or run \

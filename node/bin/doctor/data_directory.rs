@@ -21,7 +21,7 @@ pub(super) struct DirectoryState {
 /// The owner and the mode of a directory.
 #[derive(Clone, Copy, Debug)]
 struct DirectoryOwner {
-    /// The user of the node.
+    /// The id of the user that runs the node: normally the owner of the directory.
     user: u32,
     mode: u32,
     is_folder: bool,
@@ -36,6 +36,7 @@ impl DirectoryOwner {
     /// `caller` is the user who runs this command.
     fn new((user, mode): (u32, u32), is_folder: bool, files: &[u32], caller: u32) -> Self {
         let is_volume = user == 0 && mode & 0o020 != 0;
+        // A volume belongs to root, so the node's user is taken from the files in it, or else is the caller.
         let user = if is_volume { files.iter().copied().find(|owner| *owner != 0).unwrap_or(caller) } else { user };
         let foreign_owner = files.iter().copied().find(|owner| *owner != user);
         Self { user, mode: mode & 0o777, is_folder, is_volume, foreign_owner }
@@ -92,7 +93,8 @@ fn judge_owner(path: &str, owner: DirectoryOwner, user: u32) -> Vec<Finding> {
     let (level, value, wanted, remedy) = match owner.foreign_owner {
         Some(foreign_owner) => {
             let value = format!("user {own}, but some files in it belong to user {foreign_owner}");
-            // The service has a user of its own, and a command of root has left some files.
+            // Typically the node runs as a service user, and a command that root ran has left some files. So the proper
+            // owner is the one that is not root.
             let service = if own == 0 { foreign_owner } else { own };
             (FindingLevel::Warning, value, service, format!("`chown -R {service} {path}`"))
         }
@@ -102,7 +104,8 @@ fn judge_owner(path: &str, owner: DirectoryOwner, user: u32) -> Vec<Finding> {
         None => (FindingLevel::Ok, format!("user {own}"), own, String::new()),
     };
     let owned = Finding::new(level, "owner", format!("owner of {path}"), value).should_be(format!("user {wanted}"));
-    // The node needs the group's permissions in a volume, and other users seldom reach one.
+    // In a volume, the node writes through the group's permissions, so these are allowed. Permissions for other users
+    // are only a note there, because other users seldom have access to a volume.
     let (others, worst, wanted) =
         if owner.is_volume { (0o007, FindingLevel::Note, "770") } else { (OTHERS, FindingLevel::Warning, "700") };
     let level = if mode & others == 0 { FindingLevel::Ok } else { worst };
@@ -137,7 +140,7 @@ fn judge_contents(path: &str, contents: &Result<StoredLog, StoreError>, is_runni
 /// The bits of a mode that let other users read or change a directory. Members of the group may read it.
 const OTHERS: u32 = 0o027;
 
-/// The directory of root that a file system has at its top.
+/// A directory at the top of a file system. It belongs to root, and does not count as a file of another user.
 const LOST_AND_FOUND: &str = "lost+found";
 
 /// Number of files in the directory whose owner is read.

@@ -107,7 +107,7 @@ fn measure_writes(directory: &Path) -> io::Result<Vec<Duration>> {
         disk.write_all_at(&[1; PAGE], (place * PAGE) as u64)?;
         disk.sync_data()?;
         durations.push(started.elapsed());
-        if begin.elapsed() >= WRITES_MAX {
+        if begin.elapsed() >= MEASUREMENT_TIME_MAX {
             break;
         }
     }
@@ -205,10 +205,10 @@ fn judge_file_system(directory: &str, name: &str) -> Finding {
 const WRITES: usize = 40;
 const PAGE: usize = 4096;
 
-/// Time after which no further write begins.
-const WRITES_MAX: Duration = Duration::from_secs(3);
+/// Time limit for the measurement, after which no further write begins.
+const MEASUREMENT_TIME_MAX: Duration = Duration::from_secs(3);
 
-/// The slowest median that is good enough. SSDs need less than 2 ms.
+/// The median duration of a write from which the disk gets a warning. SSDs need less than 2 ms.
 const MEDIAN_MAX: Duration = Duration::from_millis(10);
 
 /// The data directory can hold this many copies of the data: the last snapshot, the one before it, and the next one.

@@ -7,14 +7,15 @@ use super::finding::{Finding, FindingLevel, size};
 /// Checks the limits of this process. A node that is started in the same way has the same. `quota` is the quota of the
 /// cluster in bytes.
 pub(super) fn check(quota: u64) -> Vec<Finding> {
-    // A node does this when it starts.
+    // A node raises its limit of open files when it starts, so the raised limit is the one to judge.
     open_files::raise();
     let files = judge_files(open_files::limit());
     let memory = platform::system().memory_limit().map(|memory| judge_memory(memory, quota));
     std::iter::once(files).chain(memory).chain(platform::is_portable().then(not_linux)).collect()
 }
 
-/// Names the tables of neighbours that are too small for a cluster with this many nodes.
+/// Returns a finding for each of the kernel's neighbour (ARP) tables that is too small for a cluster with this many
+/// nodes. Such a table has an entry for each machine of the subnet that this machine talks to.
 pub(super) fn check_neighbours(nodes: u64) -> Vec<Finding> {
     let limits = platform::system().neighbour_limits();
     limits.into_iter().filter_map(|(setting, limit)| judge_neighbours(setting, limit, nodes)).collect()

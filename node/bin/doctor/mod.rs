@@ -58,7 +58,8 @@ const NOTES: &str =
 impl Args {
     /// Returns true if a flag or the environment describes the node on this machine.
     fn names_machine(&self, sources: &Sources) -> bool {
-        // Clients have variables, too, for example with the name of the cluster.
+        // Any flag counts, but only some environment variables do: clients set variables, too, such as the cluster's
+        // name.
         let has_flag = sources.given.values().any(|(source, _)| matches!(source, SettingSource::Flag));
         has_flag || self.node.config.is_some() || ["listen", "http", "join", "data"].iter().any(|key| sources.has(key))
     }
@@ -75,23 +76,31 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<
     let limit = frame.timeout.unwrap_or(LIMIT);
     // A check sends up to three requests, one after the other.
     let client = frame.cluster()?.timeout(limit / 3);
-    let is_here = !frame.names_nodes() || args.names_machine(sources);
-    let machine =
-        async { if is_here { Some(MachineMeasurements::measure(&args, sources, &client, limit).await) } else { None } };
-    let (seen, machine) = tokio::join!(timeout(limit, ClusterResponses::ask(&client)), machine);
-    let seen = seen.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {limit:?}"))));
+    // If the user has only named nodes with `--node`, this machine is just a client, and is not checked.
+    let checks_this_machine = !frame.names_nodes() || args.names_machine(sources);
+    let machine = async {
+        if checks_this_machine {
+            Some(MachineMeasurements::measure(&args, sources, &client, limit).await)
+        } else {
+            None
+        }
+    };
+    let (responses, machine) = tokio::join!(timeout(limit, ClusterResponses::ask(&client)), machine);
+    let responses =
+        responses.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {limit:?}"))));
     let mut findings = Vec::new();
     let mut checked = Vec::new();
     let profile = args.node.profile.timers();
     if let Some(machine) = machine {
-        let quota = seen.as_ref().ok().and_then(|seen| seen.quota.as_ref()).map(|quota| quota.quota_bytes);
+        let quota =
+            responses.as_ref().ok().and_then(|responses| responses.quota.as_ref()).map(|quota| quota.quota_bytes);
         findings.extend(machine.judge(quota.unwrap_or(tenure::Quota::default().0), &profile));
         checked.push("this machine".to_owned());
     }
-    match seen {
-        Ok(seen) => {
-            checked.push(seen.name());
-            findings.extend(seen.judge(is_here, &profile));
+    match responses {
+        Ok(responses) => {
+            checked.push(responses.name());
+            findings.extend(responses.judge(checks_this_machine, &profile));
         }
         Err(error) => findings.push(unreached(&error, &client, is_expected(frame))),
     }
@@ -142,8 +151,9 @@ impl MachineMeasurements {
     async fn measure(args: &Args, sources: &Sources, client: &Cluster, limit: Duration) -> Self {
         let node = &args.node;
         let (data, place) = (node.data.clone(), node.data.clone());
-        let rehearsed = (node.clone(), sources.clone());
-        let settings = tokio::task::spawn_blocking(move || rehearsed.0.rehearse(&rehearsed.1));
+        let settings_input = (node.clone(), sources.clone());
+        // `rehearse` runs the checks of a node's start without starting the node.
+        let settings = tokio::task::spawn_blocking(move || settings_input.0.rehearse(&settings_input.1));
         // A file system that hangs blocks these threads, but not the others.
         let folder = tokio::task::spawn_blocking(move || DirectoryState::read(&place));
         let disk = tokio::task::spawn_blocking(move || DiskMeasurements::measure(&data));
@@ -189,13 +199,16 @@ impl MachineMeasurements {
         findings.extend(self.ports.map_or_else(|| late("listen-tcp", "addresses", names), |ports| ports.findings));
         findings.extend(self.peers.unwrap_or_else(|| late("join", "addresses in --join", names)));
         findings.extend(self.certificates.unwrap_or_else(|| late("secret", "secret and certificates", hangs)));
-        // The directory of a node that runs already may be anywhere.
+        // If a node is already running, and the default directory neither exists nor was named, that node's directory
+        // is elsewhere. The default directory is then not judged.
         if !self.is_ephemeral && (self.has_folder || !has_node) {
             let folder = self.folder.map(|folder| folder.judge(has_node));
             let disk = self.disk.map(|disk| disk.judge(quota, profile));
             findings.extend(folder.unwrap_or_else(|| late("data", "data folder", hangs)));
             findings.extend(disk.unwrap_or_else(|| late("writes", "disk of the data directory", hangs)));
         }
+        // A running node may belong to a cluster with any name, so a different name is no fault unless the user gave
+        // one.
         let settings = self.settings.map(|result| settings::judge(result, has_node && !self.has_cluster, &findings));
         findings.extend(settings.unwrap_or_else(|| late("settings", "settings", names)));
         findings

@@ -20,7 +20,7 @@ use super::clock::ClockOffset;
 use super::disk::slow_writes;
 use super::finding::{Finding, FindingLevel, list};
 
-/// The responses of the nodes.
+/// The result of asking each node directly.
 #[derive(Debug, Default)]
 pub(super) struct NodeSurvey {
     /// One for each node that responded.
@@ -63,14 +63,14 @@ impl NodeSurvey {
                 Err(error) => errors.push((address, error)),
             }
         }
-        let silent = |member: &Member| {
+        let error_of = |member: &Member| {
             let (address, _) = targets.iter().find(|(_, node)| *node == member.node)?;
             errors.iter().find(|(other, _)| *other == address.as_str()).map(|(_, error)| error)
         };
         let is_answered = |member: &Member| answers.iter().any(|answer| answer.status.node == member.node);
         let (mut failed, mut unasked) = (Vec::new(), Vec::new());
         for member in alive.into_iter().filter(|member| !is_answered(member)) {
-            match silent(member) {
+            match error_of(member) {
                 Some(error) => failed.push((member.label.as_str(), error)),
                 None => unasked.push(member.label.as_str()),
             }
@@ -98,7 +98,8 @@ impl NodeResponses {
     }
 }
 
-/// Divides the living members into those that are checked and those beyond [`ASKED_MAX`].
+/// Divides the living members into those that are checked and those beyond [`ASKED_MAX`]. A member without a reachable
+/// address costs no request, so it counts as checked, and is later reported as unreachable from here.
 fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
     let mut reachable = 0;
     let (mut checked, skipped): (Vec<&Member>, Vec<&Member>) = contacts(members).into_iter().partition(|member| {
@@ -164,7 +165,7 @@ fn judge_unasked(labels: &[&str]) -> Option<Finding> {
 /// The durations of many writes.
 #[derive(Clone, Debug, PartialEq)]
 struct Histogram {
-    /// Upper ends in seconds, each with the number of writes that were not slower.
+    /// The cumulative buckets: an upper bound in seconds, and the number of writes that took at most that long.
     buckets: Vec<(f64, u64)>,
 }
 
@@ -196,7 +197,7 @@ const COMMITS: &str = "tenure_store_commit_seconds_bucket{le=\"";
 /// The number of commits from which the percentiles are meaningful.
 const COMMITS_MIN: u64 = 1_000;
 
-/// Tenure's own histograms have fifteen buckets.
+/// The maximum number of buckets that are read. Tenure's own histograms have fifteen.
 const BUCKETS_MAX: usize = 100;
 
 #[cfg(test)]

@@ -20,9 +20,9 @@ pub(super) enum PeerProgram {
     Node,
     /// A Tenure node, on its port for HTTP.
     Http,
-    /// A program that accepts connections.
+    /// A program that accepts connections, but was not recognised as a Tenure node.
     Unknown,
-    /// The node of this machine, which does not run.
+    /// The address belongs to the node that is being checked, which has not been started yet.
     Own,
     /// Nothing accepts connections, for this reason.
     Silent(io::ErrorKind, String),
@@ -30,7 +30,8 @@ pub(super) enum PeerProgram {
     Nameless(String),
 }
 
-/// Checks the join list of a node with these addresses. `client` has the time limit for each address.
+/// Checks a join list. `own` has the addresses of the node that is being checked. `client` has the time limit for each
+/// address.
 pub(super) async fn check(join: &[String], own: &[&str], client: &Cluster) -> Vec<Finding> {
     let own = join_all(own.iter().map(lookup_host)).await;
     let own: Vec<SocketAddr> = own.into_iter().flatten().flatten().collect();

@@ -62,7 +62,7 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
         None => http_status,
     };
     let mut findings = vec![judge("listen-tcp", &format!("{listen} (TCP)"), "--listen", &link)];
-    // One finding about a node is enough.
+    // If a node runs here, the finding about its TCP port says so. Its UDP and HTTP ports would only repeat that.
     if let Some(gossip) = gossip.filter(|_| !has_node) {
         findings.push(judge("listen-udp", &format!("{listen} (UDP)"), "--listen", &gossip));
     }

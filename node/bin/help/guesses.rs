@@ -1,4 +1,5 @@
-//! Tips for subcommands and flags that do not exist: the words of other tools, and our own in the wrong place.
+//! Tips for subcommands and flags that do not exist: names that users know from other tools, such as `sbatch`, and
+//! Tenure's own subcommands at the wrong level.
 
 use api::client::DEFAULT_NODE;
 use clap::Command;
@@ -47,6 +48,7 @@ fn innermost<'a>(tenure: &'a Command, words: &[String]) -> (&'a Command, String)
     (command, path)
 }
 
+/// Returns a tip for each row of `table` that lists this guess.
 fn known(table: &[(&str, &str, &str)], guess: &str) -> Vec<String> {
     let rows = table.iter().filter(|(guesses, ..)| guesses.split(", ").any(|known| known == guess));
     rows.map(|(_, purpose, line)| format!("to {purpose}, use '{line}'")).collect()
@@ -70,7 +72,8 @@ pub(super) const ARGUMENTS: &[(&str, &str, &str)] = &[
     ("schedule set VALUE", "change the command", "tenure schedule set NAME -- COMMAND"),
 ];
 
-/// Guesses, their likely purpose, and the command for it. A guess in several rows gets several tips.
+/// Each row has guesses, their likely purpose, and the command for it. The guesses are separated by commas, and each is
+/// the words that a user typed after `tenure`. A guess in several rows gets several tips.
 pub(super) const GUESSES: &[(&str, &str, &str)] = &[
     ("exec, srun, start, task run, task exec", "run a command and wait for it", "tenure run -- COMMAND"),
     ("sbatch, qsub, task submit, task add, task create", "submit a command", "tenure submit exec -- COMMAND"),

@@ -47,13 +47,14 @@ pub(crate) enum HelpLength {
 }
 
 impl HelpLength {
-    /// Returns the form for these arguments. A search in the output of `--help` finds every option.
+    /// Returns the length for these arguments. `--help`, unlike `-h`, includes the global options, so that a search in
+    /// its output finds every option.
     pub(crate) fn from_arguments(words: impl Iterator<Item = OsString>) -> Self {
         let is_long = words.take_while(|word| word != "--").any(|word| word == "--help");
         if is_long { Self::WithOptions } else { Self::Concise }
     }
 
-    /// Gives this form to the help of all commands.
+    /// Gives this length to the help of all commands.
     pub(crate) fn apply(self, tenure: Command) -> Command {
         let commands = if self == Self::Full { overview::full } else { overview::concise }(tenure.get_styles());
         let (overview, options) = if self == Self::Concise {
@@ -63,6 +64,7 @@ impl HelpLength {
             (format!("{commands}\n\n{options}\n{OWN_OPTIONS}"), options)
         };
         let template = [TEMPLATE_HEAD, &options].concat();
+        // The template already contains the global options or a reference to them, so clap must not list them again.
         let hidden = tenure.mut_args(|flag| if flag.is_global_set() { flag.hide(true) } else { flag });
         with_template(hidden, &template).override_help(overview)
     }

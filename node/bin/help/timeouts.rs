@@ -4,8 +4,9 @@ use std::ffi::OsString;
 
 use clap::{ArgMatches, Command};
 
-/// Returns true if `--timeout` is among the flags of new tasks that have no time limit, and the command does not wait
-/// for them. In front of the command's name, it is clearly a setting of this program.
+/// Returns true if a command submits tasks with `--timeout` but without `--attempt-timeout`, and does not wait for
+/// them. `--timeout` then limits only the request, which the user hardly intends. A `--timeout` in front of the
+/// command's name does not count, because there it is clearly a global option.
 pub(crate) fn is_mistaken(command: &Command, matches: &ArgMatches, words: &[OsString]) -> bool {
     if let Some((name, inner)) = matches.subcommand() {
         let rest = words.splitn(2, |word| word == name).nth(1).unwrap_or_default();
@@ -16,6 +17,7 @@ pub(crate) fn is_mistaken(command: &Command, matches: &ArgMatches, words: &[OsSt
     let mut flags = words.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
     has("attempt_timeout")
         && !matches.contains_id("attempt_timeout")
+        // `tenure run` always waits for its task.
         && command.get_name() != "run"
         && !waits()
         && flags.any(|flag| flag == "--timeout" || flag.starts_with("--timeout="))

@@ -26,7 +26,8 @@ pub(crate) fn print(error: &clap::Error) {
         let _ = error.print();
         return;
     }
-    // clap quotes an argument as it is, and mixes it with its own colours.
+    // The message quotes an argument that has control characters or a secret. clap would print it unchanged, between
+    // its own colour codes. So the argument is escaped in the coloured text, and then the colours are removed.
     let escape = |text: String, word: &&str| text.replace(word, &escaping::line(word));
     let text = StyledStr::from(quoted.iter().fold(error.render().ansi().to_string(), escape)).to_string();
     let output = Output::new(Format::Table, Color::Never, false, false);
@@ -128,5 +129,6 @@ pub(crate) fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
     error
 }
 
-/// The number of characters with which two forms of a flag begin alike, such as `--retry` and `--retries`.
+/// The number of leading characters, including the dashes, that two flags must share to count as forms of one word,
+/// such as `--retry` and `--retries`.
 const STEM: usize = 6;

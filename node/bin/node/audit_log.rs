@@ -25,9 +25,10 @@ use super::log::wait_briefly;
 /// The file. Dropping it writes the lines that wait.
 pub(crate) struct AuditLog {
     path: PathBuf,
-    /// The lock is not held during a write.
+    /// The open file, which `reopen` replaces. The writer clones the inner `Arc`, so the lock is not held during a
+    /// write.
     file: Arc<Mutex<Arc<File>>>,
-    /// Closes when the writer has ended.
+    /// A channel without messages, which closes when the writing thread has ended.
     writer: Mutex<Receiver<()>>,
 }
 
@@ -40,17 +41,18 @@ impl AuditLog {
         let (running, writer) = channel();
         let spawned = std::thread::Builder::new().name("tenure-audit".into()).spawn(move || {
             let _running = running;
-            let mut is_lost = false;
+            // True if the last write failed. Only the first failure of a series is logged.
+            let mut is_failing = false;
             for line in lines {
                 let file = Arc::clone(&target.lock());
                 let written = (&*file).write_all(format!("{}\n", escaping::json(&line)).as_bytes());
                 if let Err(error) = &written
-                    && !is_lost
+                    && !is_failing
                 {
                     tracing::error!(%error, "the audit log cannot be written; lines are lost");
                 }
-                is_lost = written.is_err();
-                if is_lost {
+                is_failing = written.is_err();
+                if is_failing {
                     audit::note_dropped();
                 }
             }

@@ -1,7 +1,7 @@
 //! Settings of `tenure node` that exclude each other, need each other, or have no effect.
 //!
-//! The builder checks the values. This module checks what only the command line knows: where a value comes from, and
-//! how it was written.
+//! The node's `Builder` checks the values. This module checks what only the command line knows: where a value comes
+//! from, and how it was written.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -34,6 +34,8 @@ impl StartArgs {
         Ok(warnings)
     }
 
+    /// Decides between `ephemeral` and `data` if both are set. The source with the higher precedence wins, with a
+    /// warning. Two settings from the same kind of source are an error.
     fn choose_storage(&mut self, sources: &Sources) -> Result<Option<Diagnostic>, Diagnostic> {
         if !self.ephemeral || !sources.has("data") {
             return Ok(None);
@@ -86,6 +88,7 @@ impl StartArgs {
     /// Refuses settings that name only some of the three files that a certificate needs.
     fn check_certificate(&self, sources: &Sources) -> Result<(), Diagnostic> {
         let files = [("tls-cert", &self.tls_cert), ("tls-key", &self.tls_key), ("tls-ca", &self.tls_ca)];
+        // `first(true)` is the first file that is given, and `first(false)` is the first that is missing.
         let first = |is_given: bool| files.iter().find(|(_, file)| file.is_some() == is_given).map(|(key, _)| *key);
         let Some((given, missing)) = first(true).zip(first(false)) else { return Ok(()) };
         Err(config_error(format!("{} needs --{missing}", sources.name(given)))

@@ -2,7 +2,7 @@
 //!
 //! Any other node exits when its disk is full, and the rest of its cluster continues. The only voter has the only copy
 //! of the data, so its data is always current. It therefore serves reads until there is free space, and then restarts,
-//! because a failed store stays failed.
+//! because the store, which writes the data directory, accepts no more writes after one has failed.
 
 use std::io::Read as _;
 use std::os::unix::process::CommandExt as _;
@@ -43,12 +43,13 @@ fn try_to_write(directory: &Path) -> io::Result<()> {
     let size = sizes.max().unwrap_or(ENOUGH_SPACE).min(ENOUGH_SPACE);
     let mut file = tempfile::tempfile_in(directory)?;
     platform::system().allocate(&file, size)?;
-    // On a full thin volume, the file system reports free space, and only a real write fails.
+    // On a full thinly provisioned volume, the file system reports free space, and only a real write fails.
     io::copy(&mut io::repeat(1).take(size.min(TEST_WRITE_BYTES)), &mut file)?;
     file.sync_all()
 }
 
-/// The bytes that are written as a test. They are few, because a thin volume may never get their space back.
+/// The bytes that are written as a test. They are few, because a thinly provisioned volume may not reclaim their space
+/// when the file is deleted.
 const TEST_WRITE_BYTES: u64 = 4 << 20;
 
 /// The free space that is enough for data of any size, in bytes.

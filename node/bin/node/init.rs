@@ -36,7 +36,7 @@ pub(crate) fn run() -> Option<ExitCode> {
         if let Some(code) = reap_children(program) {
             return Some(ExitCode::from(code));
         }
-        // The program itself gets the signals that a terminal sends.
+        // Signals from a terminal reach the second process directly, so `next_signal` leaves them out.
         if let Some(signal) = next_signal().filter(|signal| *signal != Signal::SIGCHLD) {
             let _ = kill(program, signal);
         }
@@ -44,8 +44,8 @@ pub(crate) fn run() -> Option<ExitCode> {
 }
 
 /// Makes the kernel report the end of children. It does not while SIGCHLD is ignored, and some programs pass this
-/// setting on to the processes that they start. A handler changes it. The handler is never called, because the signal
-/// is blocked.
+/// setting on to the processes that they start. Installing a handler ends this setting. The handler is never called,
+/// because the signal is blocked.
 fn enable_child_signals() {
     if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().enable_io().build() {
         let _entered = runtime.enter();

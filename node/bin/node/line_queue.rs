@@ -73,8 +73,9 @@ impl LineQueue {
             if !is_written {
                 state.note_dropped();
             } else if state.dropped > 0 && state.bytes < BYTES_MAX / 2 {
+                // The queue has enough free space again, so the report will not be dropped, too.
                 let dropped = std::mem::take(&mut state.dropped);
-                // The report is a log line itself.
+                // The report is a log line itself, so `push` needs the lock.
                 drop(state);
                 report(dropped);
                 state = self.state.lock();

@@ -1,8 +1,8 @@
 //! The allocator of the binary, and a thread that returns freed memory to the system.
 //!
 //! mimalloc returns memory only while the program allocates or frees. A node that has used much memory and is then idle
-//! could stay large. So a thread asks the allocator to return what it does not use. It does so rarely if that has no
-//! effect.
+//! could stay large. So a thread asks the allocator to return what it does not use. The thread pauses longer after each
+//! request that frees little.
 //!
 //! mimalloc saves CPU time, and makes an idle node 2 MiB larger. That becomes about 20 MiB if transparent huge pages
 //! are set to `always`, or if the build lacks `.cargo/config.toml`.
@@ -17,7 +17,7 @@ use protocol::backoff::Backoff;
 #[global_allocator]
 static ALLOCATOR: MiMalloc = MiMalloc;
 
-/// Starts the thread. It ends with the process.
+/// Starts the thread that returns freed memory to the system. It ends with the process.
 pub(crate) fn return_freed() {
     mimalloc::option_set(mimalloc::sys::mi_option_arena_purge_min_size, PIECE_KIB.into());
     let started = std::thread::Builder::new().name("tenure-memory".into()).spawn(|| {

@@ -295,21 +295,22 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
         tracing::warn!(remedy = hint, "{message}");
     }
     tenure::http::monitoring::metrics::install();
-    // An alert on the increase needs the series before the first loss.
+    // Create the metric with the value 0, so that an alert on its increase also notices the first dropped line.
     metrics::counter!(line_queue::DROPPED).increment(0);
     let audit_log = args.audit_log.clone().map(AuditLog::start).transpose()?;
     let (drain, has_secret, data) = (args.drain, args.secret.is_some(), args.data.clone());
+    // A node that has joined with a token, in this start or an earlier one, has keys in memory, too.
     let is_worker = args.join_token.is_some() || (!args.ephemeral && tenure::cluster::joining::is_worker(&args.data));
     if has_secret || is_worker || args.store_config.is_some() {
         forbid_core_files();
     }
     let notifier = Notifier::from_env();
     // A service manager sends SIGHUP to all of its nodes, also to those that have nothing to read again.
-    let reads_again = has_secret || is_worker || audit_log.is_some() || notifier.has_receiver();
+    let reloads_on_hangup = has_secret || is_worker || audit_log.is_some() || notifier.has_receiver();
     // From here on, a signal no longer ends the process automatically.
-    let mut signals = ShutdownSignals::new(reads_again)?;
+    let mut signals = ShutdownSignals::new(reloads_on_hangup)?;
     // A SIGHUP that arrives while the node starts must not end it. The files are read again afterwards.
-    let mut hangups = if reads_again { signal(SignalKind::hangup()).ok() } else { None };
+    let mut hangups = if reloads_on_hangup { signal(SignalKind::hangup()).ok() } else { None };
     let traces = SpanExport::start(args.label.iter().rfind(|(key, _)| key == "name").map(|(_, name)| name.clone()))?;
     let start = traces.enable_on(builder(args)).start();
     let node = tokio::select! {
@@ -322,6 +323,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     tracing::info!(node = %node.id(), run = node.incarnation().0, listen = %node.address(), http, zookeeper, "started as {}", node.name());
     let fatal = async {
         let why = node.fatal().await;
+        // If the only voter has a full disk, it keeps serving reads instead of exiting.
         if full_disk::leaves_reads(&node).await {
             full_disk::serve_reads(&node, &data, &why).await;
         }
@@ -343,7 +345,8 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<
     let exit = match exit {
         Ok(_) => Exit::OK,
         Err(why) => {
-            // The data that the node has promised to keep may be in doubt. It stops immediately and sends nothing.
+            // After a fatal error, the node's durable data cannot be trusted. So it skips the graceful shutdown, and
+            // sends nothing to other nodes.
             let status = node.status().await;
             let never_joined =
                 status.is_some_and(|status| status.cluster == ClusterId::NONE && status.role != Role::Halted);
@@ -376,6 +379,7 @@ fn fatal_error(why: &str, never_joined: bool) -> Diagnostic {
 
 /// Waits until the node is ready, and logs that.
 async fn report_ready(node: &Node) {
+    // `seated` waits until the node has its final role and the cluster's data.
     node.seated().await;
     if let Some(status) = node.status().await {
         let master = status.leader.map(|master| {
@@ -522,21 +526,21 @@ struct ShutdownSignals {
 }
 
 impl ShutdownSignals {
-    fn new(reads_again: bool) -> Result<Self, Diagnostic> {
+    fn new(reloads_on_hangup: bool) -> Result<Self, Diagnostic> {
         let listen = |kind| {
             signal(kind)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot install signal handlers: {error}")))
         };
         let (interrupt, terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
         // Without a terminal, as under systemd, SIGHUP cannot mean that it was closed.
-        let hangup = if reads_again && !has_terminal() {
-            // This leaves a handler behind, so the signal does not end the process automatically.
+        let hangup = if reloads_on_hangup && !has_terminal() {
+            // Tokio's handler stays installed after the listener is dropped, so the signal does not end the process.
             drop(listen(SignalKind::hangup())?);
             None
         } else {
             hangup()
         };
-        Ok(Self { interrupt, terminate, hangup, needs_closed_terminal: reads_again })
+        Ok(Self { interrupt, terminate, hangup, needs_closed_terminal: reloads_on_hangup })
     }
 
     /// Waits for a signal, and returns the exit code of a process that ends immediately because of it.

@@ -43,6 +43,7 @@ impl Notifier {
         // The variables of another process may have been passed on to this one.
         let is_own = number("WATCHDOG_PID").is_none_or(|process| process == u64::from(std::process::id()));
         let limit = number("WATCHDOG_USEC").filter(|_| is_own).map(Duration::from_micros);
+        // As `sd_watchdog_enabled(3)` recommends, reports are sent at half of the watchdog's time limit.
         Self { receiver, pause: limit.map_or(PAUSE, |limit| (limit / 2).max(RETRY)) }
     }
 
@@ -74,6 +75,7 @@ impl Notifier {
         self.send(&format!("STOPPING=1\nSTATUS=waits for running tasks\n{report}"));
     }
 
+    /// Sends `report` with the node's state every `pause`, forever. Sends nothing while `state` returns `None`.
     async fn repeat(&self, report: &str, pause: Duration, state: &impl AsyncFn() -> Option<String>) {
         if self.receiver.is_none() {
             return std::future::pending().await;

@@ -87,7 +87,8 @@ fn is_wanted(variable: impl Fn(&str) -> Option<String>) -> bool {
     !is_disabled && variable("OTEL_TRACES_EXPORTER").map_or_else(has_collector, has_otlp)
 }
 
-/// Returns the protocol that the variables name. The library would choose JSON by default, and the standard does not.
+/// Returns the protocol that the variables name. The default is protobuf, as the OpenTelemetry standard demands; the
+/// library would choose JSON.
 #[cfg(feature = "otel")]
 fn protocol(variable: impl Fn(&str) -> Option<String>) -> opentelemetry_otlp::Protocol {
     match of_traces(variable, "PROTOCOL").map(|name| name.to_ascii_lowercase()).as_deref() {
@@ -108,7 +109,8 @@ fn attributes(text: &str) -> impl Iterator<Item = opentelemetry::KeyValue> {
     pairs.map(move |(name, value)| opentelemetry::KeyValue::new(plain(name), plain(value)))
 }
 
-/// Returns a setting of the exporter: the setting for traces, or else the setting for all signals.
+/// Returns a setting of the exporter: the setting for traces, or else the general setting, which also covers metrics
+/// and logs.
 fn of_traces(variable: impl Fn(&str) -> Option<String>, setting: &str) -> Option<String> {
     variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{setting}"))
         .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{setting}")))

@@ -17,7 +17,8 @@ use protocol::version::Version;
 use sdk::handler::exec::ExecPayload;
 use sdk::tasks::attached;
 
-/// The later fields of an [`ExecPayload`] that all workers of a cluster accept.
+/// The optional fields of an [`ExecPayload`], the input of a command, that all workers of a cluster accept. These
+/// fields were added in later releases, so the cluster version decides which of them may be sent.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KnownFields {
     /// See [`knows_places`].
@@ -79,7 +80,8 @@ pub(crate) async fn ended_one_by_one(cluster: &Cluster, tasks: &[String]) -> Res
     Ok(ended)
 }
 
-/// Returns the task that holds an idempotency key, from a node before release 0.9.0, which has no route to find work.
+/// Returns the task that holds an idempotency key, from a node before release 0.9.0, which lacks the endpoint
+/// `/v1/tasks:find`.
 pub(crate) async fn holder_of_key(cluster: &Cluster, key: &str) -> Result<FoundWork, Diagnostic> {
     let query = TasksQuery { once_key: Some(key.to_owned()), ..TasksQuery::default() };
     let (holder, mut found) = (cluster.call(task::LIST, (), &query).await?.tasks.pop(), FoundWork::default());
@@ -117,22 +119,22 @@ pub(crate) async fn complete<F: Future<Output = Result<(), Diagnostic>>>(
     }
 }
 
-/// Returns true if the cluster has ended the session and cancelled the task, because this process was stopped or cut
-/// off for too long.
+/// Returns true if the cluster has cancelled a task because the session to which it was attached has ended. This
+/// happens if the submitting process was stopped or cut off for too long.
 ///
-/// A stored cancellation has only its reason. The end of the session is no proof: an operator may have cancelled the
-/// task before, and then it must not be submitted again.
+/// The text of the reason is compared, because a stored cancellation has nothing else. The end of the session is no
+/// proof: an operator may have cancelled the task before, and then it must not be submitted again.
 pub(crate) fn is_given_up(task: &Task) -> bool {
     task.state == TaskState::Cancelled && task.message.as_deref() == Some(attached::REASON)
 }
 
-/// Returns the error of a failure from a node before release 0.8.0, which sends only the sentence.
+/// Extracts the error from the text of a failure event. A node before release 0.8.0 does not send the field `error`.
 pub(crate) fn error_in_text(event: &TaskEvent) -> Option<&str> {
     event.text.split_once(": ").filter(|_| event.event == TaskEventKind::Failed).map(|(_, error)| error)
 }
 
 /// Returns the session with which a task ends, and its idempotency key unless that only names the session. A node
-/// before release 0.8.0 shows only the key.
+/// before release 0.8.0 does not send `attached_to`, so the session is then read from the key, in which it is encoded.
 pub(crate) fn session_and_key(task: &Task) -> (Option<String>, Option<&str>) {
     let key = task.once_key.as_deref();
     let in_key = key.and_then(attached_to).filter(|_| !task.is_detached);

@@ -1,5 +1,8 @@
 //! One request to one node: its credentials, its time limit, and the meaning of a failure. The *share* of a node is the
 //! part of the request's time for which that node may search for the master, before the client tries another node.
+//!
+//! The client sends the share in the header `X-Timeout-Ms`, and waits a little longer, by the *margin*, so that the
+//! node's own error can arrive. In this file, `left` is the time that remains of the whole request.
 
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
@@ -45,13 +48,13 @@ pub(super) struct Unreached {
     pub(super) why: String,
     /// True if the request may have arrived.
     pub(super) sent: bool,
-    /// True if the time ran out.
+    /// True if the time ran out before a response arrived.
     pub(super) is_late: bool,
-    /// True if the connection was neither accepted nor refused in time.
+    /// True if the connection was neither accepted nor refused in time, as happens with a distant node.
     pub(super) is_far: bool,
     /// The remedy, if only the user can help: with a certificate, the address of a proxy, or a timeout.
     pub(super) remedy: Option<&'static str>,
-    /// The time in which the transfer made progress.
+    /// The time during which the transfer made progress. The caller may extend the request's timeout by this time.
     pub(super) gained: Duration,
 }
 
@@ -67,7 +70,8 @@ impl Unreached {
         Self { is_far, remedy: trust::remedy(error), ..Self::new(root_cause(error), sent) }
     }
 
-    /// Returns true if another try would most likely end in the same way.
+    /// Returns true if another try would most likely end in the same way: only the user can fix the cause, or the
+    /// connection failed before the timeout and before anything was sent.
     pub(super) fn is_lasting(&self) -> bool {
         self.remedy.is_some() || (!self.sent && !self.is_late)
     }
@@ -100,7 +104,9 @@ impl Cluster {
         })
     }
 
-    /// Sends a request to one node, at its own address or at the address that its signpost gives.
+    /// Sends a request to one node, at its own address or at the address that its signpost gives. A signpost is a local
+    /// socket through which a node that requires HTTPS or a token tells the commands on its machine how to reach it
+    /// (see `crate::signpost`).
     async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
         let way = self.local_way(node).await;
         match self.exchange(node, way.as_deref().unwrap_or(node), request, left).await {
@@ -108,7 +114,8 @@ impl Cluster {
                 self.local.iter().for_each(|local| local.forget(node));
                 Err(NodeFailure::Unreached(why))
             }
-            // A node that starts accepts connections before it has a signpost.
+            // A starting node accepts connections before it has a signpost. If it has refused the request for lack of
+            // HTTPS or a token, and its signpost has appeared since, the next try uses the address from the signpost.
             Err(NodeFailure::Final(why))
                 if way.is_none() && is_protected(&why) && self.local_way(node).await.is_some() =>
             {
@@ -118,7 +125,7 @@ impl Cluster {
         }
     }
 
-    /// Returns the address at which this client reaches a protected node on its own machine.
+    /// Returns the address at which this client reaches a node on its own machine that requires HTTPS or a token.
     pub(super) async fn local_way(&self, node: &str) -> Option<String> {
         self.local.as_ref()?.way_to(bare(node), &self.credentials).await
     }
@@ -131,6 +138,8 @@ impl Cluster {
         let margin = MARGIN_MAX.min(left / 4).min(self.share_max / 2);
         let share = if request.is_repeatable { (left / 2).min(self.share_max) } else { left - margin };
         let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
+        // A write that awaits its commit is the exception: the node gets all the remaining time. The client gives up
+        // earlier only if the transfer has stalled and the node also fails a read, which `unhealthy` waits for.
         let awaits_commit = self.awaits_commit && request.is_repeatable && !request.method.is_safe();
         let share = if awaits_commit { left - margin } else { share };
         let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
@@ -161,6 +170,7 @@ impl Cluster {
             }),
         };
         let (head, body) = answer.map_err(|why| match outage {
+            // The node has said why it cannot serve requests, which is more useful than a missing response.
             Some(outage) if why.is_late && progress.gained().is_zero() => {
                 NodeFailure::Later(outage.maybe_applied(why.sent))
             }
@@ -180,6 +190,7 @@ impl Cluster {
         if diagnostic.code.is_retryable() && is_safe {
             return Err(NodeFailure::Later(diagnostic));
         }
+        // If an older node has rejected a field that it does not know, `explained` adds the advice to upgrade.
         Err(NodeFailure::Final(explained(diagnostic)))
     }
 
@@ -191,8 +202,9 @@ impl Cluster {
         Ok((head, body.map_err(|error| Unreached::broken(error.as_ref(), true))?.to_bytes()))
     }
 
-    /// Waits until a node fails a read, which needs the master but no disk. Each pause and its read take at most
-    /// `period` together. Returns the node's explanation, if it gives one.
+    /// Sends reads to a node, with pauses between them, until one fails. A read needs the master but no disk, so it
+    /// distinguishes a slow commit from a lost master. Each pause and its read take at most `period` together. Returns
+    /// the node's explanation, if it gives one.
     async fn loss_of_master(&self, node: &str, period: Duration) -> Option<Diagnostic> {
         let read = Request::get(idempotency::GET.path(()));
         loop {
@@ -235,7 +247,7 @@ impl Cluster {
         Ok(message)
     }
 
-    /// Returns the request. With `--stale`, it asks for the data of a single node, and only reads are allowed.
+    /// Returns the request to send. With `--stale`, a read gets the parameter `stale`, and a write is an error.
     fn checked_for_reads<'a>(&self, request: &'a Request) -> Result<Cow<'a, Request>, Diagnostic> {
         if !self.is_stale {
             return Ok(Cow::Borrowed(request));

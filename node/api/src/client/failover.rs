@@ -1,4 +1,8 @@
 //! Failover: a request is sent to each node in turn, until a node responds or the time has run out.
+//!
+//! One pass over all nodes is a *round*. The *preferred* node is asked first, and is usually the node that responded
+//! last. `left` is the time that remains of the request's timeout. `answering` only changes the response type of a
+//! request or a reply, so that the code in between needs no type parameter.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -41,7 +45,8 @@ impl Cluster {
     }
 
     /// Tries the nodes in rounds, beginning with the preferred one, and pauses after each round. It ends with the first
-    /// success, with an error that a retry cannot fix or may not follow, or when the time has run out.
+    /// success, with an error that a retry cannot fix, with an error after which a retry is not safe, or when the time
+    /// has run out. `identity` is the random idempotency key of a write, if the client has chosen one.
     async fn send_in_turn(
         &self,
         request: Request,
@@ -51,7 +56,8 @@ impl Cluster {
         let mut begin = Instant::now();
         let mut last_node_error: Option<Diagnostic> = None;
         let mut failing_since = None;
-        let is_plain_write = request.is_repeatable && !request.method.is_safe() && request.wait.is_zero();
+        // A write that is safe to repeat, and does not ask the node to wait for anything.
+        let is_repeatable_write = request.is_repeatable && !request.method.is_safe() && request.wait.is_zero();
         // True once a node has said that a try was not committed in time.
         let mut is_slow = false;
         for round in 0u32.. {
@@ -69,7 +75,7 @@ impl Cluster {
                     None if round == 0 && step == 0 && self.nodes.len() > 1 && is_long_poll(&request) => {
                         self.ask_briefly(node, &request, left).await
                     }
-                    None if is_plain_write && is_slow => self.ask_patiently(node, &request, left).await,
+                    None if is_repeatable_write && is_slow => self.ask_patiently(node, &request, left).await,
                     None => self.ask_if_up(index, &request, left).await,
                 };
                 *maybe_applied |= answer.as_ref().is_err_and(NodeFailure::maybe_applied);
@@ -87,12 +93,15 @@ impl Cluster {
                         last_node_error = Some(diagnostic);
                     }
                     Err(NodeFailure::Unreached(why)) => {
-                        // Only in the first round, so that a connection that breaks again and again ends the request.
+                        // The time in which the transfer made progress does not count against the timeout, so the start
+                        // time moves forward. This applies only in the first round, so that a connection that breaks
+                        // again and again ends the request.
                         if round == 0 && !self.is_strict {
                             begin += why.gained;
                         }
-                        // The next request begins with another node, because it may have less time than this one. But
-                        // a node is not at fault if it had less time than it was asked to wait.
+                        // The next request begins with another node, because that request may be too short to wait for
+                        // this node first. But a node is not at fault, and stays preferred, if the timeout ended before
+                        // the wait that the request had asked for.
                         let is_at_fault = !(why.is_late && left <= request.wait);
                         self.preferred.store((index + usize::from(is_at_fault)) % self.nodes.len(), Ordering::Relaxed);
                         self.is_preferred_up.store(false, Ordering::Relaxed);
@@ -114,9 +123,11 @@ impl Cluster {
                     silence.lasts(silent, &why, self.timeout.saturating_sub(begin.elapsed()));
                 }
             }
-            let gets_more_time =
+            // The first time that a connection attempt times out, the client allows later attempts more time. So
+            // another round is worthwhile even if all nodes have failed.
+            let gets_longer_connect_timeout =
                 unreached.iter().any(|(_, why)| why.is_far) && !self.is_far.swap(true, Ordering::Relaxed);
-            let is_hopeless = !gets_more_time
+            let is_hopeless = !gets_longer_connect_timeout
                 && unreached.iter().filter(|(_, why)| (self.gives_up_at)(why)).count() == self.nodes.len();
             let pause = backoff(round);
             let is_last_round = is_hopeless || begin.elapsed() + pause >= self.timeout;
@@ -126,8 +137,9 @@ impl Cluster {
             // A last round without enough time would give a less useful error than this round.
             if is_last_round || begin.elapsed() + ROUND_MIN >= self.timeout {
                 let Some(mut why) = last_node_error else { return Err(self.unreachable(&unreached)) };
-                // The last error may be from the read that precedes a try.
-                why.maybe_applied |= is_plain_write && is_slow && *maybe_applied;
+                // The last error may be from the read with which `ask_patiently` checks a node. That error does not say
+                // that an earlier try of the write may have been executed.
+                why.maybe_applied |= is_repeatable_write && is_slow && *maybe_applied;
                 return Err(with_total_wait(why, begin.elapsed()));
             }
         }
@@ -175,8 +187,8 @@ impl Cluster {
         self.ask(node, &request, self.timeout).await.map(Reply::answering).map_err(|failure| match failure {
             NodeFailure::Final(diagnostic) | NodeFailure::Later(diagnostic) => diagnostic,
             NodeFailure::Unreached(why) => {
-                let is_open = why.sent && !request.is_repeatable;
-                if is_open { self.unanswered(&[(node, why)]) } else { self.unreachable(&[(node, why)]) }
+                let is_outcome_unknown = why.sent && !request.is_repeatable;
+                if is_outcome_unknown { self.unanswered(&[(node, why)]) } else { self.unreachable(&[(node, why)]) }
             }
         })
     }

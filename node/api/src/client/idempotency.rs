@@ -7,6 +7,10 @@
 //!
 //! * Once a try may have been executed, all further tries have its key and its revision, and go only to nodes that
 //!   support them.
+//!
+//! Each try also carries a revision that the cluster had reached before the first try, in the header
+//! `Idempotency-Since`. A cluster forgets old keys. If it may have forgotten keys that were used after that revision,
+//! it rejects the write with `compacted` instead of executing it a second time.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -25,7 +29,7 @@ pub(super) struct RecentRevisions(Mutex<BTreeMap<String, (Option<u64>, Instant)>
 /// The identity that all tries of one write share.
 pub(super) struct WriteIdentity {
     key: String,
-    /// The revision of the tries that may have been executed.
+    /// The revision that was sent with a try that may have been executed. `None` if there was no such try with a key.
     in_doubt: Option<u64>,
 }
 
@@ -38,7 +42,8 @@ impl WriteIdentity {
     pub(super) fn explain(&self, error: Diagnostic) -> Diagnostic {
         match error.code {
             _ if self.in_doubt.is_none() => error,
-            // These come from the state, after it has looked the key up.
+            // The replicated state returns these codes only after it has looked up the idempotency key, so they are the
+            // outcome of the write itself and leave no doubt.
             Code::Conflict | Code::NotFound | Code::Held | Code::Fenced | Code::Settled => error,
             Code::Unreachable | Code::Deadline | Code::Compacted => {
                 Diagnostic { code: Code::Deadline, ..error }.hint(CHECK).maybe_applied(true)
@@ -53,12 +58,12 @@ impl Cluster {
     /// Sends one try of a write to one node. Sets `is_repeatable` to false if no further try may follow it.
     pub(super) async fn ask_with_key(
         &self,
-        place: usize,
+        index: usize,
         (request, identity): (&Request, &mut WriteIdentity),
         left: Duration,
         is_repeatable: &mut bool,
     ) -> Result<Reply, NodeFailure> {
-        let (node, begin) = (&self.nodes[place], Instant::now());
+        let (node, begin) = (&self.nodes[index], Instant::now());
         let since = self.recent_revision(node, left).await?.map(|recent| identity.in_doubt.unwrap_or(recent));
         let request = match since {
             Some(since) => request.clone().header(KEY, &identity.key).header(SINCE, &since.to_string()).repeatable(),
@@ -67,9 +72,10 @@ impl Cluster {
             }
             None => request.clone(),
         };
+        // Without a revision, the request was not given the key, and is only as repeatable as it was before.
         *is_repeatable = request.is_repeatable;
         let client = Self { awaits_commit: since.is_some(), ..self.clone() };
-        let failure = match client.ask_if_up(place, &request, left.saturating_sub(begin.elapsed())).await {
+        let failure = match client.ask_if_up(index, &request, left.saturating_sub(begin.elapsed())).await {
             Ok(reply) => return Ok(reply),
             // No try was executed, so the write can begin again with a newer revision.
             Err(NodeFailure::Final(why)) if why.code == Code::Compacted && identity.in_doubt.is_none() => {
@@ -85,8 +91,8 @@ impl Cluster {
         Err(failure)
     }
 
-    /// Repeats a write whose last try may only have needed more time. A node that reaches the master gets all the
-    /// remaining time.
+    /// Repeats a write whose last try may only have needed more time. A fresh read of the revision first checks that
+    /// the node reaches the master. If it returns a revision, the node gets all the remaining time for the write.
     pub(super) async fn ask_patiently(
         &self,
         node: &str,

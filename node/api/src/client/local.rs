@@ -1,4 +1,4 @@
-//! The route from a command to a protected node on its own machine.
+//! The route from a command to a protected node on its own machine: a node that requires HTTPS or a token.
 //!
 //! A loopback address stands for plain HTTP, which such a node refuses. Its [signpost](crate::signpost) names two other
 //! ways: the Unix socket, and HTTPS.
@@ -26,7 +26,7 @@ use crate::signpost::Directions;
 pub(super) struct LocalNodes {
     /// True if the user has named no node. The default address then stands for the node of this machine.
     is_default: bool,
-    /// The directions for each address, with the user of the node.
+    /// The content of the signpost for each address, with the id of the Unix user that runs the node.
     known: Mutex<BTreeMap<String, (Directions, u32)>>,
 }
 
@@ -50,6 +50,7 @@ impl LocalNodes {
         if !credentials.has_token() && (self.is_default || !directions.needs_token) && admits(&directions, user) {
             return Some(format!("{UNIX}{}", directions.socket.to_str()?));
         }
+        // A node that listens at all addresses, such as `0.0.0.0`, is also reached at the loopback address.
         let address = if directions.listen.ip().is_unspecified() { dialled } else { directions.listen };
         (directions.is_https && credentials.trust().is_some()).then(|| format!("{HTTPS}{address}"))
     }

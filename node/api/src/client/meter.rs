@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// The connection.
+/// A TCP stream that counts the bytes that are read from it and written to it.
 pub(super) struct MeteredStream(Arc<Mutex<ByteCounts>>);
 
 /// The counter of a connection. It does not keep the connection open.
@@ -27,7 +27,8 @@ impl TrafficMeter {
     pub(super) fn bytes(&self) -> Option<u64> {
         let counted = self.0.upgrade()?;
         let counted = counted.lock();
-        // The kernel accepts megabytes before it has sent them.
+        // The kernel accepts megabytes before it has sent them, so bytes that the peer has not acknowledged do not
+        // count.
         Some(counted.bytes.saturating_sub(platform::system().unacknowledged(&counted.stream).unwrap_or(0)))
     }
 }

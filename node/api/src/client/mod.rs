@@ -63,11 +63,13 @@ pub struct Cluster {
     preferred: Arc<AtomicUsize>,
     /// True if that node has responded to the last request.
     is_preferred_up: Arc<AtomicBool>,
+    /// The revisions that are sent with random idempotency keys (see `idempotency`).
     revisions: Arc<RecentRevisions>,
     http: Client<NodeConnector, Full<Bytes>>,
     /// True once a request has failed because connections took too long. Later connections get more time.
     is_far: Arc<AtomicBool>,
     credentials: Credentials,
+    /// Finds the Unix socket or the HTTPS address of a node on this machine. `None` if addresses are used as given.
     local: Option<Arc<LocalNodes>>,
     timeout: Duration,
     /// Maximum time that one node may search for the master before another node is asked.
@@ -76,14 +78,18 @@ pub struct Cluster {
     awaits_commit: bool,
     /// True if the timeout also ends a transfer that makes progress.
     is_strict: bool,
-    /// Returns true for the failures that end a request before its timeout, if each node has one.
+    /// Returns true for a failure that is not worth a retry. A request ends before its timeout if all nodes fail in
+    /// such a way in one round.
     gives_up_at: fn(&Unreached) -> bool,
+    /// True if reads use the local data of one node, and writes are refused.
     is_stale: bool,
+    /// Tells the user when no node has responded for a while.
     silence: Option<Silence>,
+    /// The span of the distributed trace that requests join.
     span: Option<Span>,
     /// The attempt whose children the submitted tasks are.
     parent: Option<HeaderValue>,
-    /// The only cluster that may serve the requests.
+    /// The id of the only cluster that may serve the requests.
     id: Option<HeaderValue>,
 }
 
@@ -198,8 +204,9 @@ impl Cluster {
         Self { timeout: self.timeout.saturating_add(wait), ..self.clone() }
     }
 
-    /// Lets only the cluster that has sent this reply serve the requests. Any other one responds that the session has
-    /// ended, although it may have given the same id to another client.
+    /// Lets only the cluster that has sent this reply serve the requests. `opened` is the reply that opened a session.
+    /// Any other cluster responds that the session has ended, even if it has given the same session id to another
+    /// client.
     #[must_use]
     pub fn bound_to<A>(mut self, opened: &Reply<A>) -> Self {
         self.id = opened.header(crate::keys::kv::CLUSTER_ID).and_then(|id| id.parse().ok());

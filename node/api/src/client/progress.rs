@@ -23,7 +23,9 @@ pub(super) struct ExchangeProgress {
     size: u64,
     /// The first and the latest reading of the meter.
     readings: Option<(u64, u64)>,
+    /// The last time at which the meter, which counts the bytes of the connection, had advanced.
     moved_at: Duration,
+    /// The last time at which the node gave a sign of life on another connection.
     alive_at: Duration,
 }
 
@@ -46,6 +48,7 @@ impl ExchangeProgress {
                 return;
             }
             let next = tokio::time::Instant::now() + left.min(limit / READINGS).min(READING_INTERVAL_MAX);
+            // Ask for a sign of life only after a quarter of the limit has passed without progress.
             if left <= limit / 4 * 3
                 && self.may_be_buffered(begin.elapsed())
                 && tokio::time::timeout(left, is_alive()).await == Ok(true)
@@ -59,7 +62,8 @@ impl ExchangeProgress {
         }
     }
 
-    /// Returns the time that the transfer has taken, and that no time limit counts.
+    /// Returns the time by which the limit is extended: the time until the last progress, but at most the time that the
+    /// bytes would take at [`RATE_MIN`].
     pub(super) fn gained(&self) -> Duration {
         let moved = self.readings.map_or(0, |(first, last)| last.saturating_sub(first));
         self.moved_at.max(self.alive_at).min(Duration::from_secs(moved.max(self.size) / RATE_MIN))

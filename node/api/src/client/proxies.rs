@@ -21,8 +21,11 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
     match head.status.as_u16() {
         _ if coding(head).is_some() => false,
         // Only for this route, a node itself responds with 503 with plain text.
+        // In that text, `[-]` marks a failed check, and `[+]` a passed one.
         503 if path == monitoring::READY.route.path && has("[-]") => true,
+        // The `type` of a node's problem document begins with this string.
         400.. => has("\"about:blank#"),
+        // Redirects count as responses of a proxy. 304 (Not Modified) is not a redirect.
         300..=303 | 305.. => false,
         _ if path == monitoring::LIVE.route.path || path == monitoring::READY.route.path => {
             body == b"ok\n" || body.starts_with(b"[+]")
@@ -40,6 +43,7 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
 
 /// Returns the meaning of a response that is not from a node.
 pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> NodeFailure {
+    // `sent` is true if the proxy may have passed the request on to a node.
     let unreached = |sent| Unreached::new(in_words(head), sent);
     let refused = |code| {
         let quote = String::from_utf8_lossy(&body[..body.len().min(QUOTE_MAX)]);

@@ -31,12 +31,13 @@ impl<A> Reply<A> {
         Self { status, headers, body, node, asked, answer: PhantomData }
     }
 
+    /// Changes only the type as which [`Reply::answer`] parses the body.
     pub(super) fn answering<B>(self) -> Reply<B> {
         Reply::new(self.status, self.headers, self.body, self.node, self.asked)
     }
 
-    /// Returns the time since the try that got this response began. A lease counts from then, however long earlier
-    /// tries have taken.
+    /// Returns the time since the try that got this response began. If the response grants or renews a lease, the
+    /// caller must count the lease from that moment. Earlier, failed tries do not shorten it.
     #[must_use]
     pub fn age(&self) -> Duration {
         platform::uptime().saturating_sub(self.asked)

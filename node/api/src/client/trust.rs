@@ -23,7 +23,7 @@ pub(super) enum Trust {
 }
 
 impl Trust {
-    /// Returns the client for a new connection.
+    /// Returns the TLS client for a new connection, which trusts the current CAs.
     pub(super) fn client(&self) -> Result<HttpsClient, String> {
         match self {
             Self::Text(client) => Ok(client.clone()),
@@ -31,7 +31,8 @@ impl Trust {
             Self::File(file) => {
                 let (stamp, client) = &**file;
                 let client = || client.lock();
-                // A file that is half written changes again when it is complete.
+                // If the file cannot be used, the previous CAs stay. A half-written file changes again when it is
+                // complete, and is then read again.
                 stamp.if_changed(|path| read(path).into_iter().for_each(|new| *client() = new));
                 Ok(client().clone())
             }

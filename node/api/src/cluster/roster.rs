@@ -1,4 +1,8 @@
 //! The voters of the cluster, leadership transfer, and the bootstrap of a cluster.
+//!
+//! The *roster* says which nodes vote, and a `Seat` is one node in one of its lists. Before a node is removed, it
+//! *hands over* its files: it copies task outputs, logs and its task history to other voters or to the output store.
+//! `round` is the id of one such handover.
 
 use serde::{Deserialize, Serialize};
 

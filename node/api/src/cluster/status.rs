@@ -1,6 +1,10 @@
 //! The state of a node and its cluster: `/v1/status`, `/v1/members` and `/v1/master`.
 //!
 //! An `Option<Option<T>>` is a field that may be missing, null or a value. A client treats null like a missing field.
+//!
+//! A node's `label` is its display name, whereas its `labels` are the key-value pairs that tasks can require. `Role` is
+//! a node's state in Raft, and `Part` says if it is the master, a voter, a learner or a plain member. A task that waits
+//! for its children is a *waiting parent*, and lends its CPUs to other tasks meanwhile.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
@@ -560,6 +564,7 @@ impl From<Room> for Quota {
             taken_bytes: room.taken,
             backlog_bytes: room.backlog,
             backlog_max_bytes: room.backlog_limit,
+            // `Room` has no data on steps and prefixes, so the caller must set these fields.
             steps_bytes: 0,
             steps_max_bytes: 0,
             prefixes: Vec::new(),

@@ -1,4 +1,7 @@
 //! Requests and responses for counters and coordination primitives. In the API, a primitive is called a `right`.
+//!
+//! A session makes a *claim* on a primitive, and holds the primitive once the claim is granted. A *once* is a primitive
+//! for work that must be completed one time: it has one holder at a time, until a holder records the outcome.
 
 use std::time::Duration;
 
@@ -17,10 +20,12 @@ endpoints! {
     group "{kinds}";
 
     /// Read or watch the {kind}.
-    GET: Endpoint<RightId, RightQuery, Right> = GET "/v1/{kinds}/{name}", "get{Kind}" { .with(shown) };
+    GET: Endpoint<RightId, RightQuery, Right> = GET "/v1/{kinds}/{name}", "get{Kind}" { .with(describe_read) };
 
     /// Claim the {kind} for a session.
-    CLAIM: Endpoint<RightId, Body<NewClaim>, Claim> = POST "/v1/{kinds}/{name}", "claim{Kind}" { .with(claimed) };
+    CLAIM: Endpoint<RightId, Body<NewClaim>, Claim> = POST "/v1/{kinds}/{name}", "claim{Kind}" {
+        .with(describe_claim)
+    };
 
     /// Remove the stored data of the {kind}.
     FORGET: Endpoint<RightId, (), Changed> = DELETE "/v1/{kinds}/{name}", "forget{Kind}";
@@ -52,10 +57,10 @@ endpoints! {
 
     /// Claim the election for a session.
     CAMPAIGN: Endpoint<Name, Body<NewClaim>, Claim> =
-        POST "/v1/elections/{name}/campaign", "campaign" { .with(claimed) };
+        POST "/v1/elections/{name}/campaign", "campaign" { .with(describe_claim) };
 
     /// Read or watch the election.
-    LEADER: Endpoint<Name, RightQuery, Right> = GET "/v1/elections/{name}/leader", "getLeader" { .with(shown) };
+    LEADER: Endpoint<Name, RightQuery, Right> = GET "/v1/elections/{name}/leader", "getLeader" { .with(describe_read) };
 
     group "queues";
 
@@ -85,7 +90,7 @@ endpoints! {
 }
 
 #[cfg(test)]
-fn shown(operation: &mut crate::openapi::OpenApiOperation<'_>) {
+fn describe_read(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation
         .order(&["after", "wait", "after_fence", "waiters", "watch"])
         .status(200, "The primitive, with a page of its holders.")
@@ -94,7 +99,7 @@ fn shown(operation: &mut crate::openapi::OpenApiOperation<'_>) {
 }
 
 #[cfg(test)]
-fn claimed(operation: &mut crate::openapi::OpenApiOperation<'_>) {
+fn describe_claim(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     operation
         .with(idempotency::headers)
         .status(201, "The claim is granted.")

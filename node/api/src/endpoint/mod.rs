@@ -14,9 +14,9 @@
 //! let limit = cluster.call(limits::SET, &name, &new).await?;   // a client
 //! ```
 //!
-//! The comment is the summary in the description, and `setLimit` is the id of the operation. The flags that may follow
-//! are methods of [`Endpoint`]. A block after them adds to the description, with the methods of `Operation` in
-//! `openapi/operation.rs`.
+//! The comment is the summary in the OpenAPI description, `group` is its tag there, and `setLimit` is the id of the
+//! operation. The flags that may follow are methods of [`Endpoint`]. A block after them adds to the description, with
+//! the methods of `OpenApiOperation` in `openapi/operation.rs`.
 
 mod input;
 mod path;
@@ -112,7 +112,8 @@ impl<P, I, A> Endpoint<P, I, A> {
         self
     }
 
-    /// Returns the endpoint with the response that some of its parameters choose.
+    /// Returns the same endpoint with the response type `B`, for example because a query parameter selects another
+    /// response.
     pub(crate) const fn answering<B>(self) -> Endpoint<P, I, B> {
         Endpoint { route: self.route, types: PhantomData }
     }

@@ -13,8 +13,9 @@ use crate::request::Request;
 /// Declares a query struct. The comment of a field describes its parameter in `/openapi.json`.
 ///
 /// * `field = "name"` gives a parameter another name than its field.
-/// * `as Form` describes a string more exactly.
-/// * `ignores` names the parameters that have no meaning beside the others. Their values may be invalid.
+/// * `as Id('s')` or `as Word(…)` gives the format of a string in `/openapi.json` (see `ParameterStyle`).
+/// * `ignores` takes a closure that returns the parameters that have no meaning in the given query, such as `from`
+///   without `watch`. An invalid value of such a parameter is not an error.
 macro_rules! query {
     (
         $(#[doc = $about:literal])+
@@ -62,6 +63,7 @@ macro_rules! query {
             }
         }
     };
+    // Expands to its first argument. `@or $($optional,)? default` is thus the optional value, or else the default.
     (@or $first:expr $(, $default:expr)?) => { $first };
 }
 
@@ -141,7 +143,7 @@ impl QueryParameter for Option<Duration> {
     }
 }
 
-/// The parameter of a first page may be empty or `t0`.
+/// An empty value counts as missing, so that a client can ask for the first page with an empty `after` or with `t0`.
 impl QueryParameter for Option<TaskId> {
     fn read(text: &str) -> Result<Self, Diagnostic> {
         (!text.is_empty()).then(|| parse::task(text).map_err(usage)).transpose()

@@ -25,9 +25,10 @@ pub struct Route {
 pub(super) enum Audience {
     /// Clients with a token.
     Holders,
-    /// All clients. A client that uses the wrong method receives an error that says so.
+    /// All clients, with any method. So a wrong method is reported as such, and not as a missing token.
     Everyone,
-    /// All clients that only read. A client that requests an unknown file receives an error that says so.
+    /// All clients that only read. Any file name is admitted, so an unknown file is reported as such, and not as a
+    /// missing token.
     Readers,
     /// Clients with a token, and browsers that only read.
     Browsers,

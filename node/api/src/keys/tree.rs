@@ -1,4 +1,5 @@
-//! Requests and responses of the routes for keys as a tree.
+//! Requests and responses of the routes for keys as a tree. This is ZooKeeper's view of the keys: each key has a
+//! parent, children, versions and an access list.
 //!
 //! A rule of an access list is a string as in `zkCli.sh`: `world:anyone:r`, `digest:USER:HASH:cdrwa`,
 //! `ip:10.0.0.0/8:rw`, `sasl:kafka:cdrwa` or `x509:CN=kafka:r`. The letters stand for create, delete, read, write and

@@ -21,6 +21,7 @@ pub(crate) fn build() -> Value {
                 OpenApiOperation::new(route, &path, kind, &mut document.requests, &mut document.answers);
             (route.describe)(&mut operation);
             let mut json = operation.finish();
+            // Any endpoint may fail. Each error status that it does not describe refers to the shared description.
             for status in problem_statuses().into_keys() {
                 let response = &mut json["responses"][status.to_string()];
                 if response.is_null() {
@@ -36,7 +37,9 @@ pub(crate) fn build() -> Value {
 /// A description in progress.
 struct OpenApiBuilder {
     paths: Value,
+    /// The schemas of request bodies, which describe how a type is deserialized.
     requests: SchemaGenerator,
+    /// The schemas of responses, which describe how a type is serialized.
     answers: SchemaGenerator,
 }
 

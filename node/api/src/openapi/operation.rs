@@ -1,4 +1,5 @@
-//! The description of one endpoint. The block after a declaration calls the methods of [`OpenApiOperation`].
+//! The OpenAPI description of one endpoint. The block after a declaration in `endpoints!` calls the methods of
+//! [`OpenApiOperation`].
 
 use std::time::Duration;
 
@@ -39,6 +40,7 @@ impl<'a> OpenApiOperation<'a> {
                 parameters.push(json!({"$ref": "#/components/parameters/stale"}));
             }
         }
+        // An empty `security` list marks an endpoint that needs no token.
         let json = if route.admits(route.method, path, false) { json!({"security": []}) } else { json!({}) };
         Self { json, parameters, kind, answer: RawResponse::json_schema, requests, answers }
     }
@@ -193,7 +195,7 @@ impl<'a> OpenApiOperation<'a> {
     }
 }
 
-/// The input of an endpoint, as the description has it.
+/// An input of an endpoint that can add its query parameters and its body to the OpenAPI description.
 pub(crate) trait Described {
     fn describe(operation: &mut OpenApiOperation<'_>);
 }

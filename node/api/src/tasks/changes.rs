@@ -11,6 +11,7 @@ use crate::diagnostic::{Code, Diagnostic};
 use crate::parse;
 use crate::types::{AttemptSettings, Jitter};
 
+// The macro adds the fields `retries`, `timeout_ms`, `backoff_ms`, `backoff_max_ms` and `jitter`.
 with_attempt_settings! {
     /// New options for tasks that run again. An option that is omitted keeps its current value.
     #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -1,5 +1,9 @@
 //! The dead-letter queue, which holds the tasks that failed permanently or were lost: `/v1/tasks:replay` and
 //! `/v1/tasks:drop`.
+//!
+//! A *replay* submits a new task with the input of a dead task. The replay of a workflow can keep the stored values of
+//! finished steps, so that these steps do not run again. If the undo task of a step has run, that step and the later
+//! steps do run again, except for later steps that the request lists in `keep_steps`.
 
 use std::collections::BTreeMap;
 use std::ops::Not;

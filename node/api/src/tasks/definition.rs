@@ -28,6 +28,8 @@ impl NewTask {
         let Self { retries, timeout_ms, backoff_ms, backoff_max_ms, .. } = *self;
         let settings = AttemptSettings { retries, timeout_ms, backoff_ms, backoff_max_ms, jitter: self.jitter.clone() };
         let choices = settings.choices()?;
+        // The definition records which settings the submitter has chosen, because the worker's defaults apply to the
+        // others.
         if choices != PolicyChoices::default() {
             task.choose(|chosen| *chosen = choices);
         }
@@ -86,6 +88,7 @@ fn plan(task: &NewTask) -> Result<TaskPlan, Diagnostic> {
         .map(|id| parse::task(id))
         .collect::<Result<_, _>>()
         .map_err(|why| Diagnostic::new(Code::Usage, why))?;
+    // `any_end` starts the task even if its dependencies fail, so it means nothing without dependencies.
     let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
     Ok(TaskPlan { start, deadline, any_end: task.any_end && !after.is_empty(), after, limits })
 }

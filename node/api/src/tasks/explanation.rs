@@ -1,4 +1,9 @@
 //! Explanations of tasks: `/v1/tasks/{id}/explain`.
+//!
+//! Some reasons concern *parents*, which are running tasks that wait for their child tasks. A waiting parent lends its
+//! slot, so that its children can run, and keeps resources such as memory. A child is one level deeper than its parent,
+//! and a worker with waiting parents accepts only a limited number of tasks of each level, so that lent slots go to
+//! children and not to further parents. The reason `depth` means that this limit is reached for the explained task.
 
 use protocol::state::TaskDetails;
 use protocol::state::bounds::MAX_DEATHS;

@@ -1,4 +1,7 @@
 //! The task history: `/v1/tasks:history`, and the search by idempotency key, which also covers the history.
+//!
+//! *Work*, as in `FoundWork`, means a task together with its replays: all tasks that stem from one submission with an
+//! idempotency key.
 
 use protocol::{TaskId, task_history};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,7 @@
 //! Task types and drained workers: `/v1/kinds`, `/v1/nodes/{node}/drain` and `undrain`.
+//!
+//! To *hand over* its files, a node copies task outputs and logs to other voters or to the output store, so that they
+//! outlive the node.
 
 use std::time::Duration;
 
@@ -126,6 +129,7 @@ pub struct ChangedKind {
 
 impl From<KindView> for Kind {
     fn from(KindView { kind, pause, pending, assigned }: KindView) -> Self {
+        // The view does not contain the number of nodes, so the caller must set it.
         Self { kind, state: pause.into(), pending, assigned, nodes: 0 }
     }
 }

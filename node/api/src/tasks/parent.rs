@@ -14,7 +14,8 @@ use crate::parse;
 /// The HTTP header with the task and the fencing token of the calling attempt, such as `t42:1337`.
 pub const HEADER: &str = "tenure-parent";
 
-/// The environment variable with the same content. `TENURE_FENCE` would not do, because `tenure lock` replaces it.
+/// The environment variable with the same content. `TENURE_FENCE` cannot be used for this: if the task's command runs
+/// `tenure lock`, that variable holds the fencing token of the lock instead.
 const VARIABLE: &str = "TENURE_PARENT";
 
 /// Returns the environment variable for the command of an attempt.
@@ -36,6 +37,7 @@ pub fn of_headers(headers: &HeaderMap) -> Option<Parent> {
 }
 
 #[cfg(test)]
+// Adds the header to the OpenAPI description of an endpoint.
 pub(crate) fn document(operation: &mut crate::openapi::OpenApiOperation<'_>) {
     let about = "The calling attempt as `TASK:FENCE`, such as `t42:1337`. An unknown attempt is ignored.";
     operation.header("Tenure-Parent", about);

@@ -69,7 +69,7 @@ impl AttemptSettings {
 }
 
 impl Jitter {
-    /// Returns the word for a jitter, unless it is the standard one.
+    /// Converts a stored jitter for a response. Returns `None` for the default, `quarter`, which responses omit.
     pub(crate) fn unless_standard(jitter: state::Jitter) -> Option<Self> {
         match jitter {
             state::Jitter::Full => Some(Self::Full),

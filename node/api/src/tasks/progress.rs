@@ -47,7 +47,7 @@ fn fraction(word: &str) -> Option<f64> {
     }
     match word.split_once('/') {
         Some((done, all)) => Some(number(done)? / number(all).filter(|all| *all > 0.0)?),
-        // A larger number counts something, and is a part of the text.
+        // A number above 1, as in `7 rows`, is not a fraction, and stays a part of the text.
         None => number(word).filter(|number| *number <= 1.0),
     }
 }

@@ -1,4 +1,6 @@
 //! Requests and responses of the routes for schedules.
+//!
+//! A *run* is the task that a schedule submits at one of its scheduled times. The task type `exec` runs a command.
 
 mod settings;
 

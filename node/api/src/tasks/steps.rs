@@ -1,6 +1,14 @@
 //! The steps of a task: `/v1/tasks/{id}/steps`.
 //!
 //! A request identifies the task and the fencing token of its attempt, but not the worker, so any node can serve it.
+//!
+//! Each attempt runs the workflow's code from its beginning. The code *reaches* a step when it gets to the call of that
+//! step, and receives the stored outcome if the step has one. A *try* is one execution of the code of a step that has
+//! its own retries.
+//!
+//! A wait for a signal *takes* the signal when it arrives, even if no attempt is running. If the code then does not
+//! await this wait, because it has cancelled the wait or does not reach it, the worker *withdraws* the wait. The signal
+//! returns to the task's queue, so that another wait can take it.
 
 use std::time::Duration;
 
@@ -469,7 +477,8 @@ pub struct SkipStep {
 }
 
 impl Step {
-    /// Returns the response for a record, with the dates that the calendar knows.
+    /// Returns the response for a stored step. `calendar` converts cluster times into wall-clock dates; a date that it
+    /// does not know is left out.
     #[must_use]
     pub fn new(record: &StepRecord, calendar: &Calendar) -> Self {
         let date = |time: Option<ClusterTime>| calendar.date_of(time?).and_then(date_text);
@@ -592,7 +601,8 @@ impl From<&StepOutcome> for StepState {
     }
 }
 
-/// Returns the time between two moments, or 0 if the second one is earlier. Dates include the time without a master.
+/// Returns the time between two moments, or 0 if the second one is earlier. It uses their wall-clock dates if both are
+/// known, because cluster time stands still while there is no master.
 fn between_ms(from: ClusterTime, to: ClusterTime, calendar: &Calendar) -> u64 {
     let dates = calendar.date_of(from).zip(calendar.date_of(to));
     let (from_ms, to_ms) = dates.map_or((from.0, to.0), |(from, to)| (from.0, to.0));

@@ -1,4 +1,8 @@
 //! Uploads, the archives of files that commands receive: `/v1/uploads`.
+//!
+//! A client first announces its tar archives by their hashes, then sends the archives that the cluster lacks, and
+//! finally submits a command that lists the hashes in its field `send`. These archives are unrelated to the archive of
+//! finished tasks.
 
 use protocol::access::EXEC;
 use protocol::state::UploadHash;
@@ -121,7 +125,7 @@ pub fn named_in(kind: &str, payload: &[u8]) -> Result<Vec<UploadHash>, Diagnosti
     command.iter().flat_map(|command| &command.send).map(|text| hash(text)).collect()
 }
 
-/// Returns the refusal of a retry that sends files to a job whose commands have no private directories.
+/// Returns the error for a retry that sends replacement files to a job whose commands were submitted without files.
 #[must_use]
 pub fn nothing_to_replace(job: &str) -> Diagnostic {
     Diagnostic::new(Code::Usage, format!("the job {job} sends no files, so a retry has none to replace"))

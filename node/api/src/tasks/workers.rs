@@ -1,4 +1,8 @@
 //! External workers, which are programs that run tasks over HTTP: `/v1/workers`.
+//!
+//! A worker registers at a node, polls that node for attempts, sends heartbeats while they run, and reports each
+//! outcome. It has a secret id, which it uses in these requests, and a public id, which lists show. A *waiting parent*
+//! is a running task that waits for its child tasks; meanwhile it lends its slot and its CPUs to other tasks.
 
 mod outcomes;
 mod polls;

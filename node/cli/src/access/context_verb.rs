@@ -1,4 +1,7 @@
 //! `tenure context`: adds, chooses, lists and removes [saved contexts](crate::shell::contexts).
+//!
+//! A context stores the addresses and credentials of a cluster under a name, so that other commands need no flags for
+//! them.
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
@@ -78,10 +81,12 @@ fn given(frame: &Frame, secret: SecretArgs) -> Result<SavedContext, Diagnostic> 
             .hint("add --node HOST:PORT"));
     }
     Cluster::checked(nodes.clone(), "--node")?;
+    // A context with the cluster's secret needs no token.
     let token = frame.credentials.token()?.filter(|_| secret.secret.is_none());
     let token = token.map(|token| token.as_str().to_owned());
     let authority = frame.credentials.authority()?;
-    // The file of the contexts is text.
+    // The path of the CA file is saved only if later commands can read it again, unlike `/dev/stdin`. It must also be
+    // UTF-8, because the contexts are stored as text.
     let authority_file = frame.credentials.lasting_authority_file().filter(|file| file.to_str().is_some());
     let SecretArgs { secret, cluster } = secret;
     let secret = secret

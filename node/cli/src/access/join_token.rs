@@ -38,6 +38,7 @@ pub enum JoinRole {
 
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (Verb::New { role, ttl }, output) = (verb, &frame.output);
+    // If stdout is a file, make it private before the token is written to it.
     protect_stdout()?;
     let role = match role {
         JoinRole::Worker => "worker".to_owned(),

@@ -82,7 +82,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 /// Creates a token and prints it. With `-o json`, the document also has its name.
 async fn create(new: NewToken, secret: &SecretArgs, frame: &Frame) -> Result<(), Diagnostic> {
     let cluster = cluster(frame, secret)?;
-    // If this fails, there must not be a token that no one has seen.
+    // If stdout is a file, make it private. This comes first, so that a failure does not leave behind a token that was
+    // created but never printed.
     protect_stdout()?;
     let created = cluster.call(tokens::CREATE, (), &new).await?;
     match frame.output.format() {

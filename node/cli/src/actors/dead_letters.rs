@@ -1,4 +1,6 @@
 //! `tenure actor dead`: lists dead letters, sends them again, or removes them.
+//!
+//! A *dead letter* is a message for a durable actor that has failed permanently, and was set aside.
 
 use std::collections::BTreeSet;
 
@@ -87,13 +89,14 @@ async fn list(DeadLetterListArgs { kind, after, limit }: DeadLetterListArgs, fra
 
 fn row(letter: &DeadLetter, output: &Output) -> Vec<String> {
     let mut message = letter.message.to_string();
-    if let (Format::Table, Some((end, _))) = (output.format(), message.char_indices().nth(SHOWN)) {
+    if let (Format::Table, Some((end, _))) = (output.format(), message.char_indices().nth(MESSAGE_CHARS_SHOWN)) {
         message.replace_range(end.., output.symbol("…"));
     }
     vec![letter.id.clone(), letter.key.clone(), message, letter.failure.detail.clone()]
 }
 
-/// Replays or drops dead letters. `done` is the word for that, and `reason` says why one may be left out.
+/// Replays or drops dead letters. Both strings are for messages: `done` is "replayed" or "removed", and `reason` says
+/// why the cluster may have skipped a dead letter.
 async fn change(
     endpoint: DeadLetterChange,
     chosen: &DeadLetterSelection,
@@ -102,7 +105,7 @@ async fn change(
 ) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let (ids, mut changed) = (chosen.ids(&cluster).await?, ChangedDeadLetters::default());
-    for part in ids.chunks(NAMED) {
+    for part in ids.chunks(IDS_PER_REQUEST) {
         changed.count += cluster.call(endpoint, &chosen.kind, &WantedDeadLetters { ids: part.to_vec() }).await?.count;
     }
     let left_out = (ids.len() as u64).saturating_sub(changed.count);
@@ -122,7 +125,8 @@ async fn change(
 }
 
 impl DeadLetterSelection {
-    /// Returns the ids, oldest first. All are read before any is replayed, so one that fails again is not replayed twice.
+    /// Returns the ids, oldest first. All are read before any is replayed, so one that fails again is not replayed
+    /// twice.
     async fn ids(&self, cluster: &Cluster) -> Result<Vec<String>, Diagnostic> {
         if !self.all {
             return Ok(BTreeSet::from_iter(&self.ids).into_iter().map(MessageId::to_string).collect());
@@ -141,7 +145,7 @@ fn message_id(text: &str) -> Result<MessageId, String> {
 }
 
 /// Number of dead letters that one request names.
-const NAMED: usize = 1_000;
+const IDS_PER_REQUEST: usize = 1_000;
 
 /// Number of characters of a message that a table shows.
-const SHOWN: usize = 48;
+const MESSAGE_CHARS_SHOWN: usize = 48;

@@ -66,6 +66,7 @@ pub(super) async fn send(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
 impl Args {
     /// Reads the message, and checks that it is JSON.
     fn read(&self, frame: &Frame) -> Result<NewMessage, Diagnostic> {
+        // The short forms are `-` for stdin and `@FILE` for a file. After `--`, the argument is taken literally.
         let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::StdinAndFile };
         let source = ByteSource::of(self.message.as_deref(), self.file.as_deref(), short).expect("clap asks for one");
         let message = serde_json::from_slice(&parse::text_of_file(&source.read()?)).map_err(|error| {

@@ -47,7 +47,7 @@ struct EventReader<'a> {
     timeout: Option<Duration>,
     /// The id of the last event that was printed.
     after: String,
-    /// The gap that was noted last.
+    /// The `missing_up_to` that was last reported to the user, so that each gap in the events is reported once.
     gap: Option<String>,
 }
 
@@ -80,6 +80,7 @@ impl EventReader<'_> {
     }
 
     async fn follow(&mut self) -> Result<Infallible, Diagnostic> {
+        // The first request does not wait, and so is not retried: a wrong address fails immediately.
         let mut wait = Duration::ZERO;
         loop {
             let page = self.page(wait).await?;

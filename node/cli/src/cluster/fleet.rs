@@ -31,7 +31,7 @@ pub(crate) struct FleetRow<'a, T> {
 }
 
 impl<T> FleetRow<'_, T> {
-    /// Returns the value of a label. The name counts as one, as it does in the needs of a task.
+    /// Returns the value of a label. The row's name counts as the label `name`, as it does when a task requires labels.
     fn label(&self, name: &str) -> Option<&str> {
         let value = self.labels.and_then(|labels| labels.get(name));
         value.map(String::as_str).or((name == "name").then_some(self.name))
@@ -83,7 +83,7 @@ pub(crate) fn worker<T: Borrow<Worker>>(item: &T) -> FleetRow<'_, T> {
     }
 }
 
-/// Returns one of [`WORKER_STATES`].
+/// Returns one of [`WORKER_STATES`]. A `closed` worker offers no slots, because it is shutting down or not polling.
 pub(crate) fn worker_state(worker: &Worker) -> &'static str {
     match (worker.is_drained, worker.slots) {
         (true, _) => "drained",
@@ -121,7 +121,8 @@ pub(crate) fn summary(members: &[Member]) -> Option<String> {
     (members.len() > SMALL_MAX).then(|| format!("{}{load}", counts(&nodes(members))))
 }
 
-/// Returns the pause between two requests for all nodes. A watcher reads at most 1,000 rows per second.
+/// Returns the pause between two requests for all nodes. It is at least one millisecond per node, so that a watcher
+/// reads at most 1,000 rows per second.
 pub(crate) fn pause(least: Duration, nodes: usize) -> Duration {
     least.max(Duration::from_millis(nodes as u64))
 }
@@ -172,7 +173,8 @@ impl FleetFilterArgs {
     }
 }
 
-/// Returns the parser of a node's state. It reads `down`, the name of the event, as `unreachable`.
+/// Returns the parser of a node's state. It accepts `down` for `unreachable`, because `--watch` calls the change to
+/// that state `down`.
 pub(crate) fn node_state() -> impl TypedValueParser<Value = String> {
     let states = NODE_STATES.map(|state| match state {
         "unreachable" => PossibleValue::new(state).alias("down"),

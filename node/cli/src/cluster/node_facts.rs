@@ -7,7 +7,8 @@ use api::types::{Member, Part, Presence};
 use jiff::fmt::rfc2822::DateTimeParser;
 use protocol::sorting::OrderBy as _;
 
-/// Returns the living nodes of the cluster, those with the log first. A command asks only the first ones.
+/// Returns the living nodes of the cluster. The nodes that store the log come first, because in a large cluster a
+/// command asks only the first few.
 pub fn contacts(members: &[Member]) -> Vec<&Member> {
     let is_here = |member: &&Member| {
         member.state == Some(Presence::Alive) && member.foreign_cluster.as_ref().is_none_or(Option::is_none)

@@ -11,7 +11,8 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::output::{Output, Paint};
 
-/// Asks a node for the problems. If it does not tell them, they count as unchecked, so that silence never reads as health.
+/// Asks a node for the problems. If it does not tell them, they count as unchecked, so that silence never reads as
+/// health.
 pub(super) async fn read(cluster: &Cluster) -> Document<ClusterProblems> {
     let why = match cluster.clone().timeout(TIMEOUT).fetch(problems::LIST.document().at(())).await {
         Ok(found) => return found,
@@ -50,6 +51,7 @@ pub(super) fn verdict(found: &ClusterProblems, output: &Output) -> Exit {
         output.note(format!("the check failed: {}", problem.message));
         return Exit::FAILED;
     }
+    // The check for dead tasks never finds a critical problem, so it may stay incomplete.
     if let Some(check) = found.unchecked.iter().find(|check| !check.starts_with(ClusterProblems::DEAD_TASKS_CHECK)) {
         output.note(format!("the check is incomplete: {check}"));
         return Exit::from(Code::NoQuorum);

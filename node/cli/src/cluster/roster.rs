@@ -123,6 +123,7 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
         RosterEdit::Promote => cluster.fetch(roster::PROMOTE.document().at(node)).await?,
         RosterEdit::Demote => cluster.fetch(roster::DEMOTE.document().at(node)).await?,
         RosterEdit::Remove { force } => {
+            // First wait until the node has copied its files elsewhere. `round` identifies that handover.
             let handed = if force { None } else { hand_over::wait(node, Instant::now(), frame).await? };
             let query = RemoveNodeQuery { force, round: handed.map(|handed| handed.round) };
             cluster.poll(roster::REMOVE.document().request(node, &query), hand_over::ANSWER_WAIT).await?
@@ -139,7 +140,8 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
     let mut last_note = String::new();
     let has = |list: &[Seat]| list.iter().any(|seat| seat.node == node_id);
     loop {
-        // A demoted node that serves the clients of ZooKeeper stays a learner.
+        // A removed node must also have left the learners. A demoted node need not, because it stays a learner if it
+        // serves ZooKeeper clients.
         if has(&roster.voters) == wants_vote && !(must_leave && has(&roster.learners)) {
             break;
         }
@@ -178,6 +180,7 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
     Ok(Exit::OK)
 }
 
+/// Tells the node to bootstrap the cluster without these addresses, and waits until the cluster exists.
 async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     cluster.call(roster::FOUND, (), &Without { without }).await?;
@@ -186,6 +189,7 @@ async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> 
     let mut last_note = String::new();
     loop {
         let status = cluster.fetch(status::STATUS.at(())).await?;
+        // The id is all zeros until the node belongs to a cluster.
         if status.cluster_id.bytes().any(|digit| digit != b'0') {
             frame.output.line(status.cluster_id);
             return Ok(Exit::OK);

@@ -125,7 +125,8 @@ async fn ready(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
 }
 
 /// Returns true if the cluster version will probably rise, because no node runs another release than this program. This
-/// is so in a new cluster, which refuses schedules and limits until then.
+/// happens in a new cluster: it starts with a lower version, and refuses schedules and limits until the version has
+/// risen.
 async fn is_version_about_to_rise(status: &Status, frame: &Frame) -> bool {
     if status.version.is_none_or(|version| version >= Version::NEWEST.0) {
         return false;
@@ -190,7 +191,8 @@ fn lines(
         (Some(_), false) => output.paint(Paint::Odd, &format!("{label} (no answer)")),
         (None, _) => output.paint(Paint::Bad, "none"),
     };
-    let (voters, heard) = (status.voters.len(), status.heard.len());
+    // Only the master knows which voters respond. On other nodes, `heard` is empty.
+    let (voters, responding) = (status.voters.len(), status.heard.len());
     let version = status.version.map(|version| format!("  version {version}")).unwrap_or_default();
     let id = output.paint(Paint::Dim, &status.cluster_id);
     line("cluster", format!("{}  {id}{version}", status.cluster));
@@ -202,8 +204,8 @@ fn lines(
     };
     line("node", format!("{}  {role}  {}", status.label, output.paint(Paint::Dim, &status.node)));
     line("master", format!("{master}  epoch {}", status.epoch));
-    if heard > 0 {
-        line("quorum", format!("{heard} of {voters} voters answer  lease {}", times::rounded(status.lease_ms)));
+    if responding > 0 {
+        line("quorum", format!("{responding} of {voters} voters answer  lease {}", times::rounded(status.lease_ms)));
     } else {
         line("voters", voters.to_string());
     }

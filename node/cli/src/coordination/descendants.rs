@@ -42,7 +42,8 @@ impl OrphanAdoption {
 }
 
 impl Descendants {
-    /// Waits until all have ended, for as long as [`Linger`] allows. Returns true if they have.
+    /// Waits until all have ended, without sending signals. [`Linger`] limits this wait, and takes into account whether
+    /// a filter is still running. Returns true if they have.
     pub(super) fn linger(self) -> bool {
         let mut linger = Linger::default();
         while !self.end_within(Linger::STEP) {
@@ -60,6 +61,7 @@ impl Descendants {
 
     /// Waits until all have ended, for at most `limit`. Returns true if they have.
     fn end_within(self, limit: Duration) -> bool {
+        // With `Duration::MAX`, SIGTERM is never sent.
         self.ask_to_end(limit, Duration::MAX);
         !self.are_running()
     }
@@ -81,6 +83,7 @@ impl Descendants {
 
     /// Kills them until none is left that this process may kill.
     pub(super) fn kill(self) {
+        // The number of consecutive rounds in which processes still ran, but none of them could be listed.
         let mut unseen = 0;
         // The loop gives up on processes of another user and on processes that the system hides. They could otherwise
         // keep the lock held indefinitely.
@@ -127,7 +130,8 @@ impl Descendants {
     }
 }
 
-/// Returns true if the stdin of a process is a pipe, and not the one that the command may have inherited from this process.
+/// Returns true if the stdin of a process is a pipe, and not the one that the command may have inherited from this
+/// process.
 fn is_filter(id: Pid) -> bool {
     let input = |id| platform::system().pipe(id, STDIN_FILENO);
     input(id).is_some_and(|pipe| Some(pipe) != input(Pid::this()))

@@ -42,6 +42,7 @@ pub struct FencedFileArgs {
 pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Check(args) => {
+            // Opening the file checks and records the fencing token.
             let file = args.open()?;
             drop(file);
             args.print_fence(frame);

@@ -28,6 +28,13 @@
 //!
 //! Without Linux, no process can adopt orphans. The invariants then hold only for the process group of the command, and
 //! nothing kills the command if both processes are killed simultaneously.
+//!
+//! A node *watches* the processes of a session on its own machine, so that it can end the session as soon as they have
+//! all ended. A *sentinel* is a process that the node watches in place of many guardians (see `sentinel`). A *filter*
+//! is a process of the command that reads from a pipe, such as `tee` (see `descendants`).
+//!
+//! The guardian and its parent talk over a Unix socket. The parent sends each expiry as eight bytes. The guardian sends
+//! the process id of the command, and later the byte `STOPPED` if it stops the command.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
@@ -128,6 +135,7 @@ impl GuardedCommand {
         let listener = UnixListener::bind_addr(&address(&name).map_err(failed)?).map_err(failed)?;
         let mut launcher = tokio::process::Command::new(platform::system().own_program().map_err(failed)?);
         launcher.arg0("tenure").arg(VERB).arg(name).arg(format!("{}ms", grace.as_millis()));
+        // If this process has raised its limit of open files, the command gets the original limit.
         launcher.args(open_files::before().map(|files| format!("--files={files}")));
         if let GuardianWatch::Through(sentinel) = &watch {
             launcher.arg("--keep-stdin").stdin(sentinel.pipe().map_err(failed)?);
@@ -189,8 +197,8 @@ impl GuardedCommand {
         self.command
     }
 
-    /// Sends a signal to the command's process group, and spares the filters of its output. Unless the command may use a
-    /// terminal, SIGTERM also reaches its programs in other process groups.
+    /// Sends a signal to the command's process group, and spares the filters of its output. Unless the command may use
+    /// a terminal, SIGTERM also reaches its programs in other process groups.
     pub(crate) fn signal(&self, signal: Signal) {
         if let Some(guardian) = self.guardian.id() {
             ProcessSession::led_by(Pid::from_raw(guardian.cast_signed())).signal(self.command, signal);
@@ -260,6 +268,7 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
         return Ok(Exit::LOST);
     }
     args.files.into_iter().for_each(platform::lower_open_files);
+    // The hidden verb of `parent` runs the command so that it is killed if the guardian dies.
     let started = Command::new(platform::system().own_program().map_err(failed)?)
         .arg0("tenure")
         .args([parent::VERB, &getpid().to_string(), "--"])
@@ -288,6 +297,7 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
 fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: bool) {
     let warn = |text: &str| Output::new(Format::Table, Color::Never, false, false).warning(text);
     if code == 0 {
+        // `keep_stdin` is set only for the commands of shards.
         if !descendants.linger() && args.keep_stdin {
             warn("the command has left processes in the background; they are stopped, so their output may be cut off");
         }
@@ -302,7 +312,7 @@ fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: 
     }
     let kills_filter = descendants.has_filter();
     descendants.kill();
-    // A terminal can stop the guardian for writing.
+    // No warning goes to a terminal, because a background process that writes to it can be stopped by SIGTTOU.
     if kills_filter && !has_terminal {
         warn("a filter of the command did not finish in time and was killed, so its output may be cut off");
     }

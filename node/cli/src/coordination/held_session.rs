@@ -48,6 +48,7 @@ pub(crate) struct HeldSession {
     id: String,
     label: String,
     ttl: Duration,
+    /// The expiry of the session by the local clock. It becomes zero once the session is known to have ended.
     until: watch::Receiver<Nanos>,
     renewals: JoinHandle<()>,
     /// True if the last renewal failed because of the credentials.
@@ -244,8 +245,8 @@ async fn renew(
     until: watch::Sender<Nanos>,
     is_denied: Arc<AtomicBool>,
 ) {
-    // The interval and one try at a frozen node take half of the time to live. The longest grace period begins after
-    // that.
+    // The interval and one try at a frozen node together take half of the time to live. A command gets SIGTERM only in
+    // the last third, so one frozen node does not stop it.
     let interval = if purpose == SessionPurpose::Primitives { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
     let cluster = cluster.within(ttl / 3).patient();
     let mut pause = interval;
@@ -263,6 +264,7 @@ async fn renew(
                 pause = RETRY_DELAY.min(ttl / 10);
                 continue;
             }
+            // The cluster has ended the session, or a session with primitives had already expired by the local clock.
             _ => {
                 until.send_replace(Nanos(0));
                 return std::future::pending().await; // Keeps the channel open. Its value says that the cluster has ended the session.
@@ -286,9 +288,9 @@ pub(crate) async fn supervise(
     let lost = |why| lost(&what, why);
     let mut signals = signals()?;
     let mut watched = session.watched.take();
-    let right = (*session.until.borrow_and_update(), grace);
+    let deadline = (*session.until.borrow_and_update(), grace);
     let mut guarded = tokio::select! {
-        started = GuardedCommand::start(command, environment, right, GuardianWatch::Direct(watched.as_mut())) => {
+        started = GuardedCommand::start(command, environment, deadline, GuardianWatch::Direct(watched.as_mut())) => {
             started.map_err(|error| {
                 if error.code == Code::Lost { not_started(&what, session.end_reason()) } else { error }
             })?
@@ -318,7 +320,8 @@ pub(crate) async fn supervise(
                 GuardedEnd::Unguarded => Err(lost("the process that supervises the command was killed")),
             },
             Ok(()) = until.changed() => guarded.set_expiry(*until.borrow_and_update()),
-            // The guardian does the same. This is for a guardian that is frozen.
+            // The guardian, the helper process that runs the command, also kills it at this time. This branch is for a
+            // guardian that is frozen.
             () = session.must_stop(GuardPolicy::COMMAND) => {
                 let _ = guarded.kill().await;
                 return Err(lost(session.end_reason()));

@@ -22,7 +22,7 @@ pub(crate) struct QueueItemFile {
 }
 
 impl QueueItemFile {
-    /// Returns the item of a grant, if there is one.
+    /// Writes the item of a granted claim to a file. Returns `None` if the claim is not for an item of a queue.
     pub(crate) fn of(grant: &Claim) -> Result<Option<Self>, Diagnostic> {
         if grant.item.is_none() {
             return Ok(None);

@@ -1,11 +1,13 @@
-//! The *sentinel* is a helper process that lives as long as any guardian of a session (see `guardian`).
+//! The *sentinel* is a helper process that lives as long as any guardian of a session (see `guardian`). A guardian is
+//! the helper process that supervises one command under a lock or shard.
 //!
 //! A node considers a session dead when all its processes have ended, but it watches only a few for each session.
 //! `tenure shards` has a guardian for each shard, so the node watches the sentinel in their place.
 //!
 //! # Invariants
 //!
-//! * The sentinel reads a pipe to its end. Only its parent and the guardians hold the other side, so it ends after them.
+//! * The sentinel reads a pipe to its end. Only its parent and the guardians hold the other side, so it ends after
+//!   them.
 
 use std::io::{self, PipeWriter};
 use std::process::Stdio;

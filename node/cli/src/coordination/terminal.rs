@@ -26,7 +26,8 @@ impl Terminal {
     /// Lends the terminal to a process group, if this process has it.
     pub(crate) fn lend(group: Pid) -> Option<Self> {
         let own = getpgrp();
-        // The terminal names a group only to processes of its own session.
+        // `tcgetpgrp` succeeds only for the controlling terminal of this process, so it also checks that stdin is that
+        // terminal.
         if !stdout().is_terminal() || tcgetpgrp(stdin()).ok()? != own {
             return None;
         }

@@ -1,4 +1,7 @@
 //! The responses about jobs.
+//!
+//! A job may have *lines*: `tenure map` creates one task for each line of its input, and the job remembers the line of
+//! each task. *The store* is the output store, a shared directory or a bucket.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! The bodies of requests about jobs.
+//!
+//! A client creates a job, adds its tasks in numbered batches, and then closes it. `NewJob` calls this the *upload* of
+//! the job, which an interrupted client can resume. The uploads in `RetryJob::send` are different: they are archives of
+//! files for commands.
 
 use std::collections::BTreeMap;
 use std::ops::Not;

@@ -1,4 +1,8 @@
 //! The requests that cancel, withdraw or purge tasks, and their responses.
+//!
+//! *Cancelling* ends one task, whether it is waiting or running. *Withdrawing* cancels listed tasks only if they have
+//! never had an attempt. *Purging* removes the tasks that match a filter: either waiting tasks, or the records of done
+//! and cancelled tasks.
 
 use std::ops::Not;
 

@@ -1,4 +1,8 @@
 //! A task as it appears in responses.
+//!
+//! "Included with `options`" means that a field appears in the same responses as the field `options`: when a single
+//! task is read, except if a `wait` returns the finished task. The *followers* in `dead_followers` are tasks that
+//! depend on this task, and have nothing to do with Raft.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! The reports with which a worker ends an attempt.
+//!
+//! A worker completes an attempt, fails it, suspends it, or *hands it back*, which means that it gives up an attempt
+//! that was interrupted through no fault of the task. `TENURE_EFFECTS` is the environment variable with the path of the
+//! file in which a command lists its effects, one per line.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,7 @@
 //! The polls of a worker, and the attempts that it gets.
+//!
+//! An attempt that waits lends its slot, so the worker can receive more attempts meanwhile. It is a *parent* if it
+//! waits for other tasks. A worker *hands back* an attempt when it gives it up through no fault of the task.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,8 @@
 //! The registration of a worker, and its move to another node.
+//!
+//! The fields `knows_…` of the response tell a worker which optional request fields this node accepts, because a node
+//! of an earlier release rejects a request with an unknown field. A worker *lends* a slot when it uses the slot of a
+//! waiting attempt for another attempt.
 
 use std::collections::BTreeMap;
 

@@ -129,6 +129,7 @@ impl NewUndo {
                 Ok(task)
             }
             None if !kind.is_empty() => {
+                // The payload may be any bytes, so it is passed on as base64.
                 Ok(NewTask { kind, payload_base64: coded(&payload).0, headers, resources, ..NewTask::default() })
             }
             _ => Err(invalid("give either `task`, or `kind` with `payload`, `headers` and `resources`".to_owned())),

@@ -36,6 +36,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.watch {
         return watch::run(&args, frame).await;
     }
+    // `rows` and `document` keep the JSON of each row and of the whole response, so `-o json` prints unknown fields,
+    // too.
     let answer = frame.cluster()?.fetch(status::MEMBERS.rows().document().at(())).await?;
     let selection = args.select(&answer.members, &frame.output);
     if frame.output.format() == Format::Json {

@@ -41,7 +41,7 @@ async fn follow(args: &Args, frame: &Frame) -> Result<Infallible, Diagnostic> {
     } else {
         show(&args.select(&known, output), output);
     }
-    // Nodes that have answered once may come back.
+    // The addresses have worked once, so from here on a refused connection is retried: the node may be restarting.
     let cluster = cluster.patient();
     loop {
         tokio::time::sleep(fleet::pause(PAUSE, known.len())).await;
@@ -117,6 +117,7 @@ fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<
     }
     match (&before.failing, &now.failing) {
         (None, Some(Some(failing))) => all.push(change("failing", &failure(failing))),
+        // A task type has stopped failing on the node. Without a session, the field would be missing in any case.
         (Some(_), None) if now.session.is_some() => {
             all.push(change("changed", "gets as many tasks as the other nodes again"))
         }

@@ -29,16 +29,16 @@ pub(super) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
     let (output, mut cluster) = (&frame.output, frame.cluster()?);
     let is_in_place = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
-    let (mut shown, mut last, mut pause) = (0, None, PAUSE);
+    let (mut drawn_lines, mut last, mut pause) = (0, None, PAUSE);
     loop {
         let document = cluster.fetch(status::STATUS.document().at(())).await?;
-        // Nodes that have answered once may come back.
+        // The addresses have worked once, so from here on a refused connection is retried: the node may be restarting.
         cluster = cluster.patient();
         let status: &Status = &document;
         if is_in_place {
             let (found, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
             pause = fleet::pause(PAUSE, members.len());
-            shown = replace(shown, &all_lines(status, &members, &found, output))
+            drawn_lines = replace(drawn_lines, &all_lines(status, &members, &found, output))
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
         } else {
             let is_name = output.format() == Format::Name;
@@ -67,7 +67,7 @@ fn all_lines(status: &Status, members: &[Member], found: &Document<ClusterProble
     lines
 }
 
-/// Returns the parts of a status that matter to a reader of many of them.
+/// Returns the status as one line, without the values that change all the time, such as the log position.
 fn in_a_line(status: &Status) -> String {
     let master = match (&status.master_label, &status.waits_for) {
         (Some(master), None) => format!("master {master}"),

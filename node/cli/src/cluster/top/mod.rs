@@ -118,7 +118,7 @@ async fn follow(mut cluster: Cluster, updates: mpsc::Sender<ViewUpdate>) -> Infa
             Err(error) => ViewUpdate::Unreachable(error),
         };
         let epoch = if let ViewUpdate::Snapshot(snapshot) = &next { Some(snapshot.status.epoch) } else { None };
-        // The view has the other end as long as it polls this future.
+        // Sending cannot fail, because `live` holds the receiver for as long as it polls this future.
         let _ = updates.send(next).await;
         if let Some(epoch) = epoch.filter(|_| epoch != known_epoch) {
             known_epoch = Some(epoch);

@@ -2,8 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * Everything but the status and the members is read from one node, even if its data is old. So the view costs the
-//!   master nothing, and works without a quorum.
+//! * Everything but the status is requested as a stale read, which one node answers from its own data. So the view
+//!   costs the master nothing, and works without a quorum.
 
 use std::time::{Duration, Instant};
 
@@ -111,8 +111,8 @@ fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot read the node's response: {error}")))
 }
 
-/// Returns the time since the epoch began. Nodes that started later know only a part of it, so this is the longest time
-/// that a node of the epoch tells.
+/// Returns the time since the epoch began. Each node reports when it entered the epoch, which is too late for a node
+/// that started after the election. So the longest reported time is used.
 pub(super) async fn epoch_age(cluster: &Cluster, epoch: u64) -> Option<Duration> {
     let reader = &cluster.clone().timeout(PART_TIMEOUT);
     let nodes = reader.nodes().iter().take(ASKED_MAX);

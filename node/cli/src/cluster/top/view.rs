@@ -156,6 +156,7 @@ impl TopView {
             lines.extend([String::new(), output.paint(Paint::Dim, "q  quit   any other key  back")]);
             return lines;
         }
+        // `share(4)` is the maximum number of rows of a table that may take a quarter of the terminal.
         let share = |part: usize| rows.map_or(usize::MAX, |rows| (rows / part).max(2));
         lines.extend(table(&["NODE", "ROLE", "STATE", "RUNNING", "LOAD"], self.nodes(output), share(4), output));
         lines.extend(table(&["KIND", "STATE", "WAITING", "RUNNING", "NODES"], self.kinds(output), share(5), output));
@@ -171,6 +172,7 @@ impl TopView {
         // One line for the head of the table, and one for the keys.
         let task_rows = rows.map_or(usize::MAX, |rows| rows.saturating_sub(lines.len() + 2).max(1));
         let position = self.position();
+        // Scroll just far enough to keep the selected task visible.
         let skipped = position.map_or(0, |position| (position + 1).saturating_sub(task_rows));
         let columns = ["  TASK", "KIND", "NODE", "DURATION", "PROGRESS", "COMMAND"];
         let tasks = output.table_lines(&columns, &self.tasks(position, output));
@@ -253,7 +255,8 @@ impl TopView {
         members.iter().map(|member| row(member.item)).collect()
     }
 
-    /// Returns the rows of the kinds that have unfinished tasks or are held up, those with the most tasks first.
+    /// Returns the rows of the kinds that have unfinished tasks or are paused or draining, those with the most tasks
+    /// first.
     fn kinds(&self, output: &Output) -> Vec<Vec<String>> {
         let is_busy = |kind: &&Kind| kind.pending + kind.assigned > 0 || kind.state != KindState::Open;
         let mut kinds: Vec<&Kind> = self.snapshot.kinds.iter().filter(is_busy).collect();

@@ -38,6 +38,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     .await;
     session.close().await;
     let passed = passed.map_err(|error| match (error.code, frame.timeout) {
+        // `Held` means that the claim was still waiting when the time ran out.
         (Code::Held, Some(timeout)) => {
             let why = format!(
                 "the barrier `{}` has not opened within {}",
@@ -51,6 +52,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     })?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(passed),
+        // Exactly one of the clients that pass together "leads": the one whose claim was granted first.
         _ => frame.output.line(if passed.leads == Some(true) { "leads" } else { "passed" }),
     }
     Ok(Exit::OK)

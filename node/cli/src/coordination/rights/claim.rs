@@ -33,6 +33,7 @@ pub(super) async fn claim_with_retries(
             result => return result,
         };
         // The claim may still be in the line. It ends with its session, which holds nothing else.
+        // If the outcome is unknown, retries continue for one request timeout beyond `end`.
         let last = if error.maybe_applied { end + session.cluster().call_timeout() } else { end };
         if Instant::now() >= last {
             return Err(error.maybe_applied(false));
@@ -52,6 +53,7 @@ pub(super) async fn claim_once(
     end: Instant,
 ) -> Result<Document<Claim>, Diagnostic> {
     let cluster = session.cluster();
+    // With `stay`, the node responds immediately and leaves the claim waiting in line. The loop below polls it.
     let claim = NewClaim { session: session.id().to_owned(), stay: Instant::now() < end, ..claim };
     let mut claim = cluster.fetch(rights::CLAIM.document().request(right, &claim).with_random_key()).await?;
     let mut last_error = None;

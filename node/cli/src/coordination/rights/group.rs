@@ -84,9 +84,11 @@ async fn run_registered(
     let mut signals = signals()?;
     // The session and the fencing token can change while the command runs.
     let environment = [("TENURE_FENCE", None), ("TENURE_SESSION", None)];
+    // The command does not depend on a session, so its guardian, the process that supervises it, gets no expiry.
     let limit = (Nanos::NEVER, under.grace.unwrap_or(GRACE));
     let mut guarded = GuardedCommand::start(&under.command, &environment, limit, GuardianWatch::Direct(None)).await?;
     let _terminal = Terminal::lend(guarded.group());
+    // True while this process should be a member. The health checks write it, and the registration follows it.
     let (is_wanted, wanted) = watch::channel(false);
     let mut membership = std::pin::pin!(registration.follow(wanted));
     let mut checks = std::pin::pin!(health.report(&is_wanted, &frame.output));

@@ -63,6 +63,7 @@ async fn next_holders(
     let mut revision = shown.revision;
     loop {
         let primitive = reconnecting(frame.timeout, &frame.output, || poll(id, shown, revision, cluster)).await?;
+        // `poll` returns an incomplete list only if nothing has changed, so such a list is not compared.
         if !primitive.more && !holders_of(&primitive).eq(holders_of(shown)) {
             return Ok(primitive);
         }

@@ -25,7 +25,7 @@ pub(crate) fn named(right: &RightId) -> String {
 
 /// Adds the present holders to the error for a primitive that was refused or lost. `own` is the session of this client.
 pub(super) async fn with_holders(mut error: Diagnostic, right: &RightId, own: &str, cluster: &Cluster) -> Diagnostic {
-    // The other holders of a group or queue have taken nothing from this client.
+    // The other holders of a group or queue do not exclude this client, so naming them would explain nothing.
     if !matches!(error.code, Code::Held | Code::Lost) || matches!(right.kind, RightKind::Group | RightKind::Queue) {
         return error;
     }

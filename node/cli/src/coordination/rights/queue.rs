@@ -72,6 +72,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
             Ok(Exit::OK)
         }
         Verb::Ls => list(frame).await,
+        // Settling the claim removes the item from the queue. An item has no outcome, so the string is empty.
         Verb::Pop { name, under } => {
             run_under(
                 frame,

@@ -4,13 +4,14 @@
 //! expires while the cluster has no master, and a new master gives each session a full TTL. A member that keeps
 //! renewing the same session therefore stays listed through an outage, and watchers of the group see no change.
 //!
-//! Each renewal returns the number of the session's claims, and the member corrects that number. This also repairs a
-//! claim whose response was lost. The Rust and Python libraries take the same steps.
+//! Each renewal returns the number of the session's claims, which should be one. With none, the member joins again.
+//! With more, it ends the session and joins with a new one. This also repairs a claim whose response was lost. The Rust
+//! and Python libraries take the same steps.
 //!
 //! # Invariants
 //!
-//! * A new session is opened only when the cluster has reported the end of the previous one. A member is therefore
-//!   listed twice only after a restore, which keeps the old session under another id until it expires.
+//! * A new session is opened only when the cluster has reported or confirmed the end of the previous one. A member is
+//!   therefore listed twice only after a restore, which keeps the old session under another id until it expires.
 //! * A session with another label is never used or ended. A rebuilt cluster may have given our id to another client.
 
 use std::convert::Infallible;
@@ -99,7 +100,8 @@ impl<'a> GroupRegistration<'a> {
     /// Renews the session, and joins or leaves the group if that is necessary.
     async fn reconcile(&mut self, is_wanted: bool) -> Result<(), Diagnostic> {
         let mut claims = self.renew().await?;
-        // A delayed claim can arrive after its replacement.
+        // Ending the session leaves the group. It also removes a duplicate claim, which arises if a delayed request
+        // arrives after the request that replaced it.
         if let Some(session) = self.session.as_ref().filter(|_| !is_wanted || claims > 1) {
             let request = sessions::END.request(&session.id, &sessions::EndSessionQuery { own: true }).repeatable();
             match self.cluster.send(request).await {
@@ -116,9 +118,11 @@ impl<'a> GroupRegistration<'a> {
         let cluster = self.cluster.clone().within((session.ttl / 3).min(RENEWAL_TIMEOUT_MAX)).patient();
         let renewed: Result<Session, _> = cluster.fetch(sessions::RENEW.at(&session.id)).await;
         match renewed {
-            // The node puts the prefix of a team before the label.
+            // Only the end is compared: if the token is restricted to a prefix, the node puts that prefix before the
+            // label.
             Ok(view) if view.label.ends_with(&self.settings.label) => Ok(view.claims),
-            // In a rebuilt cluster, the id may belong to another team.
+            // `Forbidden` also means that the session is gone: a rebuilt cluster has given its id to a client with
+            // another prefix.
             Err(error) if !matches!(error.code, Code::NoSession | Code::Forbidden) => Err(error),
             _ => {
                 self.session = None;

@@ -96,7 +96,8 @@ pub(super) async fn run_under(
     let cluster = frame.cluster()?;
     let label = rights::GET.path(&right);
     let end = Instant::now() + wait.min(FOREVER);
-    // A standby must not depend on the order in which it and the cluster start.
+    // A client that waits for a lock or an election is typically a standby process, which may start before the cluster.
+    // So it keeps trying to connect during its wait, while other commands fail immediately.
     let is_standby = matches!(right.kind, RightKind::Election | RightKind::Lock);
     let limit = if is_standby { wait.min(frame.timeout.unwrap_or(FOREVER)) } else { Duration::ZERO };
     let (mut session, grace) = reconnecting(Some(limit), &frame.output, || under.open(&cluster, &label)).await?;

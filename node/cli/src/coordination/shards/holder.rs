@@ -49,12 +49,13 @@ struct ShardHolder<'a> {
     runner: &'a ShardRunner<'a>,
     /// The latest grants, by shard.
     grants: BTreeMap<u32, ShardGrant>,
-    /// The commands that have not ended permanently, by shard.
+    /// The commands that are running or waiting for their restart, by shard.
     commands: BTreeMap<u32, ShardCommand>,
     /// The futures that drive these commands. Each returns its shard.
     runs: FuturesUnordered<LocalBoxFuture<'a, (u32, Result<(), Diagnostic>)>>,
     /// The order for all commands. Any other than [`RunnerCommand::Run`] means that the member leaves.
     order: RunnerCommand,
+    /// The shards to release and the wish to drain. `ShardSession::report` sends each change to the cluster.
     report: watch::Sender<MemberReport>,
     result: Result<Exit, Diagnostic>,
 }
@@ -93,7 +94,8 @@ impl<'a> ShardHolder<'a> {
                 Some((shard, result)) = self.runs.next() => self.on_end(shard, result),
                 Some(signal) = signals.recv() => self.on_signal(signal),
                 Err(error) = &mut reported => self.fail(error, RunnerCommand::Stop),
-                // The guardians do the same. This is for one that is frozen, and for a member without commands.
+                // The session is about to expire. Each command's guardian, the process that supervises it, also kills
+                // it at this time. This branch is for a frozen guardian, and for a member without commands.
                 () = &mut expired => self.fail(self.runner.lost(session.end_reason()), RunnerCommand::Kill),
             }
         }
@@ -117,6 +119,7 @@ impl<'a> ShardHolder<'a> {
         }
     }
 
+    /// Forwards a notification signal to the commands. The first other signal stops them, and a second one kills them.
     fn on_signal(&mut self, signal: Signal) {
         match signal {
             Signal::SIGUSR1 | Signal::SIGUSR2 | Signal::SIGWINCH => self.runner.pass_on(signal),

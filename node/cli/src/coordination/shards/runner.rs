@@ -1,9 +1,11 @@
-//! The command of one shard: its start under a guardian, its restarts and its end.
+//! The command of one shard: its start under a guardian, its restarts and its end. A *guardian* is the helper process
+//! that supervises one command, and kills it before the session expires.
 //!
 //! # Invariants
 //!
 //! * A command starts again only after all processes of its last run have ended.
-//! * If a guardian is killed, the commands of all shards end. Its orphans cannot be told from other processes.
+//! * If a guardian is killed, the commands of all shards end. Its processes become children of this process, which
+//!   kills them and cannot tell them from its other children.
 
 use std::ffi::OsString;
 use std::pin::pin;
@@ -28,7 +30,9 @@ pub(super) struct ShardRunner<'a> {
     count: u32,
     grace: Duration,
     output: &'a Output,
+    /// The process that the local node watches in place of all guardians.
     sentinel: Sentinel,
+    /// Limits the number of commands that start concurrently.
     starts: Semaphore,
     signals: broadcast::Sender<Signal>,
 }

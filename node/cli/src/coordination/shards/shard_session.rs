@@ -67,6 +67,7 @@ where
     F: Future<Output = Result<ShardMembership, Diagnostic>>,
 {
     match retrying(Duration::MAX, request).await {
+        // An ended session is reported as the default membership, whose `is_member` is false.
         Err(error) if error.code == Code::NoSession => Ok(ShardMembership::default()),
         response => response,
     }

@@ -153,6 +153,7 @@ async fn write(key: &str, expect: ExpectArg, request: Request<WrittenKey>, frame
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(answer),
         Format::Name => frame.output.line(&answer.key),
+        // With `--seq`, the cluster has chosen the name of the key.
         Format::Table | Format::Wide if answer.key != key => frame.output.line(&answer.key),
         Format::Table | Format::Wide => frame.output.revision(answer.revision),
     }
@@ -161,6 +162,7 @@ async fn write(key: &str, expect: ExpectArg, request: Request<WrittenKey>, frame
 
 /// Returns the value for a key from the argument, the file or stdin.
 fn given(word: Option<OsString>, file: Option<PathBuf>, frame: &Frame) -> Result<Vec<u8>, Diagnostic> {
+    // The short form `-` means stdin, except after `--`, where the argument is taken literally.
     let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::Stdin };
     ByteSource::of(word.as_deref(), file.as_deref(), short).map_or(Ok(Vec::new()), ByteSource::read)
 }

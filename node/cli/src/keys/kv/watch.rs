@@ -2,6 +2,10 @@
 //!
 //! Each request begins where the last response ended, at any node. The node checks that position, and responds with
 //! `compacted` if changes may be missing. The command then prints a snapshot of the current keys and continues from it.
+//!
+//! A snapshot is read in pages, and each page may be from a later revision than the one before. To make the output
+//! consistent, the command then reads the changes since the first page, prints those that a page does not contain yet,
+//! and marks the end of the snapshot when it has reached the revision of the last page.
 
 use std::time::Duration;
 
@@ -41,6 +45,7 @@ pub(super) async fn watch(args: WatchArgs, frame: &Frame) -> Result<Exit, Diagno
     let watcher = WatchPrinter { args, cluster: frame.cluster()?, output: &frame.output };
     tokio::select! {
         result = watcher.follow() => result,
+        // The reader of stdout has closed the pipe.
         exit = unread() => Ok(exit),
     }
 }

@@ -1,4 +1,8 @@
 //! A small client of ZooKeeper, for import, export and benchmark. It has one connection, and never reconnects.
+//!
+//! In ZooKeeper's protocol, an *xid* is the number of a request, which its reply repeats, and a *zxid* is the number of
+//! a change to the data. `Welcome` is the server's reply to the connect request; it has the id, password and timeout of
+//! the session.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -104,6 +108,7 @@ impl ZooKeeper {
 
     /// Queues a request. It leaves when the client next waits for the server.
     pub fn send(&mut self, request: &Request) {
+        // The xid wraps around to 1, because negative xids are reserved for pings, events and authentication.
         self.last_xid = self.last_xid % i32::MAX + 1;
         let xid = if request.op() == op::AUTH { AUTH_XID } else { self.last_xid };
         request.encode(xid, &mut self.unsent);
@@ -180,6 +185,7 @@ impl ZooKeeper {
                 }
             } else {
                 silence += PING_AFTER;
+                // No ping is sent before the session is open.
                 if session.timeout_ms > 0 {
                     Request::Ping.encode(PING_XID, unsent);
                 }

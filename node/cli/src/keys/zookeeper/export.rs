@@ -1,8 +1,8 @@
 //! The export: it copies a subtree from the top to the leaves.
 //!
 //! A znode that exists already keeps its type, and gets the data and the access list of its key. ZooKeeper's protocol
-//! cannot set versions, dates or sequence numbers. Only the last can be reached in another way: by children that are
-//! created and removed.
+//! cannot set versions, dates or sequence numbers. The sequence number can be raised indirectly, by creating and
+//! removing children, and the export does that at the end.
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
@@ -20,6 +20,7 @@ use crate::keys::zookeeper::client::{ZooKeeper, create};
 pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) -> Result<CopySummary, Diagnostic> {
     // A missing subtree is an error before anything is written. Below, a key that is gone is skipped.
     read(cluster, top).await?;
+    // Create the ancestors of the subtree.
     for (end, _) in top.match_indices('/') {
         match target.call(&Request::Create(create(format!("/{}", &top[..end]), Some(Bytes::new())))).await? {
             Ok(_) | Err(wire::Code::NODE_EXISTS) => {}
@@ -34,10 +35,12 @@ pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) ->
             found => found.map(Some),
         };
         let found: Vec<_> = stream::iter(window).map(read).buffered(READS).try_collect().await?;
-        let (owned, lasting): (Vec<_>, Vec<_>) = found.into_iter().flatten().partition(|path| path.session.is_some());
-        copied.ephemerals_left_out += owned.len() as u64;
+        let (ephemeral, lasting): (Vec<_>, Vec<_>) =
+            found.into_iter().flatten().partition(|path| path.session.is_some());
+        copied.ephemerals_left_out += ephemeral.len() as u64;
         write(target, &lasting, &mut copied).await?;
         for TreePath { path, children, .. } in lasting {
+            // `is_own` is true for the keys in which Tenure stores its own data. They are not exported.
             unread.extend(keys_below(&path.key, &children).filter(|key| !is_own(&format!("{key}/"))));
             parents.extend((path.children_created > 0).then_some((path.key, path.children_created)));
         }
@@ -61,7 +64,7 @@ async fn read(cluster: &Cluster, key: &str) -> Result<TreePath, Diagnostic> {
 }
 
 async fn write(target: &mut ZooKeeper, paths: &[TreePath], copied: &mut CopySummary) -> Result<(), Diagnostic> {
-    // A root that was never changed here must not replace the data and the access list of the ensemble's.
+    // If the root was never changed in this cluster, the root in ZooKeeper keeps its data and its access list.
     let needs_writing =
         |path: &&TreePath| !path.path.key.is_empty() || path.path.version > 0 || path.path.access_version > 0;
     let creates: Vec<Create> =
@@ -94,6 +97,7 @@ fn creation(key: &TreeKey) -> Result<Create, Diagnostic> {
     let acl = rules.collect::<Result<_, _>>().map_err(|code| refused("create", &key.key, code))?;
     let data = decoded(key.value.as_deref(), key.value_encoding.as_ref()).map(Bytes::from);
     let create = Create { acl, ..create(format!("/{}", key.key), data) };
+    // The flags are ZooKeeper's `CreateMode`: 5 is `PERSISTENT_WITH_TTL`, and 4 is `CONTAINER`.
     Ok(match key.idle_ms {
         Some(idle_ms) => Create { op: op::CREATE_TTL, flags: 5, ttl_ms: Some(idle_ms.cast_signed()), ..create },
         None if key.container => Create { op: op::CREATE_CONTAINER, flags: 4, ..create },
@@ -109,6 +113,7 @@ async fn advance_numbers(target: &mut ZooKeeper, key: &str, wanted: u64) -> Resu
     };
     let path = format!("/{key}/{FILLER}").replace("//", "/");
     let pair = [Request::Create(create(path.clone(), None)), Request::Delete { path, version: -1 }];
+    // The number of pairs in one `multi` transaction. It keeps the request well below the maximum size of a frame.
     let per_multi = (wire::FRAME_MAX / (4 * (key.len() + 100))) as u64;
     // ZooKeeper's numbers end at 2^31.
     let mut missing = wanted.min(i32::MAX as u64).saturating_sub(stat.children_created().into());

@@ -1,7 +1,8 @@
 //! The import: it lists the whole subtree first, and then copies it from the leaves to the top.
 //!
 //! So a znode that cannot be read, or whose access list the cluster could not enforce, stops the import before anything
-//! is stored. And a parent comes after its children, so it keeps the sequence number that it has in ZooKeeper.
+//! is stored. And a parent is stored after its children, so storing them does not raise its sequence number above the
+//! value in ZooKeeper.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -108,6 +109,7 @@ fn check(key: &str, acl: &[Acl], stat: &Stat) -> Result<(), Diagnostic> {
             "its data is larger than 8 MiB, or its access list larger than 64 KiB".into(),
         ));
     }
+    // ZooKeeper replaces the password hash with `x` for a client that may not administer the znode.
     if acl.iter().any(|rule| rule.scheme == "digest" && rule.id.ends_with(":x")) {
         return Err(wrong(Code::Forbidden, "ZooKeeper hides the passwords in its access list".into()).hint(NEEDS_AUTH));
     }
@@ -136,6 +138,8 @@ fn document(znode: &ListedZnode, data: Option<&[u8]>, stat: &Stat, kind: Option<
     }
 }
 
+/// Stores a batch of keys, unless this is a dry run. The cluster's revisions then continue above `zxid`, the number of
+/// ZooKeeper's newest change.
 async fn store(cluster: Option<&Cluster>, keys: Vec<ImportedTreeKey>, zxid: i64) -> Result<(), Diagnostic> {
     let Some(cluster) = cluster else { return Ok(()) };
     let import = TreeImport { keys, above: zxid.max(0).cast_unsigned() };

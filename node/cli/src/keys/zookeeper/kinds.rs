@@ -5,6 +5,10 @@
 //! created it, so a later znode with the same path is never mistaken for it, and removals need not be followed. The
 //! server may be writing: a log ends at its first incomplete record, and an incomplete snapshot is skipped in favour of
 //! the one before.
+//!
+//! ZooKeeper removes a *container* when its last child is gone, and a *TTL znode* when it has been idle for its time to
+//! live. A *zxid* is the number of a transaction, and `czxid` is the zxid that created a znode. A snapshot encodes the
+//! kind of a znode in the field that otherwise holds the session of an ephemeral znode, its *owner*.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -38,7 +42,8 @@ pub(super) fn read(directories: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
         let why = format!("{} has no snapshot and transaction log of ZooKeeper that can be read", first.display());
         return Err(Diagnostic::new(Code::Config, why).hint(hint));
     };
-    // A log is named after its first transaction.
+    // A log is named after its first transaction, so reading begins with the last log that starts at or before the
+    // snapshot.
     let needed = logs.partition_point(|(first, _)| *first <= saved).saturating_sub(1);
     for (_, file) in &logs[needed..] {
         match open(file).and_then(|from| kinds.log(from)) {
@@ -80,7 +85,7 @@ impl ZnodeKinds {
         from.header(b"ZKLG")?;
         loop {
             let (_checksum, record, [end]) = (from.long()?, from.bytes()?, from.array()?);
-            // The rest of the file is filled with zeros.
+            // A complete record ends with the byte `B`. After the last record, the file is filled with zeros.
             if record.is_empty() || end != b'B' {
                 return Ok(());
             }

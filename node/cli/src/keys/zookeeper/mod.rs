@@ -114,6 +114,7 @@ impl SubtreeArgs {
                 Diagnostic::new(Code::Usage, format!("the address `{server}` cannot be used: {why}"))
                     .hint("write HOST:PORT, for example zk1:2181, and the path as the next argument")
             })?;
+            // The loop continues after a success, so that every address is checked for mistakes.
             if opened.is_err() {
                 opened = ZooKeeper::open_with(server, SESSION_TIMEOUT, tls.as_ref()).await;
             }
@@ -184,9 +185,11 @@ fn refused(verb: &str, key: &str, code: wire::Code) -> Diagnostic {
 const NEEDS_AUTH: &str =
     "add --auth or --sasl with USER:PASSWORD for a user with all permissions there, or for ZooKeeper's super user";
 
+/// The key of `/zookeeper`, the subtree in which ZooKeeper stores its own data.
 const SYSTEM: &str = "zookeeper";
 
-/// The session must outlast a failover of the cluster on the other side.
+/// The timeout of the ZooKeeper session. The session is idle while the Tenure cluster fails over, and must outlast
+/// that.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(40);
 
 /// The number of znodes whose requests are in flight concurrently.
