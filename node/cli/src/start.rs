@@ -1,7 +1,8 @@
 //! The entry points of the commands.
 //!
 //! An `async fn` is compiled in the crate that awaits it. These functions box the futures, so the commands are compiled
-//! here, for size and beside the library, and not in the binary's crate, which is built last.
+//! in this crate, which is optimised for size and built in parallel with the library. Otherwise they would be compiled
+//! in the binary's crate, which is built last.
 
 use api::diagnostic::Diagnostic;
 use futures_util::future::LocalBoxFuture;

@@ -26,7 +26,8 @@ pub(super) struct Child {
     ended: Option<ExitStatus>,
     /// True if the process has ended after [`Self::terminate`], and the rest of its group has not been killed yet.
     has_survivors: bool,
-    /// True if the process has died of SIGTERM while others of its group were running.
+    /// True if the process has died of SIGTERM while others of its group were running. It is then probably a wrapper,
+    /// such as `sh -c`, around the real program.
     pub(super) is_wrapper: bool,
     /// The other process groups that [`Self::freeze_all`] has stopped.
     frozen_groups: BTreeSet<Pid>,
@@ -38,7 +39,8 @@ impl Child {
     pub(super) fn spawn(mut command: Command, log: &Path) -> io::Result<Self> {
         let out = OpenOptions::new().create(true).append(true).open(log)?;
         command.stdin(Stdio::null()).stderr(out.try_clone()?).stdout(out).process_group(0);
-        // This covers the moment until the watchdog knows the child.
+        // The watchdog kills the child's group if this process dies. Until the watchdog knows the child, the kernel's
+        // signal at the parent's death protects against an orphan.
         platform::end_with_this_thread(&mut command);
         watchdog::start()?;
         let child = Self {
@@ -174,7 +176,7 @@ impl Drop for Child {
     }
 }
 
-/// The number of lines of a log that an error shows, and the number of bytes at its end that are searched for them.
+/// The number of lines of a log that an error shows.
 pub(super) const LINES_SHOWN: usize = 8;
 /// Returns the other process groups that were founded by descendants of this group's members. A worker runs its tasks
 /// in process groups of their own, which a pause must reach, too. Only Linux can list processes.
@@ -191,4 +193,5 @@ fn descendant_groups(group: Pid) -> BTreeSet<Pid> {
     groups
 }
 
+/// The number of bytes at the end of a log that are searched for its last lines.
 const LOG_TAIL: usize = 64 * 1024;

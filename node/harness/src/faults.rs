@@ -1,4 +1,7 @@
 //! The faults of a cluster of processes: signals, lost disks and network partitions.
+//!
+//! A partition needs no firewall. Each node has a directory with one empty file for each peer that it must not reach,
+//! named after that peer's port.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};

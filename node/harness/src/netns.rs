@@ -6,6 +6,8 @@
 //! two nodes pass the router's `forward` hook, where one table decides about them. So a cut between any sets of
 //! nodes, in one direction or in both, is one transaction.
 //!
+//! A *cut* is a set of node pairs whose packets the router drops.
+//!
 //! # Invariants
 //!
 //! * The machine's own namespace gets nothing but the names of the new namespaces. Dropping the [`Network`] removes
@@ -274,7 +276,7 @@ table inet tenure {
 /// The beginning of the names of all networks. The process id of the owner follows.
 const PREFIX: &str = "tenure-";
 
-/// The directory in which the system keeps the names.
+/// The directory in which the system keeps the names of network namespaces.
 const NAMES: &str = "/run/netns";
 
 /// Number of networks that this process has created.

@@ -158,7 +158,8 @@ impl Processes {
         true
     }
 
-    /// Fails if any node has ended, or if the wait for this node has taken too long. Otherwise waits for a moment.
+    /// Fails if this node has ended, or if the wait for it has taken too long. Otherwise waits for a moment. If the
+    /// nodes are embedded in an application, it fails if any of them has ended.
     async fn check_start(&mut self, index: usize, waited: Duration, timeout: Duration) -> Result<(), StartError> {
         // An application whose last process fails would otherwise leave the first one waiting for it.
         let watched = if self.settings.application.is_some() { 0..self.nodes.len() } else { index..index + 1 };
@@ -351,7 +352,8 @@ impl Processes {
         command
     }
 
-    /// Passes its arguments and the settings of its node to an application.
+    /// Prepares the command of an application that embeds a node: it gets the node's settings in environment variables,
+    /// and its own arguments.
     fn configure(&self, index: usize, command: &mut Command) {
         let node = &self.nodes[index];
         command
@@ -425,7 +427,7 @@ impl Processes {
         self.nodes[index].http
     }
 
-    /// Returns the HTTP addresses of all nodes.
+    /// Returns the HTTP addresses of all nodes. The name is the plural of `http`, and does not mean HTTPS.
     #[must_use]
     pub fn https(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.http.to_string()).collect()
@@ -472,7 +474,8 @@ impl Processes {
         self.folder.join(format!("{}.unreachable", self.nodes[index].label))
     }
 
-    /// Returns the directory in which a test puts the [conditions](platform::conditions) of a node.
+    /// Returns the directory in which a test puts the files that inject [conditions](platform::conditions) into a node,
+    /// such as a slow log or stalled writes.
     #[must_use]
     pub fn conditions_directory(&self, index: usize) -> PathBuf {
         self.folder.join(format!("{}.conditions", self.nodes[index].label))

@@ -116,7 +116,8 @@ fn reset(stream: TcpStream) {
     drop(stream);
 }
 
-/// A proxy that lost every response would never let a transaction reach its commit, where a lost response matters most.
+/// A resetting proxy loses one in this many responses, on average. If it lost every response, a transaction would never
+/// reach its commit, where a lost response matters most.
 const RESPONSES_PER_RESET: u32 = 4;
 const REQUESTS_PER_RESET: u32 = 16;
 

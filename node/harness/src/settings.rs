@@ -19,7 +19,7 @@ pub struct Settings {
     pub nodes: usize,
     /// The number of task slots of each node.
     pub slots: u32,
-    /// True if only the first node offers the GPUs of this machine, so that none has two holders.
+    /// True if only the first node offers the GPUs of this machine, so that no GPU is assigned by two nodes.
     pub has_one_gpu_node: bool,
     /// The profile for all timers: `dev`, `lan` or `wan`.
     pub profile: String,
@@ -31,7 +31,7 @@ pub struct Settings {
     pub folder: Option<PathBuf>,
     /// True if the nodes have no data directory, and so no archive.
     pub is_ephemeral: bool,
-    /// Additional flags forevery node.
+    /// Additional flags for every node.
     pub flags: Vec<String>,
     /// The network in which the nodes run, instead of the machine's loopback interface. Each node has its own
     /// namespace. The nodes can be reached only from inside the network ([`Network::inside`]).
@@ -41,8 +41,8 @@ pub struct Settings {
     pub zookeeper: Option<SocketAddr>,
     /// The address at which the first node serves HTTP, in the same way. By default, all take free ports.
     pub http: Option<SocketAddr>,
-    /// True if each of the first nodes leads a Unix session. With autogroups, Linux divides the CPUs between sessions,
-    /// so workers that are added later cannot starve these nodes.
+    /// True if each of the initial nodes runs in a Unix session of its own. With autogroups, Linux divides the CPUs
+    /// between sessions, so workers that are added later cannot starve these nodes.
     pub is_detached: bool,
     /// True if [`Processes::partition`](crate::Processes::partition) works. That slows the links a little.
     pub has_partitions: bool,
@@ -51,7 +51,7 @@ pub struct Settings {
     pub has_conditions: bool,
     /// A program with its arguments that precedes the program of each node, and replaces itself with that program.
     pub wrapper: Vec<String>,
-    /// `None` if the program is `tenure`.
+    /// The settings of the user's program, if `program` is an application that embeds a node. `None` if it is `tenure`.
     pub application: Option<Application>,
 }
 

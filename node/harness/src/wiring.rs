@@ -1,4 +1,5 @@
-//! The ports and proxies of one copy of a program, which it gets in environment variables.
+//! The ports and proxies of one process (a *copy*) of the user's program in a test cluster. The process gets their
+//! addresses in environment variables.
 
 use std::net::SocketAddr;
 use std::process::Command;

@@ -104,6 +104,7 @@ impl Contexts {
         self.contexts.get(name).ok_or_else(|| unknown(name))
     }
 
+    /// Returns the context with this name, or the chosen one if there is no name. An unknown name is an error.
     fn take(mut self, name: Option<&str>) -> Result<Option<SavedContext>, Diagnostic> {
         let Some(name) = name.map(str::to_owned).or(self.current) else { return Ok(None) };
         self.contexts.remove(&name).map(Some).ok_or_else(|| unknown(&name))
@@ -136,6 +137,7 @@ impl SavedContext {
         self.authority_file.as_deref().filter(|file| file.metadata().is_ok_and(is_own))
     }
 
+    /// Returns the kind of credentials that this context has, as a word for the user.
     pub(crate) fn kind(&self) -> &'static str {
         match (&self.secret, &self.token) {
             (Some(_), _) => "secret",

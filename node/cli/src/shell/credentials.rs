@@ -99,6 +99,7 @@ impl CredentialArgs {
     fn with_authority(&self, credentials: Credentials) -> Result<Credentials, Diagnostic> {
         match self.authority_file() {
             Some(file) if file.is_file() => credentials.authority_file(&file),
+            // A path that is not a regular file, such as a pipe, may be readable only once, so its content is kept.
             Some(other) => credentials.authorities(&read(&other)?, &other.display().to_string()),
             None => Ok(credentials),
         }

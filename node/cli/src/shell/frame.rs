@@ -24,7 +24,7 @@ pub struct Frame {
     pub nodes: Vec<String>,
     /// True if `--stale` was given.
     pub is_stale: bool,
-    /// True if the last argument comes after `--`, so that it is taken literally.
+    /// True if the last argument comes after `--`. It is then taken literally: for example, `-` does not mean stdin.
     pub is_last_literal: bool,
     /// The values of `--token-file`, `--ca` and `--context`.
     pub credentials: CredentialArgs,
@@ -39,6 +39,8 @@ impl Frame {
     pub fn cluster(&self) -> Result<Cluster, Diagnostic> {
         let (cluster, saved) = self.find()?;
         let saved = saved.as_ref().map_or_else(|| Ok(Credentials::default()), SavedContext::credentials)?;
+        // If the environment names a trace or an attempt, submitted tasks join that trace and become children of that
+        // attempt.
         let cluster = cluster.with(self.credentials.add_to(saved)?).stale(self.is_stale).in_trace().in_task();
         Ok(match self.timeout {
             Some(timeout) => cluster.within(timeout),

@@ -14,6 +14,7 @@ use crate::shell::printable::printable;
 
 /// The terminal, while a view has it.
 pub(crate) struct LiveScreen {
+    /// The settings that the terminal had before the view took it.
     before: Termios,
 }
 
@@ -34,6 +35,7 @@ impl LiveScreen {
     pub(crate) fn open() -> io::Result<Self> {
         let before = tcgetattr(stdin())?;
         let mut settings = before.clone();
+        // Each key arrives immediately and without an echo, and Ctrl-Z (`VSUSP`) is disabled.
         settings.local_modes.remove(LocalModes::ICANON | LocalModes::ECHO);
         settings.special_codes[SpecialCodeIndex::VSUSP] = 0;
         settings.special_codes[SpecialCodeIndex::VMIN] = 1;
@@ -77,8 +79,8 @@ pub(crate) fn rows() -> usize {
     }
 }
 
-/// Prints lines in the place of those that were printed before, and returns their number. Lines that do not fit are left
-/// out.
+/// Prints `lines` in the place of the last `before` lines of the terminal, and returns the number of printed lines,
+/// which is `before` for the next call. Lines that do not fit are left out.
 pub(crate) fn replace(before: usize, lines: &[String]) -> io::Result<usize> {
     // The cursor stands below the last line.
     let lines: Vec<&String> = lines.iter().take(rows().saturating_sub(1)).collect();

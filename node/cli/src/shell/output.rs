@@ -164,15 +164,14 @@ impl Output {
         painted(self.color_err, paint, text)
     }
 
-    /// Prints one line of data, with escapes for its control characters.
-    ///
-    /// With `-o name` in a pipe, a program reads the name and may use it. So only a line break is escaped, which would make
-    /// two names of one.
+    /// Prints one line of data, with escapes for its control characters. With `-o name` in a pipe, a program reads the
+    /// name and may use it, so only line breaks are escaped. They would make one name look like two.
     pub fn line(&self, text: impl AsRef<str>) {
         let (text, is_for_program) = (text.as_ref(), self.format == Format::Name && !self.has_terminal);
         self.end_line(&if is_for_program { text.replace('\n', "\\n") } else { printable(text) });
     }
 
+    /// Prints `text` unchanged, followed by a newline.
     fn end_line(&self, text: &str) {
         // One write for the whole line, so that an interrupted process does not leave half of it.
         self.bytes(format!("{text}\n").as_bytes());
@@ -183,7 +182,8 @@ impl Output {
         self.line(revision_for(revision, self.has_terminal));
     }
 
-    /// Prints bytes unchanged, for a value that the user has asked for. Ends the process if stdout is closed or cannot be written.
+    /// Prints bytes unchanged, for a value that the user has asked for. Ends the process if stdout is closed or cannot
+    /// be written.
     pub fn bytes(&self, bytes: &[u8]) {
         if let Err(error) = self.try_bytes(bytes) {
             std::process::exit(self.unwritten(&error).0.into());
@@ -258,7 +258,8 @@ impl Output {
         }
     }
 
-    /// Like [`Output::json`], for a document with the JSON of an application. A [`Value`] would round its numbers.
+    /// Like [`Output::json`], for a document that embeds the JSON of an application. That JSON is passed on as text,
+    /// because a conversion to [`Value`] would round its numbers.
     pub(crate) fn exact_json(&self, value: impl Serialize) {
         let own = json_in_a_line(&serde_json::to_string(&value).expect("documents are plain data"));
         let common = self.complete(Map::new()).to_string();
@@ -429,6 +430,7 @@ pub fn ms(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1000.0
 }
 
+/// Formats a revision: with the word "revision" for a person, and as a plain number for a script.
 fn revision_for(revision: u64, is_person: bool) -> String {
     let word = if is_person { "revision " } else { "" };
     format!("{word}{revision}")
@@ -444,6 +446,7 @@ static HAS_STATUS: AtomicBool = AtomicBool::new(false);
 /// True if the last line on stderr is from a command and has no line end.
 static HAS_UNFINISHED_LINE: AtomicBool = AtomicBool::new(false);
 
+/// Erases the status line, if one is shown, so that the next output takes its place.
 fn replace_status() {
     if HAS_STATUS.swap(false, Ordering::Relaxed) {
         let _ = write!(std::io::stderr().lock(), "{ERASE}");

@@ -10,7 +10,7 @@
 //! * If the parent has already ended, [`die_with`] fails.
 //!
 //! The kernel sends the signal when the *thread* that started the child ends. Start children from a thread that lives
-//! long. Other systems have no such signal. There, the janitor or the guardian ends the child.
+//! long. Other systems have no such signal. There, a separate process that watches the parent ends the child.
 
 use std::os::unix::process::CommandExt as _;
 use std::process::Command;
@@ -67,5 +67,6 @@ pub fn run(args: Args) -> Result<Exit, Diagnostic> {
     // program.
     let error = Command::new(program).args(rest).exec();
     eprintln!("{}: {error}", escaping::line(&program.to_string_lossy()));
+    // These are the codes of a shell for a command that is not found, and for one that cannot be executed.
     Ok(Exit(if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }))
 }

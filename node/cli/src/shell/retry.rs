@@ -22,8 +22,9 @@ where
     }
 }
 
-/// Repeats a step of a command that waits or follows, until the cluster responds again or `limit` has passed. Tells the
-/// user once. Most commands use this only after the cluster has responded, so that a wrong address fails immediately.
+/// Repeats a step of a command that waits or follows, until the cluster responds again or the step has been failing for
+/// `limit`. If that takes a while, it prints one note about the retries. Most commands use this only after the cluster
+/// has responded, so that a wrong address fails immediately.
 pub(crate) async fn reconnecting<T, F>(
     limit: Option<Duration>,
     output: &Output,

@@ -20,6 +20,7 @@ pub struct Interrupts {
     interrupt: Option<Signal>,
     terminate: Option<Signal>,
     hangup: Option<Signal>,
+    /// True if [`Interrupts::next`] has returned a signal.
     is_interrupted: bool,
 }
 
@@ -47,7 +48,8 @@ impl Interrupts {
         *self = Self { is_interrupted: self.is_interrupted, ..Self::listen() };
     }
 
-    /// Waits for a Ctrl-C that follows another signal, and is not a duplicate of it.
+    /// Waits until the user *insists* on exiting: for a Ctrl-C that follows another signal, and is not a duplicate of
+    /// it.
     pub(crate) async fn insisted(&mut self) {
         if !self.is_interrupted {
             self.next().await;
@@ -91,7 +93,7 @@ pub fn hangup() -> Option<Signal> {
 }
 
 /// Returns true if this process was started to ignore a signal. `nohup` does so with SIGHUP. A shell without job
-/// control does so with SIGINT and SIGQUIT for programs in the background. A handler would end that, also for the
+/// control does so with SIGINT and SIGQUIT for programs in the background. A handler would undo that, also for the
 /// programs that this process starts.
 pub(crate) fn is_ignored(kind: SignalKind) -> bool {
     kind.as_raw_value().try_into().is_ok_and(|signal| platform::system().ignores(signal))
@@ -127,7 +129,8 @@ pub fn has_terminal() -> bool {
     std::fs::File::open("/dev/tty").is_ok()
 }
 
-/// Waits for SIGHUP. If `needs_closed_terminal` is true, signals with another meaning are ignored.
+/// Waits for SIGHUP. If `needs_closed_terminal` is true, a SIGHUP counts only if the terminal of this process is really
+/// closed, because the signal can also be sent for other purposes.
 pub async fn closed(hangup: &mut Option<Signal>, needs_closed_terminal: bool) {
     arrival(hangup).await;
     while needs_closed_terminal && has_terminal() {
@@ -135,6 +138,7 @@ pub async fn closed(hangup: &mut Option<Signal>, needs_closed_terminal: bool) {
     }
 }
 
+/// Waits until a signal arrives. Never returns if there is no listener for it.
 pub async fn arrival(signal: &mut Option<Signal>) {
     match signal {
         Some(signal) => drop(signal.recv().await),

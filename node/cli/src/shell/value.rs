@@ -37,7 +37,7 @@ pub(crate) enum ShortForms {
 }
 
 impl ByteSource {
-    /// Returns the source that `--file` names, or else the argument.
+    /// Returns the source that `--file` names, or else the source that the argument `word` stands for.
     pub(crate) fn of(word: Option<&OsStr>, file: Option<&Path>, short: ShortForms) -> Option<Self> {
         if let Some(file) = file {
             return Some(if file == "-" { Self::Stdin } else { Self::File(file.to_owned()) });
@@ -51,7 +51,8 @@ impl ByteSource {
         })
     }
 
-    /// Reads all bytes. A file or standard input may have as many as a value or payload, [`MAX_VALUE`].
+    /// Reads all bytes. A file or standard input may have at most [`MAX_VALUE`] bytes, the limit for a value or a
+    /// payload.
     pub(crate) fn read(self) -> Result<Vec<u8>, Diagnostic> {
         self.read_within(MAX_VALUE)
     }
@@ -74,7 +75,7 @@ impl ByteSource {
 /// Encodes bytes for a request. They are sent as base64 if they are not UTF-8, or if JSON would make the text much
 /// longer.
 pub(crate) fn shown(bytes: &[u8]) -> Encoded {
-    // JSON needs six bytes for each of the other control characters.
+    // JSON needs six bytes for a control character, except for common ones such as tabs and line ends.
     let is_long = |byte: &&u8| byte.is_ascii_control() && !b"\t\r\n".contains(byte);
     let is_plain = bytes.iter().filter(is_long).count() <= bytes.len() / 8;
     if is_plain { encoded(bytes) } else { coded(bytes) }

@@ -15,8 +15,8 @@ use api::paths;
 use clap::builder::{BoolishValueParser, PathBufValueParser, Resettable, TypedValueParser as _};
 use clap::{Arg, ArgAction, Command};
 
-/// Lets every argument of a command and its verbs be a negative number, reads `~` in their paths, and removes the blanks around values from the
-/// environment.
+/// Makes a command and its subcommands more tolerant: the value of an argument may be a negative number, `~` in a path
+/// is expanded, and the blanks around values from the environment are removed.
 pub fn forgiving(command: Command) -> Command {
     // The flag `-0` of `map` would be read as a number, too.
     let has_digit = command.get_arguments().any(|arg| arg.get_short().is_some_and(|short| short.is_ascii_digit()));
@@ -42,6 +42,8 @@ pub fn is_path(arg: &Arg) -> bool {
     arg.get_value_parser().type_id() == TypeId::of::<PathBuf>()
 }
 
+/// Normalises the environment variable of an argument. clap would take the variable's raw value, so a value that needs
+/// cleaning becomes the argument's default instead, and the argument is detached from the variable.
 fn with_environment(arg: Arg) -> Arg {
     let Some(name) = arg.get_env().map(OsStr::to_owned) else { return arg };
     // The values `1` and `yes` also switch a flag on.
@@ -72,9 +74,11 @@ fn value_of_variable(arg: &Arg, set: &str) -> String {
 }
 
 /// Returns the arguments of this process, with lists as clap understands them: without blanks, line ends and empty
-/// entries between the commas. Short forms of commands are written out.
+/// entries between the commas. It also inserts the subcommand that `worker jobs.py` omits.
 pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     let mut verb = command;
+    // `is_value`: the next word is the value of a flag. `is_list_value`: that value is a list. `is_literal`: all
+    // remaining words stay unchanged.
     let (mut is_value, mut is_list_value, mut is_literal) = (false, false, false);
     with_python_verb(command, words.collect())
         .into_iter()
@@ -140,7 +144,8 @@ pub fn is_last_literal(words: &[OsString]) -> bool {
     words.iter().skip_while(|word| *word != "--").nth(1).is_some()
 }
 
-/// Returns true if a word differs from a name only in case, and in one letter or the order of two neighbours.
+/// Returns true if a word differs from a name, apart from case, at most in one letter or in the order of two adjacent
+/// letters.
 pub fn is_typo(word: &str, name: &str) -> bool {
     strsim::osa_distance(&word.to_lowercase(), name) <= 1
 }

@@ -42,7 +42,7 @@ impl CurrentTime {
         if task.state == TaskState::Assigned {
             return self.since_ms(start.date.as_deref(), start.at_ms);
         }
-        // A suspended attempt has no such event.
+        // Find the event that has ended the attempt. A suspended attempt has none, so its duration is unknown.
         let end = later
             .iter()
             .find(|event| event.event != TaskEventKind::LateResultRefused && event.attempt == start.attempt)?;

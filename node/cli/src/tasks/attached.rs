@@ -28,7 +28,9 @@ pub(crate) struct WaitingSession {
 }
 
 struct AttachedSession {
+    /// The session, which this process keeps renewing. It is `None` only in tests without a cluster.
     held: Option<HeldSession>,
+    /// The beginning of the tasks' idempotency keys, which names the session.
     prefix: String,
 }
 
@@ -37,8 +39,9 @@ impl WaitingSession {
         Self { cluster, label, timeout, ttl: TTL, session: Mutex::default() }
     }
 
-    /// Lets the session outlast the outages that such a task survives. Cluster time keeps advancing while a sole voter
-    /// is frozen.
+    /// Extends the session's TTL by the longest outage that `task` is meant to survive. Otherwise the session could
+    /// expire during that outage and cancel the task, because cluster time keeps advancing while a sole voter is
+    /// frozen.
     pub(crate) fn for_task(self, task: &NewTask) -> Self {
         let outage = Duration::from_millis(task.survive_outage_ms.unwrap_or_default());
         Self { ttl: (TTL + outage).min(MAX_TTL), ..self }
@@ -70,8 +73,8 @@ impl WaitingSession {
     /// task. The next tasks belong to a new session.
     pub(crate) async fn was_missed(&self, once_key: &str) {
         let mut session = self.session.lock().await;
-        // Several tasks may have been cancelled, and the call for the first one has led to a new session. That one
-        // must stay.
+        // Several tasks may have been cancelled together. After the call for the first one, a new session may have been
+        // opened, and the calls for the others must not forget it.
         session.take_if(|opened| once_key.starts_with(&opened.prefix));
     }
 

@@ -7,7 +7,8 @@ use sdk::handler::exec::{self, Cut};
 use crate::shell::output::Output;
 use crate::tasks::outputs::CommandOutput;
 
-/// Warns if a task is a command whose result lacks output, or if its worker has warned.
+/// Warns if a task is a command whose stored result lacks a part of its output, or if its worker has attached a
+/// warning. If the rest of the output or returned files can be fetched, it says how.
 pub(crate) fn check(task: &Task, output: &Output) {
     let printed = CommandOutput::of(task);
     check_with(task, printed.cut_in_report(), output);
@@ -22,7 +23,8 @@ pub(crate) fn mention_returned_files(task: &Task, output: &Output) {
     output.note(format!("`tenure task wait --fetch {}` writes the files that the command has returned", task.id));
 }
 
-/// Warns if the printed output of a task lacks these parts, or if its worker has warned.
+/// Prints the warning of the task's worker, if there is one. If the task is a command, it also warns of `cut`, the
+/// parts that its printed output lacks.
 pub(crate) fn check_with(task: &Task, cut: Option<Cut>, output: &Output) {
     task.warning.iter().for_each(|warning| pass_on(&task.id, warning, output));
     if let Some(cut) = cut.filter(|_| task.kind == exec::KIND) {

@@ -1,4 +1,8 @@
 //! `tenure task dead`: lists dead tasks, submits them again, or removes their records.
+//!
+//! A *replay* is the new task that runs a dead task again. A task that the user names by its key is *alive* if it is
+//! waiting, running or done. It may be the replay from an earlier run of the same command, so it is listed but not
+//! replayed.
 
 use std::collections::BTreeSet;
 
@@ -126,6 +130,8 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Di
         let named = Vec::from_iter(requests.into_iter().flat_map(|request| request.tasks));
         return Err(with_hint(error, &cluster, &named).await);
     }
+    // `first_replays` are the first few replays that this command has created. `has_old_replays` is true if a selected
+    // task gets no new replay, so that the changed options do not reach it.
     let (mut first_replays, mut has_old_replays) = (Vec::new(), !alive.is_empty());
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE", "KEY"]);
     if !alive.is_empty() {
@@ -141,7 +147,7 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Di
                 Err(error) => return Err(with_hint(error, &cluster, &request.tasks).await),
             };
             has_old_replays |= part.tasks.iter().any(|task| !task.fresh);
-            let capacity = COMMENTED_MAX - first_replays.len();
+            let capacity = INSPECTED_REPLAYS_MAX - first_replays.len();
             first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(capacity).cloned());
             replays.page(&part.tasks, |task| &task.replay, row);
             part.tasks.iter().filter_map(|task| task.warning.as_deref()).for_each(|text| output.warning(text));
@@ -176,7 +182,8 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Di
     Ok(())
 }
 
-/// Refuses to choose the steps of a task that is not dead, unless it is the replay from an earlier run of the command.
+/// Refuses `--from-step` and `--keep-step` for a task that is alive, unless that task is itself a replay. In that case,
+/// the user has probably just repeated the command.
 async fn refuse_originals(cluster: &Cluster, alive: &[ReplayedTask]) -> Result<(), Diagnostic> {
     for ReplayedTask { id, .. } in alive {
         if cluster.fetch(task::GET.at(id)).await?.replay_of.is_none() {
@@ -310,4 +317,4 @@ impl DeadTaskSelection {
 const TASKS_PER_REQUEST: usize = 100;
 
 /// The number of replays whose steps and followers one command reads.
-const COMMENTED_MAX: usize = 10;
+const INSPECTED_REPLAYS_MAX: usize = 10;

@@ -17,7 +17,8 @@ pub(super) async fn read_input(
     task: &Task,
     output: &Output,
 ) -> Result<Option<TaskInput>, Diagnostic> {
-    // A node that shows no options has no route for inputs.
+    // The input of a done task is kept only in a job. A node that reports no options runs an earlier release, which has
+    // no endpoint for inputs. `-o name` does not print the input.
     if (task.state == TaskState::Done && task.job.is_none())
         || task.options.is_none()
         || output.format() == Format::Name

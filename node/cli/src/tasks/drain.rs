@@ -1,4 +1,7 @@
 //! `tenure worker drain` and `undrain`: empty the worker of a node before it is restarted.
+//!
+//! To *hand over* its files, a node copies the outputs, uploads and logs that it stores to other nodes or to the output
+//! store.
 
 use std::time::{Duration, Instant};
 
@@ -17,28 +20,28 @@ use crate::shell::retry::PAUSE;
 /// Drains the worker of a node, and waits until it runs no more tasks and has handed its files over.
 pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     let (cluster, begin) = (frame.cluster()?, Instant::now());
-    let mut known: Option<Document<DrainedNode>> = None;
+    let mut last_response: Option<Document<DrainedNode>> = None;
     loop {
         let left = frame.timeout.map_or(POLL_WAIT, |timeout| timeout.saturating_sub(begin.elapsed()).min(POLL_WAIT));
         // The first request does not wait, so that the user learns how many tasks run.
-        let wait = if known.is_some() { left } else { Duration::ZERO };
+        let wait = if last_response.is_some() { left } else { Duration::ZERO };
         let request = kinds::DRAIN_NODE.document().request(node, &DrainQuery { wait: Some(wait) });
         match cluster.poll(request, wait + hand_over::ANSWER_WAIT).await {
             Ok(drained) => {
                 if drained.running == 0 {
                     return finish(drained, begin, frame).await;
                 }
-                if known.is_none() {
+                if last_response.is_none() {
                     drained.note.iter().for_each(|note| frame.output.note(note));
                     frame.output.note(format!("waiting for {}: {}", drained.label, tasks(drained.running)));
                 }
-                known = Some(drained);
+                last_response = Some(drained);
             }
             // During a failover, the cluster does not respond for a moment.
-            Err(error) if known.is_some() && error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
+            Err(error) if last_response.is_some() && error.code.is_retryable() => tokio::time::sleep(PAUSE).await,
             Err(error) => return Err(error),
         }
-        if let (Some(timeout), Some(drained)) = (frame.timeout, &known)
+        if let (Some(timeout), Some(drained)) = (frame.timeout, &last_response)
             && begin.elapsed() >= timeout
         {
             let why = format!(

@@ -64,6 +64,7 @@ pub struct HeldTaskSelection {
 pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     match verb {
         Verb::Ls { kind, origin, command, after, limit } => {
+            // A list that starts after a task is ordered oldest first, and every task comes after the id 0.
             let after = after.or(Some(TaskName::Id(TaskId(0))));
             let filter = TaskFilterArgs { kind, command, after, limit, ..TaskFilterArgs::default() };
             list(TaskSelection::Held, Args { origin, filter }, frame).await
@@ -73,7 +74,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     }
 }
 
-/// Calls the endpoint until all chosen tasks are `done`. Fails at the end if a named task was not held.
+/// Releases or drops the chosen tasks, with as many calls of `endpoint` as it takes. `done` is the word for the
+/// messages: "released" or "dropped". Fails at the end if a named task was not held.
 async fn decide(
     endpoint: Endpoint<(), Body<WantedHeldTasks>, DecidedTasks>,
     done: &str,

@@ -1,6 +1,9 @@
 //! The history and the error of a task, as `tenure task get` shows them. An error that repeats is shown once.
 //!
 //! An attempt that was suspended at a step has no event for its end. It is neither a failure nor a loss.
+//!
+//! An attempt is *handed back* if it is known to have ended before it started, for example because its worker returned
+//! it.
 
 use api::types::{ReleaseCause, Task, TaskEvent, TaskEventKind, TaskState};
 
@@ -37,8 +40,9 @@ pub(super) fn lines(task: &Task) -> Vec<String> {
     lines
 }
 
-/// Returns the number of attempts of a task, without those that followed a suspension or were handed back. If such
-/// attempts exist, it counts only the attempts that the history still has.
+/// Returns the number of attempts of a task as a user counts them: an attempt that was suspended or handed back counts
+/// as one with the attempt after it. If such attempts exist, the number is computed from the history, which may lack
+/// old events.
 pub(super) fn tries(task: &Task) -> u32 {
     let is_handed_back = |event: &TaskEvent| event.cause == Some(ReleaseCause::HandedBack);
     if !task.history.iter().any(|event| event.is_suspended || is_handed_back(event)) {
@@ -111,7 +115,7 @@ mod tests {
             event: TaskEventKind::Failed,
             at_ms: u64::from(number) * 1_000,
             attempt: number,
-            // The first event comes from a released node.
+            // The first event comes from a node of an earlier release, which has the error only in the text.
             error: (number > 1).then(|| error.to_owned()),
             text: format!("t1#{number} failed: {error}"),
             ..TaskEvent::default()

@@ -89,14 +89,14 @@ impl TaskOptionArgs {
         check_needs(&self.needs)?;
         let (deadline_in_ms, deadline_at) = match self.deadline {
             Some(When::In(span)) => (Some(millis(span)), None),
-            Some(When::At(date)) => (None, Some(in_words(date))),
+            Some(When::At(date)) => (None, Some(date_text(date))),
             None => (None, None),
         };
         Ok(NewTask {
             delivery: self.at_most_once.then_some(Delivery::AtMostOnce),
             queue: self.queue,
             start_in_ms: self.start_in.map(millis),
-            start_at: self.at.map(in_words),
+            start_at: self.at.map(date_text),
             deadline_in_ms,
             deadline_at,
             retries: self.retry.retries,
@@ -170,7 +170,7 @@ pub(crate) fn payload_task(payload: &[u8], settings: NewTask) -> NewTask {
 }
 
 /// Returns a date as a node accepts it.
-fn in_words(date: UnixTime) -> String {
+fn date_text(date: UnixTime) -> String {
     let date = i64::try_from(date.0).ok().and_then(|date| Timestamp::from_millisecond(date).ok());
     date.unwrap_or(Timestamp::MAX).to_string()
 }

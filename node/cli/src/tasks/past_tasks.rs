@@ -101,7 +101,7 @@ pub(super) async fn show_expired(
     missing: Diagnostic,
     output: &Output,
 ) -> Result<(), Diagnostic> {
-    // The node's hint points to this command.
+    // Replace the node's hint, which recommends the very command that is running.
     let missing = missing.hint("it was never recorded, or its record has expired");
     let (query, mut found) = (TaskHistoryQuery { task: Some(id), ..TaskHistoryQuery::default() }, Vec::new());
     let coverage = match read(cluster, query, 1, |tasks| found.extend(tasks)).await {
@@ -155,7 +155,7 @@ pub(super) async fn show_runs(cluster: &Cluster, schedule: &str, output: &Output
     coverage.gaps_in_words().take(GAPS_MAX).for_each(|gap| output.note(gap));
 }
 
-/// Returns the JSON of a schedule, with its last runs and their gaps.
+/// Returns the JSON of a schedule, with its last runs and the gaps in the task history that may hide further runs.
 pub(super) async fn with_runs(cluster: &Cluster, schedule: &Document<Schedule>, output: &Output) -> Value {
     let mut json = schedule.json.clone();
     if let Some((runs, coverage)) = last_runs(cluster, &schedule.name, output).await

@@ -24,14 +24,15 @@ pub(super) fn painted(state: &TaskState, output: &Output) -> String {
     output.paint(paint, word(state))
 }
 
-/// Parses either word of a state. Requests have the word of JSON, which nodes of all releases know.
+/// Parses a state from its word for people or its word in JSON. Requests use the JSON word, which nodes of all releases
+/// know.
 pub(super) fn parse(text: &str) -> Result<TaskState, String> {
     match (text, TaskState::from(text)) {
         ("waiting", _) => Ok(TaskState::Pending),
         ("running", _) => Ok(TaskState::Assigned),
         ("canceled", _) => Ok(TaskState::Cancelled),
         ("dead", _) => Err("`tenure task dead ls` lists the dead tasks".to_owned()),
-        // An empty variable of a script is no condition.
+        // An empty string is accepted, because a script may pass an empty variable to mean "any state".
         (_, TaskState::Other(other)) if !other.is_empty() => {
             Err("the states are waiting, running, done, failed, cancelled and lost".to_owned())
         }

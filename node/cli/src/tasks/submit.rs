@@ -96,7 +96,8 @@ impl SubmissionArgs {
 }
 
 impl Args {
-    /// Returns the words of `submit exec -- COMMAND`. JSON after `--` is an input, and no program.
+    /// Returns the words of `submit exec -- COMMAND`, or `None` if the arguments are a plain input. `is_literal` is
+    /// true if they come after `--`. Even there, an argument that begins like JSON is an input, and not a program.
     fn command(&self, is_literal: bool) -> Result<Option<Vec<OsString>>, Diagnostic> {
         let is_program = |word: &OsString| {
             // `[` alone is a program.
@@ -211,8 +212,8 @@ async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskI
     Ok((!is_past).then_some(id))
 }
 
-/// Returns true if stdin is a pipe or a file with data for this process. In a `while read` loop, the data is for the
-/// shell, which has the same stdin. Neither waits nor reads.
+/// Returns true if stdin is a pipe or a file with data that is meant for this process. That is not the case in a `while
+/// read` loop, where the shell has the same stdin and the data is for the shell. This function neither waits nor reads.
 fn has_piped_data() -> bool {
     let stdin = std::io::stdin();
     !stdin.is_terminal()
@@ -273,7 +274,8 @@ enum AbandonedTask {
     KeepsRunning,
 }
 
-/// Cancels a task, unless a step has detached it. Such a task may sleep for days, and a cancellation would undo its steps.
+/// Cancels a task, unless it is *detached*: once it has stored a step, it does not end with its client. Such a task may
+/// sleep for days, and a cancellation would undo its steps.
 async fn abandon(id: TaskId, cluster: &Cluster) -> Result<AbandonedTask, Diagnostic> {
     let known = cluster.fetch(GET.at(&id)).await?;
     if known.is_detached && known.step_count.is_some() && !known.is_final {
@@ -302,6 +304,8 @@ async fn submit_and_wait(
             *open = None;
         }
         let end = end?;
+        // The nodes cancel ("give up") the task if this client's session has expired. The client is still running, so
+        // it submits the task again under a new session.
         if is_given_up(&end) && task.delivery != Some(Delivery::AtMostOnce) {
             frame.output.note(format!(
                 "{id} was cancelled, because this program lost contact with the cluster; submitting the task again"

@@ -135,6 +135,7 @@ pub(crate) async fn end_of(
     frame: &Frame,
 ) -> Result<Document<Task>, Diagnostic> {
     let cluster = frame.cluster()?.timeout(Duration::from_secs(10));
+    // If this process is itself the command of a task, the guard tells its worker which task it waits for.
     let mut waiting = WaitGuard::begin();
     waiting.name(Some(id));
     let begin = wait_state.begin;
@@ -159,7 +160,8 @@ pub(crate) async fn end_of(
 }
 
 /// Prints the output of an ended task. Returns true if the task is done and its output is whole; otherwise prints the
-/// reason as an error.
+/// reason as an error. `is_followed` is true if the outputs of other tasks are printed too, so that this one must end
+/// with a newline.
 pub(crate) async fn print_end(
     task: &Document<Task>,
     is_followed: bool,
@@ -315,6 +317,7 @@ pub(crate) fn show(task: &Document<Task>, input: Option<&TaskInput>, steps: &[Do
             if let Some(replay) = &task.replay {
                 output.line(format!("  it was replayed as {replay}"));
             } else if !task.unmet.is_empty() {
+                // The task has died because tasks that it depends on (`unmet`) have no result.
                 output.line(format!("  {}", follower_hint(&task.id)));
             }
             if let Some(options) = &task.options {

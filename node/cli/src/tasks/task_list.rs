@@ -73,10 +73,11 @@ pub(crate) async fn list(
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let (mut query, only) = filter.query(origin, &cluster).await?;
     (query.dead, query.held) = (selection == TaskSelection::Dead, selection == TaskSelection::Held);
-    let (words, has_keys) = (filter.words(&query), query.dead);
+    let (filter_flags, has_keys) = (filter.words(&query), query.dead);
     let is_wide = output.format() == Format::Wide;
     let is_table = is_wide || output.format() == Format::Table;
-    // The list for a key begins at the task with that key, and the tasks behind it may have large results.
+    // With `--key`, `only` is the one task to list, and the query starts at it. A higher limit would fetch further
+    // tasks, which may have large results.
     let limit = if only.is_some() && filter.after.is_none() { filter.limit.min(1) } else { filter.limit };
     let mut pages = cluster.pages(task::LIST.rows(), query.clone(), limit);
     let mut current = pages.next().await?;
@@ -123,9 +124,9 @@ pub(crate) async fn list(
         selection == TaskSelection::All && !filter.state.iter().any(|state| UNFINISHED.contains(state));
     if let Some(next) = next.filter(|_| is_table) {
         let cursor = if filter.after.is_some() { "after" } else { "before" };
-        output.note(format!("more: tenure task {} --{cursor} {next}{words}", selection.verb()));
-    } else if is_table && is_empty && may_have_expired && !words.is_empty() {
-        output.note(format!("tasks whose records have expired: tenure task history{words}"));
+        output.note(format!("more: tenure task {} --{cursor} {next}{filter_flags}", selection.verb()));
+    } else if is_table && is_empty && may_have_expired && !filter_flags.is_empty() {
+        output.note(format!("tasks whose records have expired: tenure task history{filter_flags}"));
     }
     Ok(())
 }
@@ -151,6 +152,7 @@ async fn inputs(cluster: &Cluster, tasks: &[Document<Task>]) -> Result<BTreeMap<
 }
 
 fn row(task: &Task, now: CurrentTime, output: &Output) -> Vec<String> {
+    // `label` is the name of the node that runs the task.
     let progress = task.progress.as_ref().map(|progress| match &task.label {
         Some(node) => format!("{node}: {progress}"),
         None => progress.to_string(),

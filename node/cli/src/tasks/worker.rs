@@ -85,7 +85,8 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn list(args: &ListArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut pages = cluster.pages(workers::LIST.rows(), PageQuery::default(), u32::MAX);
-    // The counts come first, and need all workers. The cluster limits their number.
+    // All workers are read before anything is printed, because the output begins with their counts. The cluster limits
+    // their number.
     let mut all: Vec<Document<Worker>> = Vec::new();
     while let Some(page) = pages.next().await? {
         all.extend(page.workers);

@@ -28,7 +28,7 @@ pub struct Holder {
     pub role: Option<Fence>,
 }
 
-/// Returns the first grants of each kind.
+/// Returns the current grants of locks, leaderships and shards. Only the first few primitives of each kind are read.
 ///
 /// # Errors
 ///

@@ -97,7 +97,8 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     target.timeline().begin_schedule(schedule.seed);
     target.settle().await?;
     target.wait(WARM_UP).await?;
-    // A program that starts slowly has no leader yet at the first pause, which is then repeated.
+    // The first round pauses every leader. A program that starts slowly has no leader yet at that time, so the round is
+    // kept in `missed`, and repeated as soon as a holder exists.
     let mut missed = None;
     for round in schedule {
         if round.aim == Aim::None {
@@ -178,6 +179,7 @@ async fn holders(target: &impl Target, round: &Round) -> Vec<Holder> {
     holders
 }
 
+/// Returns the fencing tokens of the locks, leaderships and singletons that these holders have.
 fn roles(holders: &[Holder]) -> BTreeSet<Fence> {
     holders.iter().filter_map(|holder| holder.role).collect()
 }
@@ -217,7 +219,8 @@ async fn play(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic>
     Ok(())
 }
 
-/// Resumes the node also after an error, because a workload may be blocked in a call to it.
+/// Pauses a node for a time. It resumes the node even after an error, because a workload may be blocked in a call to
+/// it.
 async fn freeze(target: &mut impl Target, node: usize, duration: Duration) -> Result<(), Diagnostic> {
     target.pause(node);
     let waited = target.wait(duration).await;

@@ -35,7 +35,7 @@ pub struct Schedule {
     /// The time to live of a lock's session.
     session: Duration,
     random: Random,
-    /// The fault of the first round, unless that is drawn.
+    /// The long pause with which the schedule opens. If it is `None`, the next fault is drawn from the deck.
     opening: Option<Card>,
     faults: Deck<Card>,
     nodes: Deck<usize>,
@@ -57,6 +57,7 @@ pub struct Round {
     pub others: Vec<usize>,
     /// The time until the fault ends.
     pub duration: Duration,
+    /// The way in which the runner may replace the drawn victims.
     pub(super) aim: Aim,
     /// The seed for the choices within the round.
     pub(super) seed: u64,
@@ -202,6 +203,7 @@ impl fmt::Display for Round {
     }
 }
 
+/// Items that are drawn in random order without repetition. When none is left, the deck is refilled.
 #[derive(Debug)]
 struct Deck<T> {
     all: Vec<T>,

@@ -3,6 +3,9 @@
 //! The program either embeds the nodes, as in `ProcessCluster`, or runs as one copy beside each node, as in
 //! `tenure dev -- COMMAND`. Such a copy knows only its own node, and shares all faults with it, as if the two were on
 //! one machine. Tests that inject faults by hand use the same operations as schedules.
+//!
+//! The code calls such a copy a *sidecar*. A *plain node* is a `tenure node` process, which does not embed the user's
+//! program.
 
 mod copies;
 mod panics;
@@ -30,7 +33,8 @@ use crate::{Application, ProxyState};
 /// A cluster of processes under test.
 #[derive(Debug)]
 pub struct Testbed {
-    /// The copies that run beside the nodes. They end first, because the nodes may remove the directory of their logs.
+    /// The copies that run beside the nodes. This field comes first, so that they are dropped before `processes`, which
+    /// may remove the directory of their logs.
     sidecars: Vec<Sidecar>,
     /// The nodes.
     pub processes: Processes,
@@ -231,7 +235,8 @@ impl Testbed {
         self.failure(index, &why)
     }
 
-    /// Gives a node that was just started some time to respond, and starts the copy beside it.
+    /// Gives a node that was just started some time to respond, and then starts the copy beside it. If the node has no
+    /// quorum, `await_ready` skips it, so this also waits for the program's ports.
     async fn await_answer(&mut self, index: usize) -> Result<(), Diagnostic> {
         let began = Instant::now();
         let is_in_time = || began.elapsed() < START_MAX;

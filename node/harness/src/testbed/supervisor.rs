@@ -27,8 +27,8 @@ use crate::processes::POLL;
 /// The supervisor's knowledge of one node and its program.
 #[derive(Debug, Default)]
 pub(super) struct Supervision {
-    /// The end of the program's excuse. It is cleared only when the program is seen running after that time, because
-    /// the time of an exit is not known.
+    /// The time until which an exit of the program is excused. It is cleared only when the program is seen running
+    /// after that time, because the supervisor polls, and does not know exactly when a program has exited.
     excused_until: Option<Instant>,
     /// The time at which the program is restarted after an excused exit.
     restart_at: Option<Instant>,
@@ -36,8 +36,9 @@ pub(super) struct Supervision {
     is_exit_reported: bool,
     /// True if the timeline has the exit.
     is_exit_noted: bool,
-    /// The time at which a plain node is restarted, and the times at which it has recently ended.
+    /// The time at which a plain node, which is a `tenure node` without the user's program, is restarted.
     node_restart_at: Option<Instant>,
+    /// The times at which that node has recently ended.
     node_ends: Vec<Instant>,
     panic_search: PanicSearch,
     /// The locations of the panics that were reported.

@@ -57,6 +57,7 @@ pub(super) async fn measure(
     output.note(format!("the largest node has {largest:.0} MiB in RAM"));
     figures.push(Figure::new("backlog.rss", largest, "MiB"));
     let full = repeat(rig, "backlog.master_killed_task", BacklogCase::MasterKilled, rounds, output).await?;
+    // The first figure of each pair is the median.
     let ratio = full[0].value / empty[0].value;
     figures.extend(full.into_iter().chain(empty));
     figures.push(Figure::new("backlog.master_killed_task.ratio", ratio, ""));

@@ -9,8 +9,8 @@
 //! | `worker_killed` | `kill -9` to the node that runs a task and is not master | the task's next attempt runs |
 //! | `both_killed` | `kill -9` to the master, which runs a task as well | the task's next attempt runs |
 //!
-//! The command of a task appends the time to a file, which shows that the attempt runs. All times are from the wall
-//! clock of one machine.
+//! The command of a task appends the time to a file (the *ledger*), which shows that the attempt runs. All times are
+//! from the wall clock of one machine.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -87,13 +87,13 @@ pub(super) async fn kill_master(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     to_next_write(rig, FailoverFault::Kill).await
 }
 
-async fn to_next_write(rig: &mut Rig, harm: FailoverFault) -> Result<Duration, Diagnostic> {
+async fn to_next_write(rig: &mut Rig, fault: FailoverFault) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
     let client = rig.client.clone();
     let processes = rig.own_mut()?;
     let begin = Instant::now();
-    match harm {
+    match fault {
         FailoverFault::Kill => processes.kill(master),
         FailoverFault::Pause => processes.pause(master),
         FailoverFault::Terminate => processes.ask_to_end(master),
@@ -102,7 +102,7 @@ async fn to_next_write(rig: &mut Rig, harm: FailoverFault) -> Result<Duration, D
     let span = begin.elapsed();
     processes.resume(master);
     written?;
-    if let FailoverFault::Terminate = harm {
+    if let FailoverFault::Terminate = fault {
         // The node is restarted only after it has exited on its own, because the whole shutdown belongs to this case.
         let begin = Instant::now();
         while rig.own_mut()?.is_alive(master) && begin.elapsed() < TIMEOUT {
@@ -128,6 +128,8 @@ async fn to_new_run(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     Ok(first.saturating_sub(begin))
 }
 
+/// Kills the node that runs a task, and returns the time until the next attempt runs. `on_master` chooses whether that
+/// node is the master.
 async fn to_next_run(rig: &mut Rig, on_master: bool) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
@@ -145,7 +147,9 @@ async fn to_next_run(rig: &mut Rig, on_master: bool) -> Result<Duration, Diagnos
     Ok(again.saturating_sub(begin))
 }
 
-/// Submits tasks until one runs where it should. The others are cancelled.
+/// Starts the measured task on the master if `on_master` is true, and on another node otherwise. Returns the task and
+/// its node. The benchmark does not choose the node directly: it submits filler tasks until one lands on a suitable
+/// node, and then replaces that one. All fillers are cancelled at the end.
 async fn placed(client: &Client, master: &str, on_master: bool, ledger: &Path) -> Result<(TaskId, String), Diagnostic> {
     let script = script(ledger);
     let idle = Exec { command: ["sleep", "600"].map(String::from).into(), ..Exec::default() };

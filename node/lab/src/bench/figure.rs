@@ -35,7 +35,7 @@ impl Figure {
         target::is_required(&self.name)
     }
 
-    /// Returns true if the figure shows a fault of Tenure, and not a slow machine.
+    /// Returns true if the figure has missed a required target. That shows a defect in Tenure, and not a slow machine.
     pub(super) fn is_fault(&self) -> bool {
         self.is_required() && self.pass() == Some(false)
     }

@@ -50,6 +50,7 @@ async fn at_rest(length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     Ok(vec![
         Figure::new("node.rss_idle", largest(resident_mib), "MiB"),
         Figure::new("node.rss_own_idle", largest(own_mib), "MiB"),
+        // 10,000 microseconds per second are one percent.
         Figure::new("node.cpu_idle", greatest(&|used| used.cpu_us) / seconds / 1e4, "%"),
         Figure::new("node.disk_idle", greatest(&|used| used.disk) / seconds, "B/s"),
     ])

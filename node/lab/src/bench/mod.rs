@@ -4,8 +4,9 @@
 //! client like any other: a process outside the cluster, on the links that the library offers. Only `decisions` runs
 //! the state machines in this process.
 //!
-//! A load has five figures: `.per_s`, `.p50` and `.p99`, and the cost of one operation for all nodes together: `.cpu`
-//! in microseconds of CPU time, and `.disk` in bytes that were sent to the disk.
+//! A *figure* is one measured number. A *load* repeats one operation, and has five figures: `.per_s`, `.p50` and
+//! `.p99`, and the cost of one operation for all nodes together: `.cpu` in microseconds of CPU time, and `.disk` in
+//! bytes that were sent to the disk.
 //!
 //! # Invariants
 //!
@@ -114,8 +115,8 @@ pub enum BenchmarkName {
 ///
 /// # Errors
 ///
-/// If the cluster does not start or is not reached. A missed target is not an error, but a required one makes the exit
-/// code 1.
+/// If the cluster does not start or is not reached. A missed target is not an error, but a missed required target makes
+/// the exit code 1.
 pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     if args.netns {
         return on_networks(args, frame).await;

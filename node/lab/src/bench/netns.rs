@@ -12,7 +12,8 @@
 //! | `bridge`, `ring` | five nodes: two pairs connected by one node; a ring in which each node reaches only its two neighbours |
 //! | `loss_N.rate_share` | writes per second while N percent of the packets between nodes are lost, in percent of the rate without loss |
 //!
-//! The clients run in the router's namespace. None of their packets is dropped, and they can ask any node.
+//! A `deaf` master receives no packets from other nodes, a `mute` master's packets are lost, and `cut_off` is both. The
+//! clients run in the router's namespace. None of their packets is dropped, and they can ask any node.
 //!
 //! # Invariants
 //!
@@ -81,17 +82,17 @@ enum NetnsPart {
 
 impl NetnsPart {
     async fn measure(self, network: &Arc<Network>, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-        let mut stage = NetworkCluster::start(network.clone(), self).await?;
+        let mut network_cluster = NetworkCluster::start(network.clone(), self).await?;
         match self {
             Self::Three => {
                 let mut totals = FaultTotals::default();
-                let mut figures = failovers(&mut stage, rounds, &mut totals, output).await?;
-                figures.extend(outages(&mut stage, rounds, &mut totals, output).await?);
+                let mut figures = failovers(&mut network_cluster, rounds, &mut totals, output).await?;
+                figures.extend(outages(&mut network_cluster, rounds, &mut totals, output).await?);
                 figures.extend(totals.figures());
-                figures.extend(losses(&mut stage, output).await?);
+                figures.extend(losses(&mut network_cluster, output).await?);
                 Ok(figures)
             }
-            Self::Five => partial_cuts(&mut stage, output).await,
+            Self::Five => partial_cuts(&mut network_cluster, output).await,
         }
     }
 }
@@ -155,7 +156,7 @@ impl FaultTotals {
 }
 
 async fn failovers(
-    stage: &mut NetworkCluster,
+    network_cluster: &mut NetworkCluster,
     rounds: u32,
     totals: &mut FaultTotals,
     output: &Output,
@@ -164,7 +165,7 @@ async fn failovers(
     for (name, harm) in HARMS {
         let mut gaps = Vec::new();
         for round in 1..=rounds {
-            let outcome = stage.harm(harm).await?;
+            let outcome = network_cluster.harm(harm).await?;
             let epochs = outcome.healed_epochs;
             let back = outcome.healed.map_or(String::new(), |span| {
                 format!(", writes again {:.0} ms after the end of the fault, {epochs} new epochs", ms(span))
@@ -184,7 +185,7 @@ async fn failovers(
 /// Measures outages, in which no node can lead for a while: the time until the cluster works again, and the number of
 /// lost writes.
 async fn outages(
-    stage: &mut NetworkCluster,
+    network_cluster: &mut NetworkCluster,
     rounds: u32,
     totals: &mut FaultTotals,
     output: &Output,
@@ -193,19 +194,19 @@ async fn outages(
     for (name, outage) in [("all_killed", Outage::AllKilled), ("quorum_regained", Outage::QuorumLost)] {
         let mut spans = Vec::new();
         for round in 1..=rounds {
-            stage.rig.mend().await?;
+            network_cluster.rig.mend().await?;
             let keys: Vec<String> = (0..KEYS).map(|number| format!("{KEY}/{name}/{round}/{number}")).collect();
             for key in &keys {
-                stage.rig.client.kv().put(key, "acknowledged").await?;
+                network_cluster.rig.client.kv().put(key, "acknowledged").await?;
             }
             let span = match outage {
-                Outage::AllKilled => stage.kill_all().await?,
-                Outage::QuorumLost => stage.lose_quorum(totals).await?,
+                Outage::AllKilled => network_cluster.kill_all().await?,
+                Outage::QuorumLost => network_cluster.lose_quorum(totals).await?,
             };
             output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
             spans.push(span);
             for key in &keys {
-                totals.lost_acks += usize::from(stage.rig.client.kv().get(key).await?.is_none());
+                totals.lost_acks += usize::from(network_cluster.rig.client.kv().get(key).await?.is_none());
             }
         }
         figures.extend(median_and_max(&format!("failover.netns.{name}"), &spans));
@@ -214,24 +215,26 @@ async fn outages(
 }
 
 /// Measures cuts during which the master always reaches a majority. Clients should not notice them.
-async fn partial_cuts(stage: &mut NetworkCluster, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+async fn partial_cuts(network_cluster: &mut NetworkCluster, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     for name in ["bridge", "ring"] {
         let (mut gap, mut changes) = (Duration::ZERO, 0);
         for round in 1..=PARTIAL_ROUNDS {
-            stage.rig.mend().await?;
-            let (master, before) = stage.leader_and_epoch().await?;
+            network_cluster.rig.mend().await?;
+            let (master, before) = network_cluster.leader_and_epoch().await?;
+            // For `bridge`, the master and one more node form one pair (`is_near`), and only `joint` reaches both
+            // pairs.
             let joint = (master + 1) % 5;
             let is_near = |index| index == master || index == (master + 2) % 5;
-            let is_cut = match name {
-                "bridge" => stage.network.allow(|a, b| a == joint || b == joint || is_near(a) == is_near(b)),
-                _ => stage.network.allow(|a, b| (a + 1) % 5 == b || (b + 1) % 5 == a),
+            let cut_result = match name {
+                "bridge" => network_cluster.network.allow(|a, b| a == joint || b == joint || is_near(a) == is_near(b)),
+                _ => network_cluster.network.allow(|a, b| (a + 1) % 5 == b || (b + 1) % 5 == a),
             };
-            is_cut?;
-            let acks = repeat(&stage.rig.client, 1, PARTIAL_LENGTH).await;
+            cut_result?;
+            let acks = repeat(&network_cluster.rig.client, 1, PARTIAL_LENGTH).await;
             let longest = acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(PARTIAL_LENGTH);
-            let (_, after) = stage.leader_and_epoch().await?;
-            stage.network.heal()?;
+            let (_, after) = network_cluster.leader_and_epoch().await?;
+            network_cluster.network.heal()?;
             output.note(format!("{name} {round}/{PARTIAL_ROUNDS}: longest gap {:.0} ms", ms(longest)));
             gap = gap.max(longest);
             changes = changes.max(after - before);
@@ -242,17 +245,17 @@ async fn partial_cuts(stage: &mut NetworkCluster, output: &Output) -> Result<Vec
     Ok(figures)
 }
 
-async fn losses(stage: &mut NetworkCluster, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
+async fn losses(network_cluster: &mut NetworkCluster, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     let mut lossless = f64::NAN;
     for percent in [0, 5, 10, 20] {
-        stage.rig.mend().await?;
-        let (_, before) = stage.leader_and_epoch().await?;
-        stage.network.lose(percent)?;
-        let acks = repeat(&stage.rig.client, LOSS_WIDTH, LOSS_LENGTH).await;
-        stage.network.lose(0)?;
+        network_cluster.rig.mend().await?;
+        let (_, before) = network_cluster.leader_and_epoch().await?;
+        network_cluster.network.lose(percent)?;
+        let acks = repeat(&network_cluster.rig.client, LOSS_WIDTH, LOSS_LENGTH).await;
+        network_cluster.network.lose(0)?;
         let rate = acks.len() as f64 / LOSS_LENGTH.as_secs_f64();
-        let (_, after) = stage.leader_and_epoch().await?;
+        let (_, after) = network_cluster.leader_and_epoch().await?;
         output.note(format!("{percent} % packet loss: {rate:.0} writes per second, {} leader changes", after - before));
         if percent == 0 {
             lossless = rate;
@@ -310,6 +313,7 @@ impl NetworkCluster {
         }
         outcome.healed = Some(single_node_client.first_ack_after(heal).await?);
         let acks = single_node_client.end().await;
+        // A write that both began and was acknowledged while the victim was isolated cannot have reached a quorum.
         outcome.minority_acks = acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
         self.rig.mend().await?;
         let (_, after) = self.leader_and_epoch().await?;

@@ -58,10 +58,10 @@ impl Rig {
     async fn with_secret(mut settings: Settings, secret: Option<&Path>) -> Result<Self, Diagnostic> {
         settings.flags = secret.iter().map(|file| format!("--secret={}", file.display())).collect();
         let processes = Processes::start(settings, TIMEOUT).await?;
-        let of_client = of_client(CLUSTER, &processes.links(), processes.is_on_network());
+        let client_settings = client_settings(CLUSTER, &processes.links(), processes.is_on_network());
         let client = match secret {
-            Some(file) => Client::connect_with_secret(of_client, file).await,
-            None => Client::connect_with(of_client).await,
+            Some(file) => Client::connect_with_secret(client_settings, file).await,
+            None => Client::connect_with(client_settings).await,
         };
         let client = client.map_err(|error| error.diagnostic().clone())?.timeout(TIMEOUT);
         Ok(Self { client, processes: Some(processes) })
@@ -150,6 +150,7 @@ impl Rig {
         self.processes.as_ref().map(ProcessUsage::of_all)
     }
 
+    /// Returns the processes of the cluster. Fails if the benchmark has not started them itself, but uses `--node`.
     pub(super) fn own(&self) -> Result<&Processes, Diagnostic> {
         self.processes.as_ref().ok_or_else(not_ours)
     }
@@ -169,11 +170,11 @@ pub(super) async fn open(settings: ClientSettings) -> Result<Client, Diagnostic>
 }
 
 async fn connect(cluster: &str, links: Vec<SocketAddr>, insecure: bool) -> Result<Client, Diagnostic> {
-    Ok(open(of_client(cluster, &links, insecure)).await?.timeout(TIMEOUT))
+    Ok(open(client_settings(cluster, &links, insecure)).await?.timeout(TIMEOUT))
 }
 
 /// Returns the settings of a client.
-fn of_client(cluster: &str, links: &[SocketAddr], insecure: bool) -> ClientSettings {
+fn client_settings(cluster: &str, links: &[SocketAddr], insecure: bool) -> ClientSettings {
     let nodes = links.iter().map(ToString::to_string).collect();
     ClientSettings { cluster: cluster.to_owned(), nodes, profile: Profile::LAN, insecure }
 }

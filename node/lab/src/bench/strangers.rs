@@ -119,6 +119,7 @@ fn send(recorded: &[u8], nodes: &[SocketAddr], is_over: &AtomicBool) -> io::Resu
 
 /// Opens connections from many loopback addresses. Each sends nothing, or only the beginning of a long message.
 async fn connect_silently(nodes: &[SocketAddr]) -> io::Result<Vec<TcpStream>> {
+    // Nothing, the header of a TLS record of 16 KiB, and bytes that read as a huge length.
     let beginnings: [&[u8]; 3] = [&[], &[0x16, 3, 1, 0x40, 0], &[0x7f, 0xff, 0xff, 0xff, 0x7f, 0xff, 0xff, 0xff]];
     let mut streams = Vec::new();
     for (number, host) in (2..100).cycle().take(CONNECTIONS).enumerate() {

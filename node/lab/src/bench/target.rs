@@ -20,7 +20,7 @@ impl Target {
         listed.or(beside_zookeeper).or_else(|| Self::of_fleet(name))
     }
 
-    /// Returns a target that holds forevery size or phase of `fleet`.
+    /// Returns a target that holds for every size or phase of `fleet`.
     fn of_fleet(name: &str) -> Option<Self> {
         match name.strip_prefix("fleet.")?.rsplit_once('.')?.1 {
             "connections" => Some(AtMost(20.0)),

@@ -62,6 +62,7 @@ impl Acknowledgements {
         for _ in 0..batches {
             let saved = Vec::from_iter(queue.borrow().iter().take(BATCH_MAX).cloned());
             let (count, mut batch) = (saved.len(), AcknowledgeTasks::default());
+            // Only the tasks whose saved files could be synced to disk are acknowledged.
             batch.tasks = sync_tasks(saved).await;
             if let Some(directory) = &self.directory {
                 // A directory that cannot be listed cannot be synced. The failure is ignored, because the cluster would
@@ -80,6 +81,7 @@ impl Acknowledgements {
 /// Tasks, oldest first.
 type AcknowledgementQueue = RefCell<VecDeque<Saved>>;
 
+/// Appends tasks to a queue, and drops the tasks that exceed [`QUEUE_MAX`].
 fn push(queue: &AcknowledgementQueue, tasks: impl IntoIterator<Item = Saved>) {
     let capacity = QUEUE_MAX - queue.borrow().len();
     queue.borrow_mut().extend(tasks.into_iter().take(capacity));

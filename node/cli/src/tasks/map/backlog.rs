@@ -36,7 +36,8 @@ pub(super) struct PrintBacklog {
 #[derive(Debug, Default)]
 struct BacklogLines {
     in_flight: BTreeSet<u64>,
-    /// The lines in flight that wait for their turn to get another task.
+    /// The lines in flight whose output is missing, and that wait for their turn to be submitted again. They have no
+    /// task.
     resubmitting: BTreeSet<u64>,
     results: BTreeMap<u64, EndedLine>,
     /// Size of the results, in bytes.
@@ -48,7 +49,8 @@ struct BacklogLines {
 }
 
 impl PrintBacklog {
-    /// Creates a backlog for the value of `--jobs`. Without one, the first outputs are expected to have the greatest size.
+    /// Creates a backlog for the value of `--jobs`. Without that flag, the run starts cautiously: until results arrive,
+    /// each output is expected to have the maximum size.
     pub(super) fn new(jobs: Option<NonZeroU32>, quota_bytes: u64) -> Self {
         let window = jobs.map_or(WINDOW, |jobs| usize::try_from(jobs.get()).unwrap_or(usize::MAX).min(WINDOW_MAX));
         let lines =
@@ -75,6 +77,8 @@ impl PrintBacklog {
             lines.resubmitting.insert(number);
             let (earlier, active) =
                 (lines.in_flight.range(..number).count(), lines.in_flight.len() - lines.resubmitting.len());
+            // `active` lines have a task. The first unfinished line ignores the limits on bytes, because all other
+            // lines wait for it.
             has_turn = active < self.window && (earlier == 0 || self.allows(lines, earlier));
             if has_turn {
                 lines.resubmitting.remove(&number);
@@ -125,7 +129,8 @@ impl PrintBacklog {
         self.lines.borrow().results.len()
     }
 
-    /// Returns true if a line may run while `others` lines are in flight.
+    /// Returns true if a line may run while `others` lines are in flight. The expected outputs must fit into half of
+    /// the quota, but one line is always allowed, and never more than the window.
     fn allows(&self, lines: &BacklogLines, others: usize) -> bool {
         let fitting = (self.quota / 2).saturating_sub(lines.bytes_with_files) / lines.expected_bytes.max(1);
         others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX

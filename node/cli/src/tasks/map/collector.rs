@@ -1,4 +1,7 @@
 //! The part of a run that collects the results, prints them in order, and saves them if the run stops early.
+//!
+//! The output of a command can be *missing*, for example if the node that stored it is lost. The line may then be
+//! *remade*: it is submitted again to recreate the output.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -23,10 +26,12 @@ pub(super) struct Collector<'a> {
     pub(super) waiter: &'a ResultWaiter<'a>,
     /// The newly submitted lines. The channel is unbounded because the backlog limits their number.
     pub(super) recorded: mpsc::UnboundedReceiver<SubmittedLine>,
+    /// One future for each line in flight, which returns when the line's task has ended.
     pub(super) waits: FuturesUnordered<LocalBoxFuture<'a, Result<EndedLine, Diagnostic>>>,
     pub(super) counts: &'a mut LineCounts,
     pub(super) output: &'a Output,
-    /// The part of the first line's output that is printed.
+    /// The part of the first line's output that is already printed, so that it is not printed twice if the line is
+    /// remade.
     pub(super) copied: CopiedPrefix,
     /// The number of further failed lines at which the run stops.
     pub(super) failures_left: Option<u64>,
@@ -112,7 +117,8 @@ impl Collector<'_> {
         }
     }
 
-    /// Fetches and prints the results of tasks that ended before their cancellation. Returns the number of missing ones.
+    /// Fetches and prints the results of tasks that ended before their cancellation. Returns the number of missing
+    /// ones.
     async fn print_late(&mut self, mut tasks: BTreeSet<String>) -> usize {
         while let Ok(task) = self.recorded.try_recv() {
             self.waits.push(self.waiter.wait(task).boxed_local());

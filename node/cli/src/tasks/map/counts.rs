@@ -27,7 +27,7 @@ pub(super) struct LineCounts {
     interrupted: u64,
     /// Number of lines that ran again for neither reason, for example because an output was lost.
     repeated: u64,
-    /// Number of outputs whose truncation only causes a warning.
+    /// Number of outputs that are truncated, but not counted in `lacking`. They do not change the exit code.
     cut: u64,
     /// Number of outputs that are missing or incomplete.
     lacking: u64,
@@ -58,6 +58,7 @@ impl LineCounts {
         self.lacking += u64::from(ended.lack.is_some());
     }
 
+    /// Counts a line that was cancelled before its first attempt.
     pub(super) fn add_unstarted(&mut self) {
         self.lines += 1;
         self.cancelled += 1;
@@ -87,6 +88,7 @@ impl LineCounts {
         error.cause(progress)
     }
 
+    /// Prints the summary of the run, and returns its exit code.
     pub(super) fn finish(self, output: &Output) -> Exit {
         let flag = self.retries.map(|retries| format!(" (--retries {retries})")).unwrap_or_default();
         let retried = format!("lines were run more than once, because the command failed{flag}");

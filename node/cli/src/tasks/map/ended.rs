@@ -14,7 +14,7 @@ use crate::tasks::outputs::{CommandOutput, OutputError};
 #[derive(Debug, Default)]
 pub(super) struct EndedLine {
     pub(super) task: SubmittedLine,
-    /// The state of its task. A refused line has the default.
+    /// The state of its task. A line that was refused has no task, and keeps the default value.
     pub(super) state: TaskState,
     pub(super) attempts: u32,
     /// True if an attempt failed or timed out, and another attempt followed.
@@ -29,6 +29,7 @@ pub(super) struct EndedLine {
     pub(super) is_delivered: bool,
     /// The warning of the worker about the result.
     pub(super) warning: Option<String>,
+    /// The reason why the line has no result, or `None` if it has succeeded.
     pub(super) failure: Option<String>,
     /// True if the task has failed, and its input was the line itself, which is not JSON.
     pub(super) may_need_json: bool,
@@ -48,7 +49,7 @@ impl EndedLine {
             None => view.state.to_string(),
         });
         let text = &task.line.text;
-        // A job gives the summary of an input instead of the input.
+        // For a line of a job, the payload is not known here. The task's summary of its input is compared instead.
         let is_raw_line = task.line.payload == *text || (view.line_text.is_some() && view.line_text == view.summary);
         let may_need_json = view.state == TaskState::Failed
             && view.kind != exec::KIND
@@ -78,7 +79,8 @@ impl EndedLine {
         self.failure.is_none() && !self.is_delivered && self.remakes < REMAKES_MAX
     }
 
-    /// Records the result of a transfer of the output. Returns the error if it concerns other lines, too.
+    /// Records the outcome of fetching or printing the output. If only this line's output is missing or incomplete, the
+    /// reason goes into `lack`. Any other error concerns the whole run, and is returned.
     pub(super) fn note(&mut self, transfer: Result<(), OutputError>) -> Result<(), Diagnostic> {
         match transfer {
             Ok(()) => {}

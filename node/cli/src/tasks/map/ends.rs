@@ -95,6 +95,7 @@ async fn poll_tasks(cluster: Cluster, mut new: mpsc::UnboundedReceiver<(String, 
 async fn ended(cluster: Cluster, tasks: Vec<String>) -> (Vec<String>, Result<EndedTasks, Diagnostic>) {
     let query = TasksQuery { ended: Some(tasks.join(",")), wait: Some(LONG_POLL), ..TasksQuery::default() };
     let response = match cluster.poll(task::ENDED.request((), &query), LONG_POLL).await {
+        // A node of an earlier release does not understand this query.
         Err(error) if error.code == Code::Usage => compat::ended_one_by_one(&cluster, &tasks).await,
         response => response,
     };

@@ -81,7 +81,7 @@ pub(super) fn strip_marks(text: &mut Vec<u8>) -> bool {
 /// The input, divided at NUL or at line ends. UTF-16 becomes UTF-8.
 pub(super) struct InputSplitter<R> {
     source: Fuse<io::Bytes<BufReader<Rejoined<R>>>>,
-    /// Units that were read to find the kind of line end.
+    /// The code units (bytes, or units of UTF-16) that were read ahead to find the kind of line end.
     ahead: VecDeque<u16>,
     /// The characters that end an entry.
     endings: &'static [u8],
@@ -134,7 +134,8 @@ impl<R: Read> InputSplitter<R> {
         Ok(Self { source, ahead: VecDeque::new(), endings, encoding, has_mark: skipped > 0, is_null, number: 0 })
     }
 
-    /// Reads ahead to the first LF, but no further than a line may be long.
+    /// Returns the characters that end a line in this input: LF, and also CR if the beginning has a CR but no LF. To
+    /// decide, it reads ahead to the first LF, but no further than a line may be long.
     fn find_endings(&mut self) -> io::Result<&'static [u8]> {
         while self.ahead.len() < LINE_MAX + "\r\n".len()
             && let Some(unit) = self.read_unit()?

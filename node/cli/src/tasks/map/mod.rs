@@ -5,7 +5,7 @@
 //! find /usr/share/doc -type f | tenure map -- sha256sum {} > SUMS
 //! ```
 //!
-//! With `--job`, the cluster owns the run: see [`job`]. The rest of this text is about a run without a name.
+//! With `--job`, the cluster owns the run: see [`job`]. The rest of this text is about a run without `--job`.
 //!
 //! # Invariants
 //!
@@ -18,7 +18,7 @@
 //! * A line that cannot be run is listed with the failed ones, and the other lines continue.
 //! * The number of tasks in flight has a limit, and so has the memory for results that wait for an earlier line. So
 //!   the input may be endless.
-//! * A task is acknowledged when its output has arrived, or if it has none and another task takes its place. The
+//! * A task is acknowledged when its output has arrived, or when its line is submitted again as a new task. The
 //!   cluster may then evict its record when it nears the quota. A large output is only fetched when it is printed.
 //! * When a run ends, all of its tasks that have not ended are cancelled, even those whose submission was in flight.
 //!   If the run is killed, the nodes cancel them.
@@ -201,10 +201,12 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         _ => input,
     };
     let output = frame.output.clone();
+    // The run waits for a cluster without a quorum for at least as long as its tasks survive an outage.
     let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
     let cluster = base_cluster.clone().timeout(timeout).patient().noting(move |note| output.note(note));
     let printer = LinePrinter::new(&args.results, frame, Some(timeout))?;
     let quota = base_cluster.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
+    // `watched` is a client without the long timeout, for reading the progress.
     let (watched, progress) = (base_cluster.clone(), RefCell::new(None));
     let submitter = LineSubmitter {
         presence: WaitingSession::new(base_cluster, "map", timeout).for_task(&settings),
@@ -279,6 +281,7 @@ enum MapEnd {
     Expired,
 }
 
+/// Waits until `--timeout` has expired. Never returns if that flag was not given.
 async fn expiry(timeout: Option<Duration>) {
     match timeout {
         Some(timeout) => tokio::time::sleep(timeout).await,

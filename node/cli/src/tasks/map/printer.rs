@@ -33,8 +33,10 @@ pub(super) struct ResultsArgs {
 /// The destination of the lines of a run.
 pub(super) struct LinePrinter {
     pub(super) outputs: OutputFetcher,
+    /// The directory of `--results`.
     pub(super) folder: Option<ResultsDirectory>,
     output: Output,
+    /// The limit on concurrent fetches of output files.
     fetches: Semaphore,
 }
 
@@ -82,7 +84,8 @@ impl LinePrinter {
         folder.files_of(ended.task.line.number)
     }
 
-    /// Returns true if [`LinePrinter::print`] still has to read the output from its node.
+    /// Returns true if [`LinePrinter::print`] still has to read the output from its node. The cluster must keep the
+    /// task's record until then, because it removes the output with the record.
     pub(super) fn needs_record(&self, ended: &EndedLine) -> bool {
         self.is_streaming() && ended.output.has_files()
     }
@@ -110,6 +113,7 @@ impl LinePrinter {
     /// Counts a printed line, and tells the user what went wrong with it.
     pub(super) fn report(&self, ended: &EndedLine, counts: &mut LineCounts) {
         let (SubmittedLine { line, id }, output) = (&ended.task, &self.output);
+        // With JSON and no results directory, the user gets only the part of the output that is in the JSON object.
         let is_only_in_row = output.is_json() && self.folder.is_none();
         let cut = if is_only_in_row { ended.output.cut_in_report() } else { ended.output.cut() };
         // All lines have the same directory, so one message is enough.

@@ -41,7 +41,8 @@ pub(super) async fn warn_if_stuck(job: &Job, cluster: &Cluster, output: &Output)
     }
 }
 
-/// Keeps telling the worker of this process, if it belongs to a task, for which task it waits. Never returns.
+/// If this process is itself the command of a task, keeps telling its worker which task it waits for: the oldest open
+/// one. Never returns.
 pub(super) async fn name_first(open: &OpenTasks, waiting: &mut WaitGuard) {
     loop {
         tokio::time::sleep(INTERVAL / 2).await;

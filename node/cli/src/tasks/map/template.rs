@@ -24,16 +24,20 @@ pub(super) struct Template {
 /// The placeholders that a command may have. Each level includes the earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Syntax {
+    /// Only `{}`.
     Line,
+    /// Parts of a path, such as `{/}` and `{.}`.
     Paths,
+    /// Columns by number, such as `{2}` and `{-1}`.
     Numbers,
+    /// Columns by the names in the header, such as `{city}`.
     Names,
 }
 
 #[derive(Clone, Debug)]
 enum TemplatePiece {
     Text(Vec<u8>),
-    /// A part of each cell.
+    /// The whole row, as in `{}` or `{/}`: the same path part of each cell.
     Row(PathPart),
     /// A part of the cell with this index.
     Cell(usize, PathPart),
@@ -92,6 +96,7 @@ impl Template {
     /// Splits one word of the command into literal text and placeholders. Braces that `syntax` does not enable stay
     /// literal, and the first such case becomes the hint.
     fn push(&mut self, word: &[u8], syntax: Syntax, header: &[String]) -> Result<(), Diagnostic> {
+        // The bytes of `word` before `done` are already in `pieces`.
         let (mut pieces, mut done) = (Vec::new(), 0);
         for (open, close) in braces(word) {
             let (before, inner) = (&word[done..open], String::from_utf8_lossy(&word[open + 1..close]));
@@ -102,7 +107,9 @@ impl Template {
             }
             let is_column = header.iter().any(|name| name == column);
             let is_line_number = inner == "#" && !is_column && self.has_line_numbers;
-            if let Some((_, advice)) = SIGNS.iter().find(|(sign, _)| inner == *sign && !is_column && !is_line_number) {
+            if let Some((_, advice)) =
+                PARALLEL_PLACEHOLDERS.iter().find(|(sign, _)| inner == *sign && !is_column && !is_line_number)
+            {
                 self.hint.get_or_insert_with(|| unchanged_hint(&inner, advice));
             }
             let Some(needed) =
@@ -119,6 +126,7 @@ impl Template {
                 && before.ends_with(b"{")
                 && word[close..].starts_with(b"}}")
             {
+                // Doubled braces escape a placeholder: `{{1}}` becomes the text `{1}`.
                 pieces.push(TemplatePiece::Text([before, &word[open + 1..close]].concat()));
                 done = close + 1;
             } else {
@@ -152,6 +160,7 @@ impl Syntax {
         }
     }
 
+    /// Returns a hint at the flag that would enable a placeholder, which needs the level `needed`.
     fn hint(self, needed: Self, inner: &str) -> Option<String> {
         let advice = match (needed, self) {
             (Self::Paths, _) => "for a part of the path, add --paths",
@@ -287,8 +296,9 @@ fn without_last_slashes(path: &[u8]) -> &[u8] {
 /// The ends of placeholders, with the longer ones first.
 const PARTS: [(&str, PathPart); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
 
-/// The signs for a job's number and its slot in GNU parallel, with the advice for a command that keeps them as text.
-const SIGNS: [(&str, &str); 2] =
+/// GNU parallel's placeholders `{#}` and `{%}`, for a job's number and its slot. Each has the advice for a command in
+/// which it stays plain text.
+const PARALLEL_PLACEHOLDERS: [(&str, &str); 2] =
     [("#", "for the number of the line, add --line-numbers"), ("%", "for a unique name, use $TENURE_TASK in a shell")];
 
 /// The note for a list of arguments as GNU parallel takes it.

@@ -61,8 +61,8 @@ impl ResultWaiter<'_> {
         Cancellation { left: open.len() - cancellation.cancelled - cancellation.ended.len(), ..cancellation }
     }
 
-    /// Waits until a line has ended, for as long as it takes, and fetches its output. A line that the stop of the run
-    /// has cancelled is an error.
+    /// Waits until a line has ended, for as long as it takes, and fetches its output. Returns an error if the task was
+    /// cancelled because the run is stopping.
     pub(super) async fn wait(&self, task: SubmittedLine) -> Result<EndedLine, Diagnostic> {
         self.fetch(self.result_of(task).await?).await
     }
@@ -97,6 +97,9 @@ impl ResultWaiter<'_> {
         Ok(EndedLine { attempts: earlier.attempts + ended.attempts, remakes: earlier.remakes + 1, ..ended })
     }
 
+    /// Waits until a line has its final task, and that task has ended. The line is submitted again, if it may run
+    /// twice, when the cluster has dropped its work: either the cluster was too full for the result, or it has
+    /// cancelled ("given up") the task because the session of this run had ended.
     async fn result_of(&self, mut task: SubmittedLine) -> Result<EndedLine, Diagnostic> {
         if let Some(why) = task.line.refusal.take() {
             return Ok(EndedLine { failure: Some(format!("cannot run: {why}")), task, ..EndedLine::default() });
@@ -131,6 +134,7 @@ impl ResultWaiter<'_> {
         Ok(())
     }
 
+    /// Waits until a task has ended. A task whose record has expired is reported as lost.
     async fn end_of(&self, id: &str) -> Result<types::Task, Diagnostic> {
         match self.ends.wait_for(id).await {
             Err(error) if error.code == Code::NotFound => {

@@ -28,12 +28,13 @@ pub(super) struct LineSubmitter {
     pub(super) uploader: Uploader,
     pub(super) open: OpenTasks,
     pub(super) backlog: PrintBacklog,
+    /// The notes that tell the user when the cluster's quota is full.
     pub(super) shortage: QuotaNotes,
     /// Cancelled when the run stops early.
     pub(super) stopping: CancellationToken,
 }
 
-/// The recorded tasks whose results this process does not have.
+/// The ids of the *open* tasks: those that are recorded, but whose results this process does not have yet.
 #[derive(Clone, Debug, Default)]
 pub(super) struct OpenTasks(Arc<Mutex<BTreeSet<String>>>);
 
@@ -53,7 +54,7 @@ impl LineSubmitter {
         lines: &mut mpsc::Receiver<Result<InputItem, Diagnostic>>,
         tasks: mpsc::UnboundedSender<SubmittedLine>,
     ) -> Result<(), Diagnostic> {
-        let task_overhead = self.settings.definition()?.size() + FRAME_BYTES;
+        let task_overhead = self.settings.definition()?.size() + TASK_OVERHEAD_BYTES;
         loop {
             let first = async {
                 let line = lines.recv().await?;
@@ -85,6 +86,8 @@ impl LineSubmitter {
         }
         self.check_running()?;
         let mut spec = self.spec(&task.line, &self.presence.prefix().await?);
+        // The line's own key would return the old task. With the old task's id appended, the key is new, and the same
+        // if this request is repeated.
         spec.once_key = spec.once_key.map(|key| format!("{key}-{}", task.id));
         Ok(self.record(&NewTasks { tasks: vec![spec] }, &Vec::from_iter(&task.line.sent)).await?.remove(0))
     }
@@ -187,6 +190,7 @@ fn concerns_single_task(error: &Diagnostic) -> bool {
 impl OpenTasks {
     /// Returns the task that was recorded first.
     pub(super) fn oldest(&self) -> Option<String> {
+        // Ids are strings such as `t9` and `t10`, so a shorter one is older.
         self.lock().iter().min_by(|one, other| (one.len(), one).cmp(&(other.len(), other))).cloned()
     }
 
@@ -201,7 +205,7 @@ const BATCH_MAX: usize = 200;
 pub(super) const BATCH_BYTES: usize = 512 * 1024;
 
 /// Bytes of a task beside its payload and its settings, estimated generously.
-const FRAME_BYTES: usize = 128;
+const TASK_OVERHEAD_BYTES: usize = 128;
 
 /// Pause between two checks if a line may be submitted again.
 const TURN_INTERVAL: Duration = Duration::from_millis(250);

@@ -68,6 +68,7 @@ impl OptionChanges {
     }
 }
 
+/// Returns the changes to labels or headers, by name: the new value, or `None` for a name to remove.
 fn texts(set: &[(String, String)], removed: &[String]) -> Result<BTreeMap<String, Option<String>>, Diagnostic> {
     if let Some((name, _)) = set.iter().find(|(name, _)| removed.contains(name)) {
         return Err(Diagnostic::new(Code::Usage, format!("`{name}` cannot be both set and removed")));

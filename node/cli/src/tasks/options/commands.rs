@@ -40,7 +40,8 @@ pub(crate) struct CommandOptions {
 
 impl CommandOptions {
     /// Returns the payload of a command with these options. The directory is required on the node only if the user has
-    /// named it, or if the program is a relative path in it. Otherwise it is only preferred.
+    /// named it, or if the program is a relative path in it. Otherwise it is only preferred. `knows_places` is true if
+    /// the cluster is recent enough to know preferred directories; if it is not, that directory is left out.
     pub(crate) fn order(&self, command: Vec<OsString>, knows_places: bool) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
         let is_in_directory = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
@@ -53,7 +54,8 @@ impl CommandOptions {
         })
     }
 
-    /// Adds the parts of a command that depend on its task and on the cluster.
+    /// Adds the parts of a command's payload (`order`) that depend on its task and on the cluster: the exported
+    /// variables, and the directory without symbolic links if the cluster's version knows that field.
     pub(crate) fn complete(&self, order: ExecPayload, task: &NewTask, known: KnownFields) -> ExecPayload {
         let folder = order.folder.as_ref().or(order.preferred_folder.as_ref());
         let real_folder = folder.filter(|_| known.paths).and_then(real_folder);
@@ -110,7 +112,7 @@ pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
     Ok(base.join(given).components().collect())
 }
 
-/// Returns the path of a directory without symbolic links, if it has any.
+/// Returns the path of a directory with its symbolic links resolved, or `None` if that is the same path.
 pub(crate) fn real_folder(Word(folder): &Word) -> Option<Word> {
     let real = Path::new(folder).canonicalize().ok()?;
     (real != Path::new(folder)).then(|| Word(real.into()))

@@ -1,8 +1,8 @@
 //! Tracks how long to wait for a node whose output files cannot be read. The node may only be restarting, so its
 //! outputs count as missing only after [`ABSENCE_MAX`].
 //!
-//! Each member gets its own time to restart. Nodes that the cluster does not know, as after a restore, share one wait:
-//! any of them could have joined during it.
+//! Each member of the cluster gets its own wait. Nodes that the cluster does not know, as after a restore, share one
+//! wait, because any of them could have joined during that time.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -32,6 +32,7 @@ impl Absences {
 
     /// Notes that a file of this node was read.
     pub(super) fn end(&mut self, node: &str) {
+        // If this node took part in the shared wait, unknown nodes are still joining, so the next one gets a new wait.
         if self.nodes.remove(node) == self.shared {
             self.shared = None;
         }

@@ -12,6 +12,7 @@ use super::OutputError;
 #[derive(Debug, Default)]
 pub(crate) struct CommandOutput {
     pub(super) task: String,
+    /// The command's report, which is the task's result: its exit code, and its stdout and stderr or their ends.
     pub(crate) report: Report,
     /// The parts that `report` lacks.
     cut: Cut,
@@ -71,7 +72,8 @@ impl CommandOutput {
         (self.cut != Cut::default()).then_some(self.cut)
     }
 
-    /// Returns the position of the part of stderr that the report has, and that part without the note about a cut.
+    /// Returns the end of stderr that the report has, with its offset in the whole stream. If the beginning was cut,
+    /// the report's first line is a note about that, which is left out.
     pub(crate) fn stderr_end(&self) -> (u64, &[u8]) {
         let stderr = self.report.stderr.as_slice();
         match self.cut.stderr_bytes {

@@ -1,6 +1,7 @@
-//! The modification times of edited sources, by which make decides whether the results are up to date.
+//! Adjusts the modification times of source files, so that `make` notices edits that were made while a command ran.
 //!
-//! A result is dated at its arrival, so it is newer than anything that was made from its previous version. That also
+//! A *source* is a local file that was sent with `--send`, and a *result* is a file that the command has returned. A
+//! result gets the time of its arrival, so it is newer than anything that was made from its previous version. That also
 //! makes it newer than a source that was edited while the command ran. So such sources are touched after the results
 //! have arrived. They keep their order among themselves.
 
@@ -40,6 +41,7 @@ impl Dating {
         self.written.extend(files.filter_map(|file| version_of(&root.join(&file.name))));
     }
 
+    /// Returns true if the pause after the last search for changed files has ended.
     pub(super) fn is_due(&self) -> bool {
         self.paused_until.is_none_or(|time| time <= Instant::now())
     }

@@ -1,11 +1,17 @@
-//! The directory that gets the returned files: it decides which are written, and tells the user what they replace.
+//! The local directory into which the files of `--return` are written. This module decides which files are written, and
+//! tells the user what they replace.
+//!
+//! Each command returns its files as one tar *archive*. A *receipt* records which files an archive has brought into
+//! this directory (see `receipts.rs`). A *result* is a returned file, and its *sent version* is the content that the
+//! command received under the same name, if any. Two lines *clash* if they return different content under one name.
 //!
 //! # Invariants
 //!
 //! * If several lines return one name, the directory ends up with the file of the last line, in whatever order they
 //!   arrive.
-//! * A local file is **disposable** if it has the content that the command was sent, or if it is an unedited result of a
-//!   command that was sent the same version of it, or likewise none. Any other file gets a backup before it is replaced.
+//! * A local file is **disposable** if it has the content that the command was sent. It is also disposable if it is the
+//!   unedited result of an earlier command with the same sent version, which may be none for both commands. Any other
+//!   file gets a backup before it is replaced.
 //! * A file of an archive that has a receipt is written again only if it is missing, or if such a result has replaced
 //!   it. So no edit is reverted. A file that stays although it differs is counted in a warning.
 //! * A file behind a symbolic link to a directory is never disposable, because the command did not see the link.
@@ -38,8 +44,11 @@ pub(super) struct Destination {
     /// The line that each file came from, by the hash of its name.
     writers: HashMap<u64, DestinationWriter>,
     hasher: RandomState,
+    /// The names that several lines have returned with different content.
     clashes: ListedNames,
+    /// The disposable files that were replaced.
     replaced: ListedNames,
+    /// The files that the user has changed since they were fetched, and that were therefore kept.
     edited: ListedNames,
     backups: ListedNames,
     /// The symbolic links that have become files.
@@ -62,13 +71,13 @@ pub(super) struct Destination {
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FileAction {
     Write,
-    /// The directory has this file, or that of a later line.
+    /// The directory already has this file, or the version that a later line has returned.
     Skip,
     /// The local file has changed since it was fetched.
     KeepEdit,
 }
 
-/// The source of some files.
+/// The line and the archive from which returned files come.
 #[derive(Clone)]
 pub(super) struct FileOrigin {
     pub(super) line: u64,
@@ -76,6 +85,7 @@ pub(super) struct FileOrigin {
     pub(super) archive: String,
 }
 
+/// The line that has written a file, and the content that it wrote.
 #[derive(Clone, Copy)]
 struct DestinationWriter {
     line: u64,
@@ -173,7 +183,7 @@ impl Destination {
         Ok(())
     }
 
-    /// Writes files, and notes what they replace. Each comes with true if another line has returned another version.
+    /// Writes files, and notes what they replace. The flag beside each file is true if it clashes with another line's.
     fn write(&mut self, staging: &Staging, files: &[(&StagedFile, bool)]) -> io::Result<()> {
         let (mut links, mut followed, mut replaced, mut restored) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for &(file, is_clash) in files {

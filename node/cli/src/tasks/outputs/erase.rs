@@ -42,7 +42,8 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Dia
 /// Removes a job, and erases its tasks and the tasks of all earlier jobs with this name.
 pub(crate) async fn job(name: &str, is_forced: bool, frame: &Frame) -> Result<Exit, Diagnostic> {
     let mut erasure = EraseCommand::new(frame)?;
-    // If the role or the cluster version allows no erasure, the job must stay.
+    // An empty request tests whether the token's role and the cluster version allow erasure. If they do not, the job
+    // must not be removed.
     erasure.cluster.call(ERASE, (), &EraseTasks::default()).await?;
     let (is_present, members) = match erasure.remove_job(name, is_forced).await {
         Err(error) if error.code == Code::NotFound => (false, BTreeSet::new()),
@@ -65,12 +66,18 @@ struct EraseCommand<'a> {
     progress: ProgressLine,
     /// Time limit for each wait: for tasks to stop, and for nodes to remove their files.
     timeout: Duration,
+    /// The number of selected tasks that were erased.
     count: u64,
+    /// The number of named tasks that the cluster did not find.
     unknown: u64,
+    /// The selected tasks that cannot be erased, for example because they have not stopped.
     kept: BTreeSet<TaskId>,
+    /// The number of related tasks that were erased.
     related: u64,
     kept_related: BTreeSet<TaskId>,
+    /// The replays of erased tasks. They have the same input but are not erased, so the user is warned.
     replays: BTreeSet<TaskId>,
+    /// The gaps in the task history, which may hide related tasks.
     gaps: Vec<HistoryGap>,
 }
 
@@ -91,7 +98,8 @@ impl<'a> EraseCommand<'a> {
         })
     }
 
-    /// Removes a job, and returns the tasks that this client may erase. The history may lack them.
+    /// Removes a job, and returns its tasks that this client may erase. They are read from the job before its removal,
+    /// because the task history may lack them. A task whose type is hidden from this client's token counts as kept.
     async fn remove_job(&mut self, name: &str, is_forced: bool) -> Result<BTreeSet<TaskId>, Diagnostic> {
         let mut query = JobTasksQuery { from: Some(1), limit: Some(PAGE), brief: true, ..JobTasksQuery::default() };
         let mut members = BTreeSet::new();

@@ -1,7 +1,8 @@
-//! The files that commands have returned into a directory. They tell an unedited result from the user's own work.
+//! The files that commands have returned into a directory. With them, an unedited returned file (a *result*), which may
+//! be replaced without a backup, can be told from the user's own work.
 //!
-//! The result of a command that changes a file in place contains the user's work too. So a result is known only together
-//! with the version of the file that its command was sent.
+//! The result of a command that changes a file in place contains the user's work too. So a result is known only
+//! together with the version of the file that its command was sent.
 
 use std::cell::OnceCell;
 use std::collections::HashSet;
@@ -16,7 +17,7 @@ use super::receipts::{Receipt, Receipts};
 /// The hashes of the name, the content and the sent version of each result.
 #[derive(Default)]
 pub(super) struct KnownResults {
-    /// The path of one file of receipts for the directory.
+    /// The path of one of the directory's receipt files (see `receipts.rs`). The others are found from it.
     pub(super) receipts_path: Option<PathBuf>,
     /// The results in all receipts for the directory. They are read when a local file first differs.
     stored: OnceCell<HashSet<u64>>,

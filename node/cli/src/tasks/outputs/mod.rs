@@ -100,7 +100,8 @@ impl OutputFetcher {
         self.copy_stderr(command, sink).await
     }
 
-    /// Moves the content of small files into the report. Many calls can run concurrently, ahead of the printing.
+    /// Reads small output files from their nodes into `command`. Many calls can run concurrently, ahead of the
+    /// printing.
     pub(crate) async fn load(&self, command: &mut CommandOutput) -> Result<(), OutputError> {
         for stream in [Stream::Stdout, Stream::Stderr] {
             let Some(file) = command.files.of(stream).filter(|file| file.bytes <= LOAD_MAX) else { continue };
@@ -124,7 +125,8 @@ impl OutputFetcher {
         command.check_whole()
     }
 
-    /// Passes on stderr. If its file is lost, warns and passes on its end: that is no reason to repeat the work.
+    /// Passes stderr to `sink`. If its file is lost, it warns and passes on only the end that the task's result has,
+    /// because a lost stderr is no reason to run the command again.
     async fn copy_stderr(&self, command: &CommandOutput, sink: Sink<'_>) -> Result<(), OutputError> {
         let copied = self.copy(command, Stream::Stderr, &mut CopiedPrefix::default(), &mut *sink).await;
         let Err(OutputError::Missing(why) | OutputError::Incomplete(why)) = &copied else { return copied };
@@ -146,6 +148,7 @@ impl OutputFetcher {
         };
         let damaged = || command.incomplete("its file is damaged", "run the task again");
         let (file, mut read) = (command.files.of(stream), CopiedPrefix::default());
+        // The whole stream has been passed on already.
         if file.is_some_and(|file| file.matches(&copied.hash)) {
             return Ok(());
         }
@@ -236,8 +239,8 @@ impl From<OutputError> for Diagnostic {
     }
 }
 
-/// Maximum number of returned files that a table in memory holds, because a run may be endless. Of further files with
-/// one name, the one that arrives last wins.
+/// Maximum number of returned files that a table in memory remembers, because a run may be endless. Beyond this limit,
+/// if several lines return the same name, the file that arrives last wins instead of the last line's file.
 const NAMES_MAX: usize = 500_000;
 
 const PRINT_AGAIN: &str = "`tenure task wait` prints the new output from its beginning";

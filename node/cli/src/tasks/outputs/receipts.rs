@@ -1,8 +1,9 @@
-//! The receipts of a job in a directory: the files that each archive of returned files has brought there.
+//! Receipts for returned files. A command returns its files as one archive, and the archive's *receipt* lists the files
+//! that it has brought into a local directory. With them, a second `job attach` need not fetch the archive again.
 //!
-//! They are in the user's state directory, so that nothing but results lies among the results. Each job has a file for
-//! each directory, with a line of JSON for each receipt. Without its receipt, an archive is only written again.
-//! Single tasks share one file for each day, so that their receipts expire too.
+//! Receipts are stored in the user's state directory, so that they do not clutter the directory of the results. Each
+//! job has a file for each directory, with a line of JSON for each receipt. If a receipt is lost, its archive is merely
+//! fetched and written again. Single tasks share one file for each day, so that their receipts expire too.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File};
@@ -25,7 +26,7 @@ pub(super) struct Receipts {
     file: File,
     /// The position of the last receipt of each archive, by the hash of the archive's text.
     positions: HashMap<u64, Range<u64>>,
-    /// The position of the last receipt of each line.
+    /// The position of the last receipt of each input line of the job.
     lines: HashMap<u64, Range<u64>>,
     hasher: RandomState,
 }
@@ -43,14 +44,16 @@ pub(super) struct ReceivedFile {
     pub(super) name: Word,
     /// The beginning of the hash of its content.
     pub(super) content: u64,
+    /// The version of this file that the command had received.
     pub(super) sent: SentVersion,
     /// False if the directory has kept another file with this name.
     pub(super) is_written: bool,
 }
 
 impl Receipts {
-    /// Returns the path of the receipts of a job, or else of single tasks, in a directory. Its stem stands for the
-    /// directory. Removes the receipts that have long been unused.
+    /// Returns the path of the receipt file for the directory `root`, and for a job or else for today's single tasks.
+    /// The file's stem identifies the directory, and its extension the job or the day. Also removes the receipt files
+    /// that have long been unused.
     pub(super) fn path_for(job: Option<&str>, root: &Path) -> io::Result<PathBuf> {
         let day = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 3600);
         let owner = job.map_or_else(|| format!("day-{day}"), |job| hex(&Sha256::digest(job)[..16]));
@@ -78,7 +81,7 @@ impl Receipts {
     /// Opens or creates a file, and passes its receipts to `visit`.
     pub(super) fn open(path: &Path, mut visit: impl FnMut(&Receipt)) -> io::Result<Self> {
         let file = File::options().read(true).append(true).create(true).open(path).map_err(unwritable(path))?;
-        // This only delays the removal.
+        // Mark the file as used, so that `remove_unused` keeps it. A failure is harmless.
         let _ = file.set_modified(SystemTime::now());
         let (mut positions, mut lines, hasher, mut start) = (HashMap::new(), HashMap::new(), RandomState::new(), 0);
         for text in BufReader::new(&file).split(b'\n') {

@@ -1,5 +1,7 @@
 //! The files that a command returns: they are unpacked into the current directory.
 //!
+//! An archive is first unpacked into a temporary *staging* directory, from which its files are moved to their places.
+//!
 //! # Invariants
 //!
 //! * No file is replaced before the whole archive has arrived and its hash was checked.
@@ -36,7 +38,8 @@ struct StopOnDrop(Arc<Unpacking>);
 struct Stoppable<'a>(File, &'a AtomicBool);
 
 impl OutputFetcher {
-    /// Lets later runs for a job know which files this one has written. `job` tells the job from all others.
+    /// Records which returned files are written, so that later runs for the same job need not fetch them again. `job`
+    /// is a string that identifies the job.
     pub(crate) fn keep_receipts(&self, job: String) {
         self.destination.lock().keep_receipts(job);
     }

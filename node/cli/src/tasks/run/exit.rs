@@ -24,18 +24,18 @@ pub(super) fn report(PrintedTask { task, flaw }: &PrintedTask, output: &Output) 
         _ => (Code::TaskFailed, status(task)),
     };
     let Task { id, state, message, .. } = task;
-    // The long form would name the exit code of the error instead of the command's exit code.
+    // The usual form of an error would name the exit code that belongs to `code`, but this program exits with `exit`.
     output.error_in_one_line(&Diagnostic::new(code, format!("{id} {state}: {}", or_dash(message.as_ref()))));
     exit
 }
 
-/// Returns true unless the command has exited on its own.
+/// Returns true if the command did not exit on its own, for example because it was cancelled or timed out.
 pub(super) fn was_interrupted(task: &Task) -> bool {
     task.state != TaskState::Done && failure_of_command(task) != Some(FailureCause::Exited)
 }
 
-/// Returns a hint if a program was not found, and it is a file here, or its name looks like a line for a shell or the
-/// count of `srun -n`.
+/// Returns a hint if a program was not found and the likely mistake is known: the program is a file on this machine, or
+/// its name is a number (as after Slurm's `srun -n`), or it looks like a whole shell command.
 pub(super) fn hint(exit: Exit, program: &OsStr) -> Option<&'static str> {
     let name = program.to_str().filter(|_| exit == NOT_FOUND)?;
     if Path::new(name).is_relative() && name.contains('/') && Path::new(name).is_file() {

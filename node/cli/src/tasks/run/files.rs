@@ -29,7 +29,9 @@ impl RuleFiles {
         if self.targets().next().is_none() && self.needs_path.is_empty() {
             return Ok(());
         }
+        // The files are in the working directory, so the command must run there, and not merely prefer it.
         payload.folder = payload.folder.take().or(payload.preferred_folder.take());
+        // `known.paths` is true if the cluster's version supports these fields.
         if known.paths {
             payload.targets = self.targets().cloned().map(Word).collect();
             payload.needs_paths = self.needs_path.iter().cloned().map(Word).collect();
@@ -47,7 +49,8 @@ impl RuleFiles {
         Ok(TargetFiles::watch(self.targets().map(|target| folder.join(target))))
     }
 
-    /// Returns the names of the targets. In `$(shell …)`, make has none, and passes an empty one.
+    /// Returns the names of the targets. Empty names are skipped: within `$(shell …)`, make has no target, so `$@` is
+    /// empty.
     fn targets(&self) -> impl Iterator<Item = &OsString> {
         self.target.iter().filter(|target| !target.is_empty())
     }

@@ -62,6 +62,7 @@ impl Args {
     /// Returns the task, and true if its output can be read while it runs.
     async fn task(&self, cluster: &Cluster, output: &Output) -> Result<(NewTask, bool), Diagnostic> {
         let settings = self.submission.settings(exec::KIND, cluster, output).await?;
+        // `known` says which fields of a command's payload (`order`) the cluster's version supports.
         let known @ KnownFields { places, short_result, split_log, .. } = KnownFields::of(cluster).await?;
         let order = self.submission.command_options.order(self.command.clone(), places)?;
         let order = self.submission.command_options.complete(order, &settings, known);
@@ -90,7 +91,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let key = args.submission.key;
     let session = WaitingSession::new(cluster.clone(), "run", Duration::ZERO).for_task(&task);
     let may_repeat = task.retries != Some(0);
-    // A signal waits for the submission, because the cancellation needs the id.
+    // A signal that arrives during the submission is handled only after it, because the cancellation needs the task's
+    // id.
     let mut interrupts = Interrupts::listen();
     exit_if_insisted();
     let (id, is_fresh) = match record(task, key.clone(), &session, &cluster, output).await {
@@ -110,7 +112,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
                 if exit::was_interrupted(&ended.task) { remove_targets() } else { targets.refresh() }
                 session.end().await;
                 let exit = exit::report(&ended, output);
-                // In a private directory, the node adds a hint itself.
+                // With `--send` or `--return`, the command runs in a private directory, and the node adds its own hint.
                 let program = args.command.first().filter(|_| !args.submission.command_options.files.is_used());
                 if let Some(hint) = program.and_then(|program| exit::hint(exit, program)) {
                     output.note(format!("hint: {hint}"));

@@ -2,8 +2,10 @@
 //!
 //! # Invariants
 //!
-//! * Stdout gets each byte of an attempt once and in order. After a gap in the log, only the result continues it.
-//! * The printed stdout of the last attempt is compared with its result. So an error of a log needs no report.
+//! * Stdout gets each byte of an attempt once and in order. After a gap in the log, printing stops until the task's
+//!   result supplies the rest.
+//! * The printed stdout of the last attempt is compared with its result. So a failure to read a log need not be
+//!   reported: the result fills in whatever is missing.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -28,9 +30,9 @@ use crate::tasks::{cut, history, task};
 /// A printer of the output of one task.
 pub(super) struct TaskPrinter {
     pub(super) id: TaskId,
-    /// False if the task is older than this program, so that its earlier attempts are left out.
+    /// False if `--key` has led to a task that existed before. The output of its earlier attempts is then left out.
     pub(super) is_fresh: bool,
-    /// True if the cluster can keep the streams apart.
+    /// True if the cluster logs stdout and stderr separately, so that they can be printed while the command runs.
     pub(super) is_live: bool,
     /// True if the user has asked for retries, and expects the output of several attempts.
     pub(super) may_repeat: bool,
@@ -179,6 +181,8 @@ impl TaskPrinter {
         Ok(())
     }
 
+    /// Resets the print position for another attempt, and tells the user that it begins, unless the previous attempt
+    /// never started.
     fn move_to(&self, attempt: u32, task: Option<&Task>, printed: &mut PrintPosition) {
         if attempt == printed.attempt {
             return;

@@ -34,8 +34,9 @@ impl Display for FlagChange {
     }
 }
 
-/// Returns the schedule that a job has from an earlier import. If `--needs` has changed, that schedule has a different
-/// name.
+/// Returns the schedule that an earlier `schedule import` has created for this crontab job. It is looked up by its
+/// name, then by the name that earlier releases gave it, and then by its content, because the name changes with
+/// `--needs`.
 pub(super) fn earlier<'a>(
     job: &Planned,
     new: &NewSchedule,
@@ -50,7 +51,8 @@ pub(super) fn earlier<'a>(
     })
 }
 
-/// Returns the changes. A node of an earlier release does not show the options of the task, so these are left out.
+/// Returns the flags in which a schedule to import differs from the existing one. A node of an earlier release does not
+/// report the options of the task, so these are then left out.
 pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
     let hook = new.on_failure.as_ref().and_then(|task| task.definition().ok());
     let mut all = vec![
@@ -67,7 +69,7 @@ pub(super) fn between(old: &Schedule, new: &NewSchedule) -> Vec<FlagChange> {
     all.into_iter().flatten().collect()
 }
 
-/// Returns all differences that the responses of a node show.
+/// Returns the differences between two schedules as a node reports them, before and after `schedule set`.
 pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
     let work = [
         FlagChange::of("dates", dates(old), dates(new)),

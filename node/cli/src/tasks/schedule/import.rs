@@ -66,6 +66,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
     note_short_keep(args.choices.options.keep, output);
+    // Nodes of old releases do not know all fields of a command's payload.
     let has_old_nodes = !knows_places(cluster).await?;
     let wanted = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
     let present = present(cluster).await?;
@@ -127,6 +128,7 @@ impl Args {
         if let (Some(note), None) = (jobs::mail_note(&all), self.choices.hook.task()?) {
             output.note(note);
         }
+        // `--name` and `--needs` are the scope: the same line under another scope becomes another schedule.
         Ok(jobs::plan(&all, &json!([self.name, self.choices.options.task()?.needs])))
     }
 
@@ -197,6 +199,7 @@ impl Args {
     }
 }
 
+/// Returns all existing schedules, by name.
 async fn present(cluster: &Cluster) -> Result<BTreeMap<String, Schedule>, Diagnostic> {
     let (mut pages, mut all) = (cluster.pages(schedules::LIST, PageQuery::default(), u32::MAX), BTreeMap::new());
     while let Some(page) = pages.next().await? {

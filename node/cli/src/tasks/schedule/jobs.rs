@@ -1,8 +1,11 @@
 //! Converts a job of a crontab into a schedule: its name, its command, and notes on where it differs from cron.
 //!
+//! A job's *scope* is the `--name` and the `--needs` of its import.
+//!
 //! # Invariants
 //!
-//! * The name depends on the job and its scope, and not on its file or its place in it. So a second import changes nothing.
+//! * The name depends on the job and its scope, and not on its file or its place in it. So a second import changes
+//!   nothing.
 //! * Two jobs of one import never have the same name.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -30,12 +33,14 @@ pub(super) struct Planned {
     pub(super) former_name: String,
     pub(super) cron: String,
     pub(super) zone: Option<String>,
+    /// The command, as the input of the schedule's tasks.
     pub(super) order: ExecPayload,
     /// The differences from cron.
     pub(super) notes: Vec<String>,
 }
 
-/// Plans the jobs of these crontabs. Equal lines are different jobs if their scope differs, such as the nodes that run them.
+/// Plans the jobs of these crontabs. Equal lines are different jobs if their scope differs, such as the nodes that run
+/// them.
 pub(super) fn plan(all: &[FoundCrontab], scope: &Value) -> Vec<Planned> {
     all.iter().flat_map(|found| found.crontab.jobs.iter().map(move |job| Planned::of(job, found, scope))).collect()
 }
@@ -51,8 +56,8 @@ pub(super) fn mail_note(all: &[FoundCrontab]) -> Option<String> {
     ))
 }
 
-/// Appends numbers to the names of identical jobs. A job keeps the schedule that an earlier import of its crontab has
-/// made.
+/// Makes the names of identical jobs unique by appending `-2`, `-3` and so on. `present` are the existing schedules: a
+/// job keeps the name that an earlier import of the same crontab has given it.
 pub(super) fn number(jobs: &mut [Planned], present: &BTreeMap<String, Schedule>) {
     let (mut taken, mut new) = (BTreeSet::new(), Vec::new());
     for job in jobs {

@@ -255,7 +255,7 @@ fn warn_of_losses(old: &Schedule, new: &Schedule, output: &Output) {
     }
 }
 
-/// Returns the name of the zone that the user has given, or else of this machine's zone.
+/// Returns the name of the time zone that the user has given, or else of this machine's time zone.
 fn own_zone(given: Option<&str>) -> Result<String, Diagnostic> {
     let refusal = |why: String| Diagnostic::new(Code::Invalid, why).hint("name a zone, for example --tz Asia/Tokyo");
     match given {
@@ -266,7 +266,8 @@ fn own_zone(given: Option<&str>) -> Result<String, Diagnostic> {
     }
 }
 
-/// The default retention period of a run that returns files. No client waits for them, as with a detached job.
+/// The default retention period of a run that returns files. No client waits to fetch the files, so they are kept as
+/// long as the results of a detached job.
 const RETURNED_KEEP: Duration = JobSettings::KEEP;
 
 #[cfg(test)]

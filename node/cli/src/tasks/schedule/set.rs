@@ -120,6 +120,8 @@ impl Args {
             set.options.get_or_insert_default().keep_ms.get_or_insert(millis(RETURNED_KEEP));
         }
         let env = options.whole_env(&self.choices.options.task()?.resources);
+        // A schedule of another task type needs a complete new payload. One that already runs a command gets only the
+        // parts that change.
         if has_command && old.kind != exec::KIND {
             let task = command_task(
                 &files.add_to(exec::ExecPayload { env, ..options.order(self.command.clone(), true)? }),

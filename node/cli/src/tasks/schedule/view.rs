@@ -54,10 +54,11 @@ pub(super) fn note_removal(removed: &Schedule, output: &Output) {
     output.note(format!("{} is removed", removed.name));
     if let Some(tasks) = removed.waiting_tasks.as_ref().filter(|tasks| !tasks.is_empty()) {
         let count = api::text::counted(tasks.len() as u64, "waiting task");
-        // The newest comes first, because the end of a task starts the one behind it.
+        // The node lists the newest task first. Cancelling in this order matters, because the end of a task would start
+        // the task that is queued behind it.
         output.note(format!("{count} will still run; to prevent that: tenure task cancel {}", tasks.join(" ")));
     }
-    // A node of an earlier release does not search.
+    // A node of an earlier release does not search for the waiting tasks, so some may exist.
     if removed.more_may_wait.unwrap_or(true) && removed.last_task.is_some() {
         output.note("more of its tasks may be waiting: see `tenure task ls --state waiting` and `tenure task cancel`");
     }

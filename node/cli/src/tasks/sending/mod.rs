@@ -53,8 +53,8 @@ impl FileOptions {
         !self.send.is_empty() || !self.returned.is_empty()
     }
 
-    /// Returns an error if the flags are used, and a worker of the cluster may not know them. Otherwise returns true
-    /// if the workers know the names of uploads.
+    /// Returns an error if the flags are used, but a worker of the cluster may be too old for them. Otherwise returns
+    /// true if the flags are used and the workers also accept `send_names`, the name of each upload beside its hash.
     pub(crate) async fn check(&self, cluster: &Cluster) -> Result<bool, Diagnostic> {
         if self.send.len() > Upload::MAX_PER_TASK {
             let why = format!("a command can have at most {} paths for --send", Upload::MAX_PER_TASK);
@@ -71,7 +71,8 @@ impl FileOptions {
         Ok(known.send_names)
     }
 
-    /// Sends the files to the cluster. They count for the prefix of `owner`.
+    /// Sends the files to the cluster. They count against the quota of the prefix to which the name `owner` belongs,
+    /// such as the name of a schedule.
     pub(crate) async fn upload(
         &self,
         owner: Option<&str>,

@@ -1,7 +1,8 @@
 //! A temporary file with the archives of the sent paths, so that each path is read only once. Later writes to these
 //! paths, such as results and returned files, then cannot disturb their upload.
 //!
-//! If an archive cannot be written to the file, it is packed again when it is uploaded, like the files of single lines.
+//! If an archive cannot be written to the file, it is packed again when it is uploaded, like the files that only a
+//! single line of `map` sends.
 
 use std::collections::HashMap;
 use std::fs::File;

@@ -92,7 +92,8 @@ impl Source {
         Ok(())
     }
 
-    /// Returns the place on this machine from which this path brings a name, or files below that name.
+    /// Returns the local path from which this source would fill `name` on the worker, or `None` if it brings nothing
+    /// there.
     fn origin_of(&self, name: &Path) -> Option<PathBuf> {
         let own = self.name();
         if self.other_name.is_none() {
@@ -125,7 +126,8 @@ impl Source {
         Ok(SentPath { source: self, bytes: archive.bytes(), sha256: archive.finish(), times })
     }
 
-    /// Returns the time of a single file. A retry does not change the input, so its archives have their times.
+    /// Returns the modification time that goes into the command's input instead of the archive, which is the case for a
+    /// single file. A retry does not rewrite these times in the input, so a replacement keeps its time in the archive.
     fn time_for_input(&self, listing: &PackList) -> Option<u64> {
         listing.time_of_sole_file().filter(|_| !self.replaces)
     }
@@ -154,6 +156,7 @@ impl SentPath {
     }
 }
 
+/// Returns the device and the inode of a file.
 fn identity(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }

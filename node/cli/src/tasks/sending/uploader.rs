@@ -54,7 +54,7 @@ pub(crate) struct Uploader {
 struct PartWriter(mpsc::Sender<Result<Bytes, Diagnostic>>);
 
 impl Uploader {
-    /// Creates an uploader whose archives count for the prefix of `owner`.
+    /// Creates an uploader whose archives count against the quota of the prefix to which the name `owner` belongs.
     pub(crate) fn new(cluster: Cluster, owner: Option<&str>, packed: Packed, output: &Output) -> Self {
         Self {
             cluster: RefCell::new(cluster.waiting(COPY_WAIT)),
@@ -148,8 +148,8 @@ impl Uploader {
         Ok(())
     }
 
-    /// Sends the parts of an archive, counts them in `offset`, and waits for the copy. The error is a conflict if a
-    /// request reaches a node that lacks the earlier parts.
+    /// Sends the parts of an archive, counts their bytes in `offset`, and waits until the node has copied the archive
+    /// to a second node. The error is a conflict if a request reaches a node that lacks the earlier parts.
     async fn transfer(
         &self,
         cluster: &Cluster,
@@ -161,6 +161,7 @@ impl Uploader {
         while let Some(part) = parts.recv().await.transpose()? {
             let end = *offset + part.len() as u64;
             hash.update(&part);
+            // The last part is held back if the content differs from the announced hash.
             if end >= path.bytes && UploadHash::from(hash.clone().finalize()) != path.sha256 {
                 break;
             }
@@ -170,6 +171,7 @@ impl Uploader {
             if progress.is_complete {
                 while progress.is_copying {
                     self.show(&format!("copying `{source}` to a second node"));
+                    // An empty part at the end of the archive only asks for the progress.
                     progress = put(cluster, path, (0, path.bytes), Bytes::new()).await?;
                 }
                 return Ok(progress);
@@ -193,8 +195,13 @@ impl Uploader {
     }
 }
 
-async fn put(cluster: &Cluster, path: &SentPath, place: (u64, u64), part: Bytes) -> Result<UploadProgress, Diagnostic> {
-    let query = UploadQuery { transfer: Some(place.0), offset: Some(place.1) };
+async fn put(
+    cluster: &Cluster,
+    path: &SentPath,
+    (transfer, offset): (u64, u64),
+    part: Bytes,
+) -> Result<UploadProgress, Diagnostic> {
+    let query = UploadQuery { transfer: Some(transfer), offset: Some(offset) };
     cluster.call(SEND, path.hash().as_str(), &(query, part)).await
 }
 

@@ -16,8 +16,8 @@ use crate::compat;
 use crate::shell::output::Output;
 use crate::shell::question;
 
-/// Names the finished steps that these requests would run again although they were not undone, and those that
-/// failed children keep. In a terminal, fails unless the operator agrees to the repetitions.
+/// Warns of the finished steps that these requests would run again although they were not undone. Also names the steps
+/// that failed child tasks keep. In a terminal, fails unless the operator agrees to the repetitions.
 pub(crate) async fn announce(
     cluster: &Cluster,
     requests: &[WantedDeadTasks],
@@ -56,7 +56,8 @@ pub(crate) async fn announce(
     Err(Diagnostic::new(Code::Usage, "no task was replayed").hint("name the steps to keep with --keep-step STEP"))
 }
 
-/// Names a step that the replay of a single task cannot keep, before the operator is asked about other steps.
+/// Fails if `--keep-step` names a step that the task does not have, or that was undone. This is checked only for a
+/// single task, and before the operator is asked about other steps.
 async fn check_kept_steps(cluster: &Cluster, request: &WantedDeadTasks) -> Result<(), Diagnostic> {
     let ([task], [_, ..]) = (&request.tasks[..], &request.keep_steps[..]) else { return Ok(()) };
     let Ok(steps) = timeline::read_without_values(cluster, task).await else { return Ok(()) };
@@ -75,7 +76,8 @@ async fn check_kept_steps(cluster: &Cluster, request: &WantedDeadTasks) -> Resul
 /// The previews of all requests.
 #[derive(Default)]
 struct Preview {
-    /// The tasks by their repeated steps. True marks the step of a descendant.
+    /// The tasks that would repeat each step. The key is the step's name, and true if the step belongs to a child task
+    /// or a further descendant.
     repeated: BTreeMap<(String, bool), Vec<String>>,
     kept_in_children: BTreeSet<String>,
 }
@@ -90,7 +92,8 @@ fn note_on_kept_steps(paths: &BTreeSet<String>) -> String {
     )
 }
 
-/// Returns the previews. A node without previews refuses the request as invalid, and adds nothing.
+/// Asks the cluster which steps the replays would repeat, without replaying anything. An old node refuses such a
+/// preview as invalid, and the result then lacks that request.
 async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Preview, Diagnostic> {
     let mut preview = Preview::default();
     for request in requests {
@@ -127,6 +130,7 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
         return;
     }
     let steps = timeline::read_without_values(cluster, replay).await.unwrap_or_default();
+    // A step with the attempt number 0 was not run by the replay, but copied from the dead task.
     if let Some(kept) = steps.iter().rfind(|step| step.attempt == 0 && is_failure(step)) {
         let name = kept.name.escape_debug();
         let outcome = if kept.state == StepState::Elapsed { "timeout" } else { "failure" };

@@ -50,8 +50,8 @@ pub struct SignalArgs {
     /// ID of the queued signal, so that repeating the command does not add it twice [default: a random ID]
     #[arg(long, requires = "queued")]
     id: Option<String>,
-    /// Queue the signal, and start a task of this type if no unfinished task has the idempotency key TASK. With --queue,
-    /// the task is started even if no worker handles its type yet
+    /// Queue the signal, and start a task of this type if no unfinished task has the idempotency key TASK. With
+    /// --queue, the task is started even if no worker handles its type yet
     #[arg(long, value_name = "TYPE", value_parser = parse::name, group = "queued")]
     start: Option<String>,
     /// Input of the task that --start starts: JSON, or plain text, which is sent as a JSON string [default: none]
@@ -141,13 +141,15 @@ async fn signal_with_start(
     Ok(())
 }
 
-/// Returns the last wait that has ended without this signal. The signal is stored, so a failed read is no error.
+/// Returns the name of the last step that waited for this signal among others, if that wait has already ended without
+/// it. This only serves a warning, and the signal is stored, so a failed read is ignored.
 async fn missed_wait(cluster: &Cluster, task: &str, signal: &Step) -> Option<String> {
     let is_taken = |step: &Step| step.is_reached || step.taken_by.is_some();
     if is_taken(signal) {
         return None;
     }
     let steps = read_without_values(cluster, task).await.ok()?;
+    // `of` lists the names for which a step waits, if it waits for the first of several.
     let wait = steps.iter().rfind(|step| step.of.contains(&signal.name))?;
     let was_taken_since = steps.iter().any(|step| step.name == signal.name && is_taken(step));
     (wait.state != StepState::Pending && !was_taken_since).then(|| wait.name.clone())

@@ -41,8 +41,10 @@ fn sleep(step: &Step) -> String {
     let name = &step.name;
     match (&step.children, &step.until) {
         (Some(children), _) => format!("sleeps until the children of `{name}` end: {}", timeline::progress(children)),
+        // The step waits for the first of several events, which `of` names.
         _ if !step.of.is_empty() => format!("sleeps at `{name}` until the first of {}", listed(&step.of)),
         _ if step.kind == StepKind::Signal => format!("sleeps until the signal `{name}`"),
+        // The step has failed, and waits for its retry.
         (None, Some(date)) if step.is_resting => format!("tries `{name}` again at {date}"),
         (None, Some(date)) => format!("sleeps at `{name}` until {date}"),
         (None, None) => format!("sleeps at `{name}`"),

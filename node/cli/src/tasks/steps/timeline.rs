@@ -1,4 +1,6 @@
 //! The steps of a task in their order, for `tenure task steps` and `tenure task get`.
+//!
+//! A signal can be sent before the task waits for it. It is then stored as a step that is not *reached* yet.
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};

@@ -1,4 +1,5 @@
-//! The conditions of a list of tasks: as flags, as a query, and as the words of a further command.
+//! The conditions of a list of tasks: as flags, as a query, and as text for a suggested command, such as the one for
+//! the next page.
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
@@ -46,7 +47,8 @@ pub struct TaskFilterArgs {
 }
 
 impl TaskFilterArgs {
-    /// Returns the query for the first page, and the task that the key means. That page begins at this task.
+    /// Returns the query for the first page. With `--key`, it also returns the task that has this key, at which the
+    /// query starts.
     pub(super) async fn query(
         &self,
         origin: OriginArgs,
@@ -73,7 +75,8 @@ impl TaskFilterArgs {
         Ok((query, only))
     }
 
-    /// Returns the flags that the user has set, without the position. `task history` has them, too.
+    /// Returns the flags that the user has set as text for a command line, without `--before` and `--after`. `task
+    /// history` accepts the same flags.
     pub(super) fn words(&self, query: &TasksQuery) -> String {
         let flags = [
             ("state", self.states(states::word)),

@@ -24,7 +24,7 @@ pub struct OriginArgs {
 
 /// Fails if the job or the schedule of a query does not exist.
 ///
-/// It is for a query that has found nothing, because the runs of a schedule outlive its removal.
+/// Call it only if the query has found nothing, because the runs of a removed schedule can still be listed.
 pub(crate) async fn check(query: &TasksQuery, cluster: &Cluster) -> Result<(), Diagnostic> {
     if let Some(name) = query.job.as_deref() {
         cluster.fetch(jobs::GET.at(name)).await?;

@@ -1,4 +1,4 @@
-//! The earliest submission in a list of tasks.
+//! The flag `--since` of the task lists, which takes either a duration or a date.
 
 use std::str::FromStr;
 use std::time::Duration;

@@ -1,4 +1,7 @@
 //! Finds the task whose log a user means: by its name, or through its job or schedule.
+//!
+//! A *member* of a job is one of its tasks. Members are numbered from 1. A member's number can be lower than the number
+//! of its input line, because empty lines and headers have no task.
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
@@ -69,7 +72,8 @@ async fn member(job: &str, number: u64, cluster: &Cluster) -> Result<Task, Diagn
     })
 }
 
-/// Returns the id of a member, and the words that say which one it is.
+/// Returns the member that most likely needs attention: the first failed one, or else the first unfinished one, or else
+/// the last. Also returns the words that say which of these it is.
 async fn notable_member(name: &str, cluster: &Cluster) -> Result<(String, &'static str), Diagnostic> {
     let job = cluster.fetch(jobs::GET.at(name)).await?;
     let mut next = (job.failed + job.lost > 0).then_some(1);

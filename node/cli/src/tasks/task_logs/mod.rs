@@ -79,7 +79,7 @@ async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &Frame
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let task = source.task(&cluster, output).await?;
     let (last, is_following) = match cluster.fetch(task::GET.at(&task)).await {
-        // The node looks for the last attempt in the history.
+        // The task's record has expired. With the attempt number 0, the node looks up the last attempt in the history.
         Err(error) if error.code == Code::NotFound => (0, false),
         known => (known?.attempts, reading.follow),
     };
@@ -87,6 +87,7 @@ async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &Frame
     let reader =
         LogReader { cluster: cluster.patient(), output: output.clone(), task, is_following, timeout: frame.timeout };
     let first = reading.attempt.unwrap_or(last);
+    // An attempt that has not begun has no end yet from which `--tail` could count.
     let is_awaited = is_following && !(1..=last).contains(&first);
     let mut offset = match reading.tail {
         Some(lines) if !is_awaited => tail::start(&reader, first, lines).await?,

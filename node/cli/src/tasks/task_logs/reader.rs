@@ -21,7 +21,7 @@ pub(crate) struct LogReader {
     pub(super) task: TaskId,
     /// True if a log that is out of reach is awaited for as long as its attempt runs.
     pub(super) is_following: bool,
-    /// The time without a response after which a follower gives up.
+    /// The time without a response from the cluster after which the reader gives up.
     pub(super) timeout: Option<Duration>,
 }
 
@@ -29,7 +29,9 @@ pub(crate) struct LogReader {
 pub(crate) struct LogCursor<'a> {
     reader: &'a LogReader,
     query: LogsQuery,
+    /// True if the last part has been read.
     is_read: bool,
+    /// True if the user has been told that the log is out of reach.
     is_noted: bool,
 }
 
@@ -47,7 +49,7 @@ pub(crate) struct LogPart {
 }
 
 impl LogReader {
-    /// Creates a follower that prints no notes and has no time limit.
+    /// Creates a reader that follows the logs, prints no notes and has no time limit.
     pub(crate) fn quiet(cluster: Cluster, task: TaskId) -> Self {
         let output = Output::new(Format::Table, Color::Never, false, true);
         Self { cluster: cluster.patient(), output, task, is_following: true, timeout: None }
@@ -124,6 +126,8 @@ impl LogCursor<'_> {
         Ok(Some(LogPart { attempt, offset, gap: offset.saturating_sub(asked), is_removed, bytes: reply.body }))
     }
 
+    /// Requests the next part. While following, it retries as long as the attempt runs, and returns `None` if the
+    /// attempt has ended and its log is still out of reach.
     async fn reply(&mut self, wait: Duration) -> Result<Option<Reply>, Diagnostic> {
         let LogReader { cluster, output, task, is_following, .. } = self.reader;
         // An unreachable node is given up soon, because another attempt may run elsewhere.

@@ -36,7 +36,7 @@ impl JobLines<'_> {
     }
 }
 
-/// Returns the number of a task's line. In a job without lines, the number of the task stands for it.
+/// Returns the number of a task's input line. If the job has no line numbers, it returns the task's number in the job.
 pub(crate) fn number_of(task: &Task) -> u64 {
     task.line.max(task.number).unwrap_or_default()
 }
@@ -49,8 +49,9 @@ pub(crate) fn one_from(number: u64) -> JobTasksQuery {
 /// The hint for a line without a task.
 pub(crate) const COUNTING: &str = "count the lines of its input from 1, including empty ones and a header";
 
-/// A binary search for the first task at or after `line`. Each task takes at least one line, so the first probe is
-/// close if few lines were skipped.
+/// Finds the number of the first task at or after `line`, by binary search. `line_at` returns the line of the task with
+/// a given number. A task's number is at most its line, so the search first probes the number `line`, which is close if
+/// few lines were skipped.
 async fn search<F>(line: u64, line_at: impl Fn(u64) -> F) -> Result<u64, Diagnostic>
 where
     F: Future<Output = Result<Option<u64>, Diagnostic>>,

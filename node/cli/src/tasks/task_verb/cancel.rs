@@ -89,6 +89,7 @@ async fn cancel_named(
 /// A task that meets the conditions.
 struct CancelTarget {
     id: String,
+    /// The tasks on which it depends.
     after: Vec<String>,
     parent: Option<String>,
 }
@@ -101,8 +102,8 @@ impl CancelTarget {
 
 /// Returns the unfinished tasks that meet the conditions, and the number of hooks and undo tasks that it has left out.
 ///
-/// A task comes before those that it waits for, because it would fail without them. So the newest is first, but a child
-/// follows its parent.
+/// A task is cancelled before the tasks that it waits for, because otherwise it would fail instead of being cancelled.
+/// So the newest is first, but a child follows its parent.
 async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<CancelTarget>, u64), Diagnostic> {
     if !compat::lists_relations(cluster).await? {
         return Err(Diagnostic::new(Code::Invalid, "cancelling by conditions needs cluster version 9")
@@ -162,7 +163,8 @@ fn batch_len(targets: &[CancelTarget]) -> usize {
     (1..max).find(|&end| targets[..end].iter().any(|earlier| earlier.may_wait_for(&targets[end]))).unwrap_or(max)
 }
 
-/// Returns true if a task meets the conditions. A cancellation is final, so it does not rely on the node's filter alone.
+/// Returns true if a task meets the conditions. A cancellation is final, so it does not rely on the node's filter
+/// alone.
 fn meets(task: &Task, query: &TasksQuery) -> bool {
     query.kind.as_ref().is_none_or(|kind| *kind == task.kind)
         && (query.job.is_none() || query.job == task.job)

@@ -38,8 +38,8 @@ pub(super) async fn run(
     running: &RunningAttempts,
     stop: &CancellationToken,
 ) -> Result<(), Diagnostic> {
-    // After the worker has moved to another node, that node may not know the attempts that were given up. Their
-    // programs may still use these GPUs.
+    // During an outage, the worker may have stopped attempts that the next node never learns of. That node may then
+    // assign their GPUs to this attempt while their programs are still exiting.
     while running.is_any_taken(&task.gpu_ids, task.fence) {
         if stop.run_until_cancelled(tokio::time::sleep(PAUSE)).await.is_none() {
             confirm_stop(link, task).await;
@@ -53,7 +53,8 @@ pub(super) async fn run(
         let (program, task, checkpoint) = prepared;
         Ok((checkpoint_file(&checkpoint)?, program.reports(&task)?))
     });
-    // An older node does not say which tasks are at-most-once.
+    // A node that is too old to know parent tasks does not say which tasks are at-most-once either. With such a node,
+    // no attempt may be handed back to run again.
     let may_repeat = link.knows_parents() && !task.at_most_once;
     let (file, reports) = match created.await {
         Ok(files) => files,
@@ -65,6 +66,7 @@ pub(super) async fn run(
         }
     };
     let (outage, limit) = (survival(task), Duration::from_millis(task.timeout_ms));
+    // These record why the program was stopped: it has exceeded its time limit, or it keeps the worker from exiting.
     let (is_late, is_stalled) = (CancellationToken::new(), CancellationToken::new());
     let stopped = async {
         // In an outage, no node orders the stop at the time limit.
@@ -118,7 +120,8 @@ pub(super) async fn run(
         let _ = tokio::time::timeout(limit, saved).await;
     }
     if !outage.is_zero() && !output.is_terminated() {
-        // The worker notices an outage within one lease. The result would wait for its end, too.
+        // Give the log time to be sent after an outage. The worker notices an outage within one lease, and the result
+        // could not be reported before the outage ends anyway.
         let outage_ended = tokio::time::sleep(link.ttl).then(|()| link.settled());
         tokio::select! {
             () = &mut output => {}
@@ -165,12 +168,13 @@ async fn release(link: &WorkerLink, fence: u64, why: &str) -> Result<(), Diagnos
     link.call(workers::RELEASE, &release).await.map(drop)
 }
 
-/// Returns the time for which an attempt keeps running without a lease (`--survive-outage`).
+/// Returns the time for which an attempt keeps running after the worker's lease has ended (`--survive-outage`).
 pub(super) fn survival(task: &PolledTask) -> Duration {
     Duration::from_millis(task.survive_outage_ms.unwrap_or_default())
 }
 
-/// Returns when a program keeps its worker from exiting, because it waits for a task that does not start.
+/// Returns when a program keeps its draining worker from exiting: it has waited for the same task for a while, and no
+/// worker starts that task.
 async fn stalled(link: &WorkerLink, running: &RunningAttempts, reports: &ProgramReports) {
     let mut earlier = None;
     loop {

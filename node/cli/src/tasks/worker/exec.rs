@@ -5,12 +5,16 @@
 //! anew. Attempts that survive outages keep running for their configured time, while the process tries to resume its
 //! registration.
 //!
+//! An attempt whose program waits for other tasks is a *parent*. It takes no slot while it waits, and a worker that is
+//! exiting still accepts child tasks, so that its parents can finish.
+//!
 //! # Invariants
 //!
 //! * The program starts once for each fencing token, even if a node of an older release sends the attempt again.
 //! * No two programs share a GPU. The process registers anew only when all its programs have ended.
 //! * If a report does not get through, a short failure with the reason takes its place.
-//! * SIGTERM and Ctrl-C end the process after its attempts. A second signal stops the attempts, which then run elsewhere.
+//! * SIGTERM and Ctrl-C end the process after its attempts. A second signal stops the attempts, which then run
+//!   elsewhere.
 
 use std::ffi::OsString;
 use std::pin::pin;
@@ -125,6 +129,8 @@ impl ExecWorker {
         let mut lease = pin!(link.keep_lease(&running).fuse());
         // A poll is never cancelled for another event, because a response with attempts may be in flight.
         let mut polling = pin!(Fuse::terminated());
+        // `is_ending`: a signal has asked this process to exit. `is_leaving`: this registration ends, and the process
+        // registers anew unless it is also ending.
         let (mut is_ending, mut is_leaving, mut has_told_of_parents) = (false, false, false);
         let (mut pause, mut failing_since) = (Duration::ZERO, None);
         loop {
@@ -214,7 +220,8 @@ impl ExecWorker {
         self.attempts.is_empty()
     }
 
-    /// Starts an attempt, unless it runs already. Returns false if it has ended already.
+    /// Starts an attempt, unless it runs already. Returns false if the attempt has already run and ended here, which
+    /// shows that its report has not reached the node.
     fn start(&mut self, task: PolledTask) -> bool {
         let stop = match self.running.add(&task, attempt::survival(&task)) {
             Added::New(stop) => stop,

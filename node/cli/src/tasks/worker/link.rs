@@ -3,6 +3,9 @@
 //! The worker renews its lease with heartbeats. If its node stops responding, the worker *moves*: it resumes the same
 //! registration at another node, and names the attempts that it holds, so that they keep running.
 //!
+//! An attempt that waits for other tasks is a *parent*. While it waits, its CPUs are *lent* to other tasks, which is
+//! called a *loan*.
+//!
 //! # Invariants
 //!
 //! * [`WorkerLink::keep_lease`] lets no program run beyond the lease, except for tasks that survive outages.
@@ -42,7 +45,8 @@ pub(super) struct WorkerLink {
     worker: String,
     pub(super) ttl: Duration,
     registered: Instant,
-    /// False in cluster version 3, and after the end of the registration.
+    /// True if the registration can be resumed at another node. False in cluster version 3, and after the end of the
+    /// registration.
     can_move: AtomicBool,
     knows_parents: AtomicBool,
     is_draining: AtomicBool,
@@ -50,6 +54,7 @@ pub(super) struct WorkerLink {
     should_move: AtomicBool,
     /// True from the end of the lease until the registration is resumed.
     has_lapsed: AtomicBool,
+    /// The node at which the worker is registered. Each change interrupts the requests in flight.
     place: watch::Sender<RegisteredNode>,
     pub(super) output: Output,
 }
@@ -58,7 +63,7 @@ pub(super) struct WorkerLink {
 #[derive(Clone)]
 struct RegisteredNode {
     node: String,
-    /// The number of tries to move.
+    /// The number of moves that have been tried. It is sent with each move.
     moves: u64,
     /// False from the beginning of a move until one has succeeded.
     is_settled: bool,
@@ -182,7 +187,8 @@ impl WorkerLink {
         PollTasks { max: Some(0), waiting: waiting.to_vec(), parents, ..PollTasks::default() }
     }
 
-    /// Tells the node to send only children. No heartbeat is sent meanwhile, so this must not take long.
+    /// Tells the node to send no more attempts, except for child tasks, which a waiting parent may need. No heartbeat
+    /// is sent meanwhile, so this must not take long.
     pub(super) async fn drain(&self) {
         self.is_draining.store(true, Ordering::Relaxed);
         let _ = timeout(self.ttl / 4, self.call(workers::DRAIN, &())).await;
@@ -201,6 +207,8 @@ impl WorkerLink {
     /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when all must stop.
     pub(super) async fn keep_lease(&self, running: &RunningAttempts) {
         let mut renewed = Some(self.registered);
+        // The worker's lease is shorter than the node's, so that its programs have stopped before the node gives their
+        // tasks to another worker.
         let lease = shortened(self.ttl) - self.grace_period_without_lease();
         while let Some(at) = renewed {
             renewed = match timeout_at(at + lease, self.renew(running, at + lease)).await {
@@ -212,7 +220,8 @@ impl WorkerLink {
         self.can_move.store(false, Ordering::Relaxed);
     }
 
-    /// Tries to resume after the end of the lease, while an attempt survives. Returns the time at which a new lease began.
+    /// Tries to resume after the end of the lease, while an attempt survives. Returns the time at which a new lease
+    /// began.
     async fn resume_after_outage(&self, running: &RunningAttempts, since: Instant) -> Option<Instant> {
         self.has_lapsed.store(true, Ordering::Relaxed);
         loop {
@@ -235,7 +244,8 @@ impl WorkerLink {
         }
     }
 
-    /// Returns the time of the next request that renews the lease, or `None` if the registration has ended.
+    /// Renews the lease, with a heartbeat or a move. Returns the time at which the successful request was sent, from
+    /// which the new lease counts, or `None` if the registration has ended.
     async fn renew(&self, running: &RunningAttempts, lease_end: Instant) -> Option<Instant> {
         // The present node renews the lease until another one takes over, so the search must not use the lease up.
         if self.should_move.swap(false, Ordering::Relaxed)
@@ -310,7 +320,8 @@ impl WorkerLink {
         Err(Code::Unreachable)
     }
 
-    /// Probes a node with a linearizable read, which needs a master but no commit. The move itself reports a refusal.
+    /// Returns true if a node can reach the master. The probe is a linearizable read, which needs a master but no
+    /// commit. A permanent error counts as true, so that the move itself reports it.
     async fn reaches_master(&self, node: &str) -> bool {
         let empty_page = PageQuery { after: Some(format!("{:x}", u64::MAX)), limit: None };
         let reply =
@@ -342,7 +353,7 @@ impl WorkerLink {
     /// Sends a report again until it has a response, at most for a lease and the `outage` that its attempt survives.
     async fn deliver(&self, report: Request<RecordedAttempt>, outage: Duration) -> Result<(), Diagnostic> {
         let send = || retrying(self.ttl + outage, || self.send(report.clone(), Duration::ZERO));
-        // A proxy's response has this code. The error may be transient, like a 502.
+        // An error response from a proxy has the code `Internal`. It may be transient, like a 502, so it is retried.
         let backoff = Backoff::new(PAUSE, Duration::MAX);
         for retry in 0..PROXY_RETRIES {
             match send().await {

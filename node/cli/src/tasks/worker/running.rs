@@ -13,6 +13,7 @@ use tokio_util::sync::CancellationToken;
 #[derive(Clone, Default)]
 pub(super) struct RunningAttempts {
     attempts: Arc<Mutex<RunningAttemptTable>>,
+    /// Notified when an attempt waits for other tasks, which frees ("lends") its slot.
     lent: Arc<Notify>,
 }
 
@@ -21,6 +22,7 @@ struct RunningAttemptTable {
     running: BTreeMap<u64, RunningAttempt>,
     /// The fencing tokens of the last [`ENDED_MAX`] attempts that have ended.
     ended: VecDeque<u64>,
+    /// The highest fencing token that this registration has received.
     last_fence: u64,
 }
 
@@ -43,7 +45,9 @@ struct RunningAttempt {
 pub(super) enum Added {
     /// It is new, and this signal stops it.
     New(CancellationToken),
+    /// It is already running.
     Runs,
+    /// It has already run and ended here.
     HasEnded,
 }
 

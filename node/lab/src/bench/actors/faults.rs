@@ -17,10 +17,10 @@ use crate::bench::rig::{NODES, Rig};
 /// Kills a follower and the master, `rounds` times each.
 pub(super) async fn kills(rig: &mut Rig, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
-    for (name, after_master) in [("actors.host_killed", 1), ("actors.master_killed", 0)] {
+    for (name, offset_from_master) in [("actors.host_killed", 1), ("actors.master_killed", 0)] {
         let mut spans = Vec::new();
         for round in 1..=rounds {
-            let host = (rig.master().await? + after_master) % NODES;
+            let host = (rig.master().await? + offset_from_master) % NODES;
             let span = to_next_reply(rig, host).await?;
             output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
             spans.push(span);

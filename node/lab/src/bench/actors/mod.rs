@@ -5,7 +5,7 @@
 //! | `call_1` | one caller and one actor |
 //! | `many_128` | 128 callers, which draw one of 1,000 actors for each call |
 //! | `one_128` | 128 callers and one actor |
-//! | `.ratio` | the figure divided by `txn_1` or `txn_128`, measured on the same cluster |
+//! | `.ratio` | the figure divided by the same figure for transactions (`txn_1`, `txn_128`) on this cluster |
 //! | `host_killed` | from `kill -9` to a follower until the reply of an actor that it hosted |
 //! | `master_killed` | the same for the master |
 //! | `rolling_restart` | the calls of `many_128`, while each node in turn gets SIGTERM and starts again |
@@ -40,7 +40,8 @@ pub(super) async fn measure(
     let mut figures = loads(&rig, length).await?;
     figures.extend(faults::kills(&mut rig, rounds, output).await?);
     figures.extend(faults::rolling_restarts(&mut rig, rounds, output).await?);
-    // These nodes would put the new actors into memory that the loads have freed.
+    // Memory is measured on a fresh cluster. These nodes would reuse memory that the loads have freed, and hide the
+    // growth.
     drop(rig);
     output.note(format!("calling {count} actors"));
     figures.push(memory(&start().await?, count).await?);

@@ -16,6 +16,7 @@ use protocol::{ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, S
 /// A master and the state of its cluster. Their time stands still.
 pub(super) struct FrozenCluster {
     state: State,
+    /// The session of the benchmark's client, and the number of its last request.
     client: (SessionId, Seq),
     master: Mastership,
     effects: Effects,
@@ -36,7 +37,7 @@ impl FrozenCluster {
             let version = state.version().next();
             state.apply(TIME, &Command::Raise { version }, &mut Vec::new());
         }
-        let master = Mastership::new(OWN, Profile::LAN);
+        let master = Mastership::new(MASTER_NODE, Profile::LAN);
         let client = (session, Seq(0));
         let mut cluster = Self { state, client, master, effects: Effects::new(), running: VecDeque::new() };
         cluster.write(Operation::SetQuota(Quota(QUOTA)))?;
@@ -59,7 +60,7 @@ impl FrozenCluster {
         let view = self.state.master_view(EPOCH);
         self.step(Input::Begin(Box::new(view)));
         let mut slots = 0;
-        for (node, offer) in (OWN.0 + 1..).map(NodeId).zip(offers) {
+        for (node, offer) in (MASTER_NODE.0 + 1..).map(NodeId).zip(offers) {
             slots += offer.slots as usize;
             self.step(Input::LinkUp { node, incarnation: Incarnation(1) });
             let offer = WorkerOffer { label: node.to_string(), build: Some(build.clone()), ..offer };
@@ -118,7 +119,7 @@ fn unexpected(answer: &Answer) -> Diagnostic {
     Diagnostic::new(Code::Internal, format!("the state answered {answer:?}"))
 }
 
-const OWN: NodeId = NodeId(1);
+const MASTER_NODE: NodeId = NodeId(1);
 
 const EPOCH: Epoch = Epoch(1);
 

@@ -34,7 +34,7 @@ pub(super) async fn measure(waiting: u32, length: Duration, output: &Output) -> 
 /// The decisions of one workload.
 #[derive(Default)]
 struct DecisionSample {
-    /// Their times. In ascending order after the last round.
+    /// The duration of each decision. They are sorted after the last round.
     spans: Vec<Duration>,
     /// The number of their grants. With resources, a result frees capacity for any number of tasks.
     grants: usize,
@@ -94,7 +94,8 @@ async fn run<const N: usize>(
     Ok(samples)
 }
 
-/// Returns a cluster with busy workers, and the number of attempts that must always run there.
+/// Returns a cluster with `waiting` tasks and busy workers. Also returns the minimum number of attempts that must be
+/// running there, which `run` checks afterwards. Tasks with resources may leave slots free, so their minimum is 1.
 async fn fill(workload: Workload, waiting: u32) -> Result<(FrozenCluster, usize), Diagnostic> {
     let mut cluster = FrozenCluster::new()?;
     workload.limits().try_for_each(|limit| cluster.write(limit))?;

@@ -1,6 +1,9 @@
 //! The tasks and the workers of the benchmark.
 //!
 //! The tasks have 4 task types and 5 priorities. A third needs `zone=a`, a third `zone=b`, and the others no label.
+//!
+//! A task's *size* is the amount of resources that it requests. The master keeps one queue for each combination of task
+//! type, zone and size.
 
 use std::ops::Range;
 
@@ -11,7 +14,7 @@ use protocol::state::{Limit, LimitOperation, Operation, Resources, TaskDefinitio
 pub(super) enum Workload {
     /// Two workers. Half of the tasks name one of 10 limits, each of which allows 16 concurrent attempts.
     Limits,
-    /// One worker forevery 1,000 tasks.
+    /// One worker for every 1,000 tasks.
     Fleet,
     /// The same with 50 sizes. Each size belongs to one task type and zone, as in 50 jobs.
     Sizes,
@@ -51,7 +54,8 @@ impl Workload {
     }
 
     fn task(self, number: u32) -> TaskDefinition {
-        // Consecutive tasks get unrelated properties, so a few thousand tasks already cover all combinations.
+        // A multiplicative hash gives consecutive tasks unrelated properties, so a few thousand tasks already cover all
+        // combinations.
         let mut rest = number.wrapping_mul(2_654_435_761);
         let mut pick = |choices: u32| {
             let choice = rest % choices;

@@ -67,5 +67,6 @@ pub(super) const BATCH_SIZE: usize = 10;
 
 const NOTE_EVERY: usize = 100;
 
-/// With the default length, every node exchanges its table of members within a window.
+/// The measuring window as a multiple of `--length`. With the default length, every node exchanges its table of members
+/// within one window.
 const WINDOW_LENGTHS: u32 = 4;

@@ -111,7 +111,8 @@ impl ConditionWait {
     }
 }
 
-/// Slots of a worker. The workers that survive all faults can run one task for each original worker.
+/// The slots of a worker. There are enough for the workers that survive all faults to take over the tasks of the
+/// others, which is one task for each original worker.
 pub(super) const SLOTS: u32 = 4;
 
 const TIMEOUT: Duration = Duration::from_secs(120);

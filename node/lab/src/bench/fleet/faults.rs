@@ -120,6 +120,7 @@ async fn attempts_on_healthy_nodes(fleet: &Fleet, tasks: &[TaskId]) -> Result<BT
     Ok(attempts)
 }
 
+/// Returns the figures of a phase. A *needless run* is a repeated attempt of a task whose worker was healthy.
 fn phase_figures(name: &str, time: Duration, needless_runs: u64) -> [Figure; 2] {
     [
         Figure::new(format!("{name}.time"), ms(time), "ms"),

@@ -26,7 +26,8 @@ pub(super) async fn measure(fleet: &mut Fleet, size: usize, output: &Output) -> 
     output.note(format!("fleet.join.{size}: starting {workers} workers"));
     let (begin, used, opened) = (Instant::now(), ProcessUsage::of_all(fleet.rig.own()?), opened_connections());
     fleet.grow(workers).await?;
-    // A request to every node would cost more than the joins.
+    // Only a voter, the first worker and the last worker are checked, because a request to every node would cost more
+    // than the joins.
     for index in [0, NODES, size - 1] {
         let (node, wait) = (fleet.http(index)?, ConditionWait::begin());
         while count_present(&node).await? < size {

@@ -124,10 +124,10 @@ async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> R
             continue;
         }
         let mut fleet = Fleet::start(secret).await?;
-        let harm = PhaseBaseline::watch(&fleet).await?;
+        let baseline = PhaseBaseline::watch(&fleet).await?;
         joins.push(join::measure(&mut fleet, size, output).await?);
         if has_faults {
-            of_faults = faults::measure(&mut fleet, harm, output).await?;
+            of_faults = faults::measure(&mut fleet, baseline, output).await?;
         }
     }
     let mut figures = if args.wants(FleetPart::Join) { join::figures(&joins) } else { Vec::new() };

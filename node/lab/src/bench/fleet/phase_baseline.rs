@@ -30,7 +30,8 @@ impl PhaseBaseline {
         Ok(Self { epoch, sessions, read_bytes: BTreeMap::new(), reported: BTreeSet::new() })
     }
 
-    /// Ends a phase that needed this many elections, and begins the next one.
+    /// Ends a phase, returns its figures, and begins the next one. `elections` is the number of elections that the
+    /// phase's fault makes necessary.
     pub(super) async fn count(&mut self, fleet: &Fleet, name: &str, elections: u64) -> Result<[Figure; 2], Diagnostic> {
         let (epoch, sessions) = (fleet.epoch().await?, fleet.sessions().await?);
         self.read_logs(fleet)?;

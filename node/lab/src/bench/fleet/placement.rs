@@ -50,6 +50,7 @@ async fn task_cpu_us(client: &Client, pid: u32, length: Duration) -> Result<f64,
             count += 1;
         }
         let after = ProcessUsage::of(pid);
+        // Stay idle for equally long, to measure the idle usage that is subtracted.
         tokio::time::sleep(begin.elapsed()).await;
         samples.push((after.since(before).cpu_us - ProcessUsage::of(pid).since(after).cpu_us) / f64::from(count));
     }

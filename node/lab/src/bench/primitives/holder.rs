@@ -81,8 +81,11 @@ pub(super) async fn measure(rig: &Rig, rounds: u32, output: &Output) -> Result<V
 
 #[derive(Clone, Copy)]
 enum HolderCase {
+    /// The process is killed, and the time until its session has ended is measured.
     Gone,
+    /// The process is killed, and the time until the next client has the lock is measured.
     Killed,
+    /// The same for a process that is frozen.
     Frozen,
 }
 

@@ -54,7 +54,7 @@ async fn watches(rig: &Rig, length: Duration, output: &Output) -> Result<Vec<Fig
     let watches: Vec<Watch> = begun.buffer_unordered(BATCH_SIZE).try_collect().await?;
     let waiting = tokio::spawn(stream::select_all(watches).for_each(|_| std::future::ready(())));
     output.note(format!("{MANY} watches are open"));
-    let cpu = busiest_cpu(nodes, length.max(ALL_AGAIN)).await;
+    let cpu = busiest_cpu(nodes, length.max(WATCH_CYCLE)).await;
     let grown_kib = before.growth_mib(nodes) * 1024.0;
     // This task normally never ends. If it has ended, watches have failed.
     if waiting.is_finished() {
@@ -85,4 +85,4 @@ const BATCH_SIZE: usize = 256;
 const MINUTE: Duration = Duration::from_secs(60);
 
 /// By then each watch has sent a new request, because a node responds within nine seconds even if nothing has changed.
-const ALL_AGAIN: Duration = Duration::from_secs(10);
+const WATCH_CYCLE: Duration = Duration::from_secs(10);

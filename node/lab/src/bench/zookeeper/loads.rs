@@ -88,10 +88,11 @@ pub(super) async fn expiry(roles: &Roles) -> Result<f64, Diagnostic> {
     let mut owner = ZooKeeper::open(&roles.followers[0], SHORT_SESSION).await?;
     let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION).await?;
     let path = new_path();
+    // The flag 1 makes the znode ephemeral.
     owner.require(&Request::Create(Create { flags: 1, ..create(path.clone(), None) })).await?;
     watcher.require(&Request::Sync { path: "/".into() }).await?;
     watcher.require(&Request::Exists { path: path.clone(), watch: true }).await?;
-    // The last request falls anywhere in a tick of ZooKeeper.
+    // ZooKeeper expires sessions only at its ticks. The random pause puts the last request anywhere between two ticks.
     tokio::time::sleep((SHORT_SESSION / 2).mul_f64(rand::random())).await;
     let last = Instant::now();
     owner.require(&Request::Exists { path, watch: false }).await?;

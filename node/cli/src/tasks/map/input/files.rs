@@ -20,7 +20,9 @@ use crate::tasks::sending::{CommandFiles, FileOptions, Packed, SentPath, Source,
 /// The paths of `--send` and `--return`.
 pub(super) struct LineFiles {
     shared: SharedFiles,
+    /// The paths of `--send` that contain placeholders.
     per_line: Template,
+    /// The paths of `--return`.
     returned: Template,
     /// The paths that earlier lines have sent, each with the fingerprint that its files had.
     known: RefCell<HashMap<OsString, (u64, SentPath)>>,
@@ -29,8 +31,10 @@ pub(super) struct LineFiles {
 /// The files that all lines receive.
 pub(super) struct SharedFiles {
     pub(super) paths: Vec<SentPath>,
+    /// The tar archives of these paths.
     pub(super) packed: Packed,
-    /// True if the workers know the names of uploads.
+    /// True if the workers are recent enough to accept a command that lists the name of each upload in addition to its
+    /// hash.
     pub(super) are_named: bool,
 }
 

@@ -1,7 +1,7 @@
 //! Detects the rows at which another file begins, in a table that was concatenated with `cat *.csv`.
 //!
 //! A repeated header must not run as a row. But data may equal a header such as `word` or `x,y`. So a row counts as a
-//! header only after a byte order mark, or if at least two names are words.
+//! header only after a byte order mark, or if the header has at least two *words*: names with more than one letter.
 
 use std::collections::BTreeSet;
 
@@ -24,8 +24,11 @@ pub(super) struct JoinedFileDetector {
 pub(super) enum JoinedFileSign {
     /// The row is a header, and does not run.
     Header,
+    /// The row resembles the header, but runs because it may be data.
     PossibleHeader,
+    /// The row follows a byte order mark, and has another number of cells than the previous row.
     OtherWidth,
+    /// The row contains a byte order mark, so the previous file may have lacked its final newline.
     WithinRow,
 }
 
@@ -36,7 +39,8 @@ impl JoinedFileDetector {
         Self { header, words, width: None }
     }
 
-    /// Examines the next row. A header with other columns is an error, because later cells would get the wrong names.
+    /// Examines the next row. `is_new_file` is true if it follows a byte order mark. A header with other columns is an
+    /// error, because later cells would get the wrong names.
     pub(super) fn find(&mut self, row: &InputRow, is_new_file: bool) -> Result<Option<JoinedFileSign>, Diagnostic> {
         let cells = names(row.cells.iter().map(Vec::as_slice));
         let has_other_width = self.width.replace(row.cells.len()).is_some_and(|width| width != row.cells.len());
@@ -51,14 +55,16 @@ impl JoinedFileDetector {
         }
         // Another file may have another separator, too.
         let parts = names(row.cells.iter().flat_map(|cell| cell.split(|byte| b",;\t".contains(byte))));
-        let known = self.words.iter().filter(|word| parts.contains(word) || is_in_row(word)).count();
-        if has_all_words || (is_new_file && known > 0) || (known > 1 && known == parts.len()) {
+        let header_words = self.words.iter().filter(|word| parts.contains(word) || is_in_row(word)).count();
+        // The row differs from the header, but is clearly a header too: it has all of the header's words, or it begins
+        // a file and has one of them, or it consists only of several of them.
+        if has_all_words || (is_new_file && header_words > 0) || (header_words > 1 && header_words == parts.len()) {
             return Err(invalid(row.line.number, "it is a header that differs from the first").hint(ONE_BY_ONE));
         }
         if row.line.text.windows(UTF8_MARK.len()).any(|bytes| bytes == UTF8_MARK) {
             return Ok(Some(JoinedFileSign::WithinRow));
         }
-        if known > 0 && 2 * known >= parts.len() {
+        if header_words > 0 && 2 * header_words >= parts.len() {
             return Ok(Some(JoinedFileSign::PossibleHeader));
         }
         Ok((is_new_file && has_other_width).then_some(JoinedFileSign::OtherWidth))

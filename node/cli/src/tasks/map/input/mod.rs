@@ -88,7 +88,8 @@ impl Input {
         Ok(self)
     }
 
-    /// Lets the commands keep their large outputs out of the log.
+    /// Asks the workers to keep the results of the commands short: if stdout is stored in a file, the result has only
+    /// its last lines. This saves space in the cluster's log.
     pub(crate) fn with_short_results(self) -> Self {
         Self { exec: self.exec.map(|exec| ExecPayload { short_result: true, ..exec }), ..self }
     }

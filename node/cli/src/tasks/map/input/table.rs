@@ -42,13 +42,16 @@ pub(super) struct TableDialect {
     pub(super) encoding: Option<&'static Encoding>,
 }
 
-/// The use of quotes to enclose cells. Spreadsheets write them with every separator, but `cut` and most databases do not.
+/// The use of quotes to enclose cells. Spreadsheets write them with every separator, but `cut` and most databases do
+/// not.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum Quoting {
+    /// Quotes enclose cells, as the user has said with `--csv`.
     #[default]
     Certain,
     /// Quotes enclose cells, but a cell that looks like several rows is an error.
     Assumed,
+    /// Quotes are ordinary characters.
     Off,
 }
 
@@ -120,6 +123,8 @@ impl<R: Read> InputTable<R> {
     fn without_padding(&self, text: &[u8], mut is_quoted: bool) -> Vec<u8> {
         // The bytes from `filled` on are blanks, which are removed if the cell ends after them.
         let (mut kept, mut filled) = (Vec::with_capacity(text.len()), 0);
+        // `is_at_start`: the cell has had only blanks so far. `may_open`: a quote would open quotes here, because it
+        // begins the cell or is the second half of a doubled quote.
         let (mut is_at_start, mut may_open) = (!is_quoted, !is_quoted);
         for &byte in text {
             let ends_cell = !is_quoted && (byte == self.separator || has_line_end(&[byte]));
@@ -142,6 +147,7 @@ impl<R: Read> InputTable<R> {
         kept
     }
 
+    /// Parses the row that begins with `line`. It reads further lines while a quoted cell is open.
     fn read_row(&mut self, mut line: InputLine) -> Result<InputRow, Diagnostic> {
         line.text = self.trimmed(line.text, false);
         let (mut cells, mut parsed) = (vec![Vec::new()], 0);
@@ -203,7 +209,8 @@ struct DecodedLines<R> {
     is_after_cr: bool,
     /// True if a byte order mark was skipped since the previous row.
     is_after_mark: bool,
-    /// True after a byte order mark. From there on, the encoding is only for lines that are not UTF-8.
+    /// True after a byte order mark. From there on, a line that is valid UTF-8 is taken unchanged, and `encoding`
+    /// applies only to the other lines.
     has_utf8: bool,
 }
 
@@ -236,7 +243,8 @@ impl<R: Read> DecodedLines<R> {
         Ok(declared)
     }
 
-    /// Returns the usual separator that the first row has outside quotes. Later rows may not have been written yet.
+    /// Detects the separator: the comma, semicolon or tab that the first row has outside quotes. It does not look at
+    /// later rows, because the program that writes the input may not have produced them yet.
     fn find_separator(&mut self) -> Result<u8, Diagnostic> {
         let (mut found, mut row, mut size) = (BTreeSet::new(), VecDeque::new(), 0);
         let (mut is_quoted, mut may_open) = (false, true);
@@ -265,7 +273,7 @@ impl<R: Read> DecodedLines<R> {
         }
     }
 
-    /// Returns the line in which the next row begins.
+    /// Returns the next line that is not blank, without its byte order marks. The next row begins in it.
     fn next_filled(&mut self) -> Result<Option<InputLine>, Diagnostic> {
         while let Some(mut line) = self.next_line()? {
             self.is_after_mark |= strip_marks(&mut line.text);

@@ -2,6 +2,10 @@
 //!
 //! This is `tenure job attach`. The reader only remembers the number of the next task, so it can continue at any node.
 //! One page of results is in memory.
+//!
+//! The tasks of a job are numbered from 1 without gaps. A task's number can differ from the number of its input line,
+//! because empty lines and headers have no task. To *remake* a line is to run it again because its output is missing. A
+//! line is *delivered* once `--results` has saved its output and told the cluster.
 
 use std::cell::RefCell;
 
@@ -55,7 +59,9 @@ struct NextLine {
     number: u64,
     /// The line after the last printed one.
     line: u64,
+    /// The part of its output that is already printed.
     copied: CopiedPrefix,
+    /// The number of times that it has been remade.
     remakes: u32,
 }
 
@@ -69,6 +75,7 @@ impl<'a> Attachment<'a> {
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
         let JobHandle { name, cluster, output, .. } = self.job;
         let (awaited, reported, mut waiting) = (OpenTasks::default(), RefCell::new(None), WaitGuard::begin());
+        // Receipts record which returned files were written here, so that a later `attach` does not fetch them again.
         self.printer.outputs.keep_receipts(self.job.identity());
         let acknowledgements = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
         let printed = tokio::select! {
@@ -88,6 +95,7 @@ impl<'a> Attachment<'a> {
             let flag = folder.map(|folder| format!(" --results {folder}")).unwrap_or_default();
             output.note(format!("`tenure job retry --missing {}{flag}` recreates the missing outputs", quoted(name)));
         }
+        // A job is closed when all its lines have been uploaded.
         Ok(if job.is_closed { exit } else { Exit::FAILED })
     }
 
@@ -142,6 +150,7 @@ impl<'a> Attachment<'a> {
         acknowledgements: &PendingAcknowledgements<'_>,
     ) -> Result<bool, Diagnostic> {
         let (job, printer) = (self.job, self.printer);
+        // A job has a message only if it was stopped.
         let may_remake = self.if_missing == IfMissing::Remake && page.job.message.is_none();
         // A job that was still being uploaded may have got lines before the first wanted one.
         let unwanted = page.tasks.iter().take_while(|task| numbering::line_of(task).number < self.from).count();
@@ -199,6 +208,7 @@ impl<'a> Attachment<'a> {
     }
 }
 
+/// Fetches the output of a finished task, and queues its acknowledgement if that succeeds.
 async fn fetch(
     task: &types::Task,
     printer: &LinePrinter,

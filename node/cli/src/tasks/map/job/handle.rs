@@ -80,13 +80,14 @@ impl JobHandle {
         self.with_retries(|| self.cluster.poll(jobs::TASKS.request(&self.name, &query), wait)).await
     }
 
-    /// Returns the tasks from a number on, in any state. It does not wait for the cluster.
+    /// Returns the tasks from a number on, in any state. Unlike `ended_tasks`, it does not retry during an outage.
     pub(super) async fn tasks(&self, from: u64, limit: u32) -> Result<JobTasks, Diagnostic> {
         self.cluster.call(jobs::TASKS, &self.name, &self.query(from, limit)).await
     }
 
     /// Runs the wanted tasks again. The cluster retries one portion of them per request.
     pub(super) async fn retry(&self, wanted: RetryJob) -> Result<RetriedJob, Diagnostic> {
+        // With `after`, the node retries one portion and says in `next` where to continue.
         let mut request = RetryJob { id: Some(self.id), after: Some(0), ..wanted };
         let (mut retried, mut progress) = (0_u64, ProgressLine::default());
         loop {

@@ -2,8 +2,8 @@
 //! interruption, and sends the lines that the cluster lacks.
 //!
 //! The signature of the job has four hashes: of the command, of the options of the tasks, of all payloads, and of the
-//! numbers of their lines. So the cluster refuses a change even in a line that it has not got yet, and the lines that it
-//! has are not sent again.
+//! numbers of their lines. So the cluster refuses a changed input even if it has not received the changed line yet, and
+//! the lines that it has are not sent again.
 
 use std::ops::RangeInclusive;
 
@@ -36,6 +36,7 @@ pub(super) struct JobInput<'a> {
     task: NewTask,
     spool: LineSpool,
     sends_files: bool,
+    /// The archives of the files that all lines receive.
     packed: Packed,
     frame: &'a Frame,
 }
@@ -102,8 +103,9 @@ impl<'a> JobInput<'a> {
         Ok((handle, job))
     }
 
-    /// Sends the lines with these numbers, in batches, and their files if there is an uploader. The cluster only
-    /// compares the lines that it has.
+    /// Sends the lines with these numbers, in batches, and their files if there is an uploader. If the cluster already
+    /// has a line, it does not add it again, but refuses it if it differs. `difference` uses this to find the changed
+    /// line.
     async fn add(
         self,
         job: &JobHandle,
@@ -148,7 +150,7 @@ impl<'a> JobInput<'a> {
         let (name, lines, sends_files) = (self.name, self.spool.lines, self.sends_files);
         let job = self.frame.cluster()?.fetch(jobs::GET.at(name)).await?;
         // The first hash that differs shows what has changed: command (0), options (1), payloads (2) or line numbers
-        // (3).
+        // (3). If all four are equal, the conflict comes from the job's dependencies.
         let equal_hashes =
             self.job.signature.split(':').zip(job.signature.split(':')).take_while(|(a, b)| a == b).count();
         let expected = job.expected_tasks.unwrap_or(job.total);

@@ -4,7 +4,7 @@
 //! # Invariants
 //!
 //! * A task is delivered only when all its files are complete and durable in the results directory.
-//! * A refused delivery is not an error: an observer's token does not permit it, and an old cluster does not support
+//! * A refused delivery is not an error: a read-only token does not permit it, and an old cluster does not support
 //!   it. The files then stay.
 
 use std::cell::RefCell;

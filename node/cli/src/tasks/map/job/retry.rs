@@ -102,7 +102,8 @@ async fn sends_files(job: &JobHandle) -> bool {
     sent_files::first_command(&job.name, &job.cluster).await.is_some_and(|command| !command.send.is_empty())
 }
 
-/// Returns the numbers of tasks. Refuses a lost one unless `lost` is set: the cluster would not name its line.
+/// Returns the numbers that the tasks have in their job. Refuses a lost task unless `lost` is set. The cluster would
+/// refuse it too, but its error would not name the line.
 fn numbers_to_retry(tasks: &[Task], lost: bool) -> Result<Vec<u64>, Diagnostic> {
     if let Some(task) = tasks.iter().find(|task| task.state == TaskState::Lost && !lost) {
         let line = numbering::line_of(task).number;

@@ -41,6 +41,7 @@ impl Saver {
         F: Future<Output = Result<(), Diagnostic>>,
     {
         self.unseen = self.unseen.split_off(&from);
+        // The unseen tasks that are neither waiting nor running have finished, and are the ones to find.
         let mut wanted = self.count_unseen(from, job.total).saturating_sub(job.waiting + job.running);
         while wanted > 0
             && let Some((first, _)) = self.range_from(from)

@@ -1,4 +1,7 @@
 //! The files that the commands of a stored job receive and return, and their replacement by a retry.
+//!
+//! A command that sends or returns files runs in a *workspace*, a temporary directory on its worker. `job retry --send`
+//! replaces the upload that has the same name in that directory.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -54,6 +57,7 @@ pub(super) async fn upload_replacements(
     let names = commands.iter().flat_map(|command| &command.send_names);
     let names = BTreeSet::from_iter(names.filter_map(|sent| tarball::inner_name(Path::new(&sent.name.0))));
     let sources = files.send.iter().map(|path| source_of(path, &names)).collect::<Result<Vec<_>, _>>()?;
+    // A path is known to replace nothing only if the commands have recorded the names of all their uploads.
     if have_workspaces && commands.iter().all(|command| command.send.len() == command.send_names.len()) {
         for source in sources.iter().filter(|source| source.path().exists() && !overlaps(&source.name(), &names)) {
             job.output.warning(&replaces_nothing(source, &commands[0]));

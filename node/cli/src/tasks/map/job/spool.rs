@@ -32,6 +32,7 @@ impl LineSpool {
     }
 
     pub(super) fn push(&mut self, line: &SourceLine, payload: &[u8], sent: &[SentPath]) -> Result<(), Diagnostic> {
+        // The hash leaves out the modification times of sent files, so that touching a file does not make another job.
         let timeless = (!sent.is_empty()).then(|| without_times(payload, sent));
         let signed = timeless.as_deref().unwrap_or(payload);
         let sent = serde_json::to_vec(sent).expect("paths have a JSON form");

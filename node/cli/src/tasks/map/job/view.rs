@@ -54,7 +54,7 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
         Err(error) if is_unknown_path(&error) => None,
         outputs => Some(outputs?),
     };
-    let waiter = if job.waiting > 0 { waiting_task(&job, &cluster).await } else { None };
+    let explained_task = if job.waiting > 0 { waiting_task(&job, &cluster).await } else { None };
     let command = sent_files::first_command(name, &cluster).await.unwrap_or_default();
     match output.format() {
         Format::Json | Format::Jsonl => {
@@ -62,7 +62,7 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
                 fields.insert("failures".into(), json!(failures.groups));
                 fields.insert("usage".into(), json!(usage));
                 fields.insert("outputs".into(), json!(outputs));
-                fields.insert("waiting_task".into(), json!(waiter));
+                fields.insert("waiting_task".into(), json!(explained_task));
                 fields.insert("send".into(), json!(command.shown_sent()));
                 fields.insert("return".into(), json!(command.shown_returned()));
             }
@@ -70,7 +70,7 @@ pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
         }
         Format::Name => output.line(name),
         Format::Table | Format::Wide => {
-            describe(&job, &command, waiter.as_ref(), outputs.as_ref(), &usage, &failures, output)
+            describe(&job, &command, explained_task.as_ref(), outputs.as_ref(), &usage, &failures, output)
         }
     }
     Ok(())
@@ -117,7 +117,7 @@ pub(super) async fn note_retry(job: &Job, handle: &JobHandle) {
     if let Some(why) = job.message.as_ref().filter(|_| job.state != JobState::Done) {
         output.note(format!("the job has stopped: {why}"));
     }
-    // The children of a step cannot be retried.
+    // A job with an owner holds the child tasks of a workflow's step, and these cannot be retried.
     if job.owner.is_some() {
         return;
     }
@@ -139,8 +139,8 @@ async fn usage_if_out_of_memory(job: &Job, handle: &JobHandle) -> Option<JobUsag
     handle.cluster.fetch(jobs::USAGE.at(&job.name)).await.ok()
 }
 
-/// Returns the memory for a retry, if a command has exceeded its limit. The retry gives it to all its tasks, so it is
-/// no less than any task asks for.
+/// Returns the memory to suggest for a retry, if a command has exceeded its limit: twice that limit. A retry gives the
+/// same amount to all its tasks, so the suggestion is at least the largest amount that any of them requests.
 fn more_memory(usage: &JobUsage) -> Option<u64> {
     let asked = usage.largest_asked.get("memory").copied().unwrap_or(0);
     Some(usage.exceeded_limit?.saturating_mul(2).max(asked).min(Resources::MAX_AMOUNT))
@@ -201,7 +201,7 @@ pub(super) fn settings(job: &Job) -> String {
 fn describe(
     job: &Job,
     first: &ExecPayload,
-    waiter: Option<&ExplainedTask>,
+    explained_task: Option<&ExplainedTask>,
     outputs: Option<&JobOutputs>,
     usage: &JobUsage,
     failures: &JobFailures,
@@ -227,7 +227,7 @@ fn describe(
     for (name, value) in facts.into_iter().filter_map(|(name, value)| Some((name, value?))) {
         output.line(format!("  {name:<11}{value}"));
     }
-    if let Some(ExplainedTask { explanation, .. }) = waiter {
+    if let Some(ExplainedTask { explanation, .. }) = explained_task {
         for reason in explanation.reasons.iter().chain(explanation.repeats.last()) {
             output.line(format!("  waiting    {}: {}", explanation.id, reason.text));
         }

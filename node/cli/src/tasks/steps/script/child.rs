@@ -136,8 +136,8 @@ fn exit_of(status: ExitStatus) -> Exit {
     code.and_then(|code| u8::try_from(code).ok()).map_or(Exit::FAILED, Exit)
 }
 
-/// Prints and keeps the bytes of a source. If they cannot be printed, it continues for as long as a step could keep
-/// them.
+/// Prints the command's stdout, and keeps its beginning as the step's value. If printing fails, it keeps reading until
+/// the output ends or is too long for a step, so that a closed pipe does not lose the value.
 fn relay(mut source: impl Read, mut print: impl FnMut(&[u8]) -> io::Result<()>) -> io::Result<CapturedStdout> {
     let (mut printed, mut buffer) = (CapturedStdout::default(), vec![0; PART_MAX]);
     while printed.write_error.is_none() || printed.whole().is_some() {

@@ -9,9 +9,9 @@
 //! * A command that was told to stop stores nothing. Neither does one that fails, except with `--keep-failure`.
 //! * After a failure that `--keep-failure` has stored, the cluster is told of each step before its command runs. So a
 //!   replay takes the same branch.
-//! * A command that has succeeded is stored, also if its reader has gone. If the cluster cannot keep its stdout or its
-//!   effects, the step is stored as failed. So it does not run again, and no attempt continues with a part of its
-//!   value.
+//! * A command that has succeeded is stored, even if the reader of stdout has closed it. If the cluster cannot keep its
+//!   stdout or its effects, the step is stored as failed. So it does not run again, and no attempt continues with a
+//!   part of its value.
 
 mod child;
 mod failure;
@@ -72,6 +72,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     // cause.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     let (scope, output) = (AttemptScope::read(|name| std::env::var(name).ok())?, &frame.output);
+    // The claim returns `None` if this attempt has already used the name.
     let claimed = StepFiles::claim(&args.name)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot create the files of the step: {error}")))?;
     let files = claimed.ok_or_else(|| script_step::used_twice(&args.name))?;
@@ -83,6 +84,8 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
         return args.exit_of(&stored, write_error, &record, output).await;
     }
     let key = scope.key(&args.name);
+    // After a stored failure, the script may be in a branch that it takes only because of that failure. So the cluster
+    // must learn that this step was reached: from its undo command, or else from `blame`.
     if let Some(undo) = args.undo_task(&key, &record).await? {
         record.add_undo(undo).await?;
     } else if record.follows_failure().await? {
@@ -160,7 +163,9 @@ impl Args {
     }
 }
 
-/// Waits until a step is stored. After a signal, it waits at most for [`GRACE`], and returns the signal's exit code.
+/// Waits until a step is stored. After a signal, it waits at most for [`GRACE`], and returns the signal's exit code. If
+/// the signal arrives within [`SIGNAL_LAG`], it does not wait, because the signal may have cut the command's output
+/// short.
 async fn with_grace<T>(store: impl Future<Output = T>, interrupt: impl Future<Output = Exit>) -> Result<T, Exit> {
     let (mut store, begin) = (Box::pin(store), Instant::now());
     let exit = tokio::select! {

@@ -50,7 +50,8 @@ impl SignalProbes {
 /// An idle `cat`. It ends by a signal, or with its input.
 struct SignalProbe {
     child: Child,
-    /// A socket, because a node would mistake the reader of a pipe for a filter, and wait for it.
+    /// The probe's stdin. It is a socket and not a pipe: a node that stops a task would take a process that reads a
+    /// pipe for a filter of the task's output, and wait for it.
     input: UnixStream,
 }
 

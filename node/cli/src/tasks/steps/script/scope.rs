@@ -13,7 +13,7 @@ pub(super) struct AttemptScope {
     pub(super) fence: u64,
     /// The number of the attempt.
     pub(super) number: Option<u32>,
-    /// The nodes of its external worker.
+    /// The addresses of the nodes, if an external worker runs the attempt.
     pub(super) nodes: Vec<String>,
     /// The prefix of the keys of its steps.
     prefix: String,
@@ -23,7 +23,8 @@ impl AttemptScope {
     /// Reads the variables of the attempt. Fails outside of a task, and inside another step.
     pub(super) fn read(variable: impl Fn(&str) -> Option<String>) -> Result<Self, Diagnostic> {
         let refusal = |why: &str, hint: &str| Diagnostic::new(Code::Usage, why).hint(hint);
-        // `TENURE_FENCE` cannot be used, because `tenure lock` replaces it.
+        // `TENURE_PARENT` has the task and the attempt's fencing token. `TENURE_FENCE` cannot be used, because `tenure
+        // lock` replaces it.
         let Some((task, fence)) = variable("TENURE_PARENT").as_deref().and_then(task_and_fence) else {
             let hint = "run the script with `tenure submit exec`, `tenure map` or `tenure worker exec`";
             return Err(refusal("a step must be part of a task, and this command does not run in one", hint));
@@ -32,7 +33,8 @@ impl AttemptScope {
             let hint = "upgrade the nodes and the worker, and do not change this environment variable";
             return Err(refusal(&format!("this attempt cannot have steps: it lacks {STEP_PREFIX}"), hint));
         };
-        // An undo command has the key of a step of another task.
+        // A step key with this task's prefix shows that the process runs inside another step. An undo command has a
+        // step key too, but with another task's prefix, so it may have steps.
         if let Some(outer) =
             variable(STEP_KEY).as_deref().and_then(|key| key.strip_prefix(prefix.as_str())?.strip_prefix('/'))
         {

@@ -84,7 +84,8 @@ impl<'a> ScriptStep<'a> {
         Ok(false)
     }
 
-    /// Names this step as one that a replay runs again if the attempt fails now (W9 in `docs/internals/rules.md`).
+    /// *Blames* this step: tells the cluster that if the attempt fails at this point, a replay must run this step again
+    /// (W9 in `docs/internals/rules.md`).
     pub(super) async fn blame(&self) -> Result<(), Diagnostic> {
         let mut blame = BlameStep::default();
         (blame.fence, blame.name) = (self.scope.fence, self.name.to_owned());
@@ -166,8 +167,9 @@ impl<'a> ScriptStep<'a> {
         store
     }
 
-    /// Repeats a request while the cluster does not respond, is full or is too old. The worker stops this process when
-    /// the attempt may run no longer, so a request needs no limit of its own. `--timeout` sets one.
+    /// Repeats a request while the cluster does not respond, is full or is too old. `limit` bounds the time without a
+    /// response, and `--timeout` replaces it. No limit is needed for safety, because the worker stops this process when
+    /// the attempt must end.
     async fn request_with_retries<A: Clone + DeserializeOwned>(
         &self,
         limit: Option<Duration>,

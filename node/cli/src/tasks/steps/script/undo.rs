@@ -14,7 +14,7 @@ use crate::tasks::options::command_task;
 
 /// The settings with which the task of a step was submitted.
 pub(super) struct Declared {
-    /// Empty unless it is an `exec` task.
+    /// The task's command, with its variables and its directory. Empty unless it is an `exec` task.
     pub(super) order: ExecPayload,
     pub(super) needs: BTreeMap<String, String>,
 }
