@@ -40,7 +40,11 @@ impl Files {
         let ends = join_limited(CONCURRENT_NODES, rounds).await;
         let reasons =
             ends.into_iter().map(|end| end.map_or_else(|_| Some("it has not finished yet".into()), Result::err));
-        nodes.into_iter().zip(reasons).filter_map(|(node, reason)| Some((self.peers.name_of(node), reason?))).collect()
+        nodes
+            .into_iter()
+            .zip(reasons)
+            .filter_map(|(node, reason)| Some((self.peers.distinct_name_of(node), reason?)))
+            .collect()
     }
 
     /// Returns the result of a round on this node, or its progress after [`POLL_WAIT`].

@@ -134,6 +134,14 @@ impl Peers {
         self.directory.peer(node).map_or_else(|| short(node), |peer| peer.name)
     }
 
+    /// Returns the name of a node, or `former NAME (ID)` if the node is down and a running node has taken its name.
+    pub(super) fn distinct_name_of(&self, node: NodeId) -> String {
+        let Some(peer) = self.directory.peer(node) else { return short(node) };
+        let mut all = self.directory.others().into_iter().chain(self.directory.peer(self.me));
+        let is_replaced = !peer.is_up && all.any(|other| other.is_up && other.name == peer.name);
+        if is_replaced { format!("former {} ({})", peer.name, short(node)) } else { peer.name }
+    }
+
     pub(super) fn note_failure(&self, node: NodeId) {
         let mut failures = self.failures.lock();
         failures.retain(|_, time| time.elapsed() < FAILURE_MEMORY);

@@ -30,6 +30,19 @@ impl Directory for Alone {
     }
 }
 
+/// The nodes of a cluster, beginning with this one.
+struct Listed(Vec<Peer>);
+
+impl Directory for Listed {
+    fn peer(&self, node: NodeId) -> Option<Peer> {
+        self.0.iter().find(|peer| peer.node == node).cloned()
+    }
+
+    fn others(&self) -> Vec<Peer> {
+        self.0[1..].to_vec()
+    }
+}
+
 /// Starts the files of a voter with this data directory.
 fn voter(data: &TempDir) -> Arc<Files> {
     let outputs = Arc::new(OutputStore::new(Some(data.path().to_owned())));
@@ -131,4 +144,20 @@ async fn only_a_damaged_copy_is_replaced_and_until_then_it_counts_as_absent() {
     assert_eq!(files.have(NodeId(1), vec![file], Intent::Look).await, Ok(vec![FileLocation::No]));
     files.answer(MEMBER, put(file, Intent::Pair)).await;
     assert_eq!(files.read_here(file.id, 0).await, Ok(Some(TEXT.into())));
+}
+
+#[tokio::test]
+async fn a_replaced_node_is_not_confused_with_its_successor() {
+    let link = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
+    let nodes = [(1, "n1", true), (2, "n1", false), (3, "n3", false)].map(|(id, name, is_up)| Peer {
+        node: NodeId(id),
+        incarnation: Incarnation(1),
+        name: name.into(),
+        link,
+        is_up,
+        has_left: false,
+    });
+    let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Listed(nodes.to_vec())), None);
+    let former = format!("former n1 ({})", api::types::short(NodeId(2)));
+    assert_eq!([1, 2, 3].map(|id| peers.distinct_name_of(NodeId(id))), ["n1", former.as_str(), "n3"]);
 }
