@@ -2,9 +2,13 @@
 
 use std::fs;
 use std::path::Path;
+use std::time::Duration;
 
-use api::types::ProblemCode;
+use api::client::Request;
+use api::diagnostic::Code;
+use api::types::{ProblemCode, TaskEventKind, TaskState};
 
+use super::sending::Laptop;
 use crate::command_line::{ask, err, out};
 use crate::support::TestCluster;
 
@@ -58,4 +62,77 @@ fn a_missing_store_is_a_problem_that_loses_no_output() {
     cluster.processes.restart(holder).expect("it starts again");
     cluster.until("the store has the output", || is_stored(&store, &task));
     cluster.until("the problem has ended", || cluster.problems(&ProblemCode::Store).is_empty());
+}
+
+#[test]
+fn an_output_is_missing_only_after_the_store_has_answered() {
+    let (mount, laptop) = (tempfile::tempdir().unwrap(), Laptop::with(&[("lines", &format!("{LARGE}\n"))]));
+    let [store, away] = ["tenure", "away"].map(|name| mount.path().join(name));
+    fs::create_dir(&store).unwrap();
+    let mut cluster = with_store(&store);
+    laptop.ok(&cluster, "map --job j --detach --needs name=n3 --input lines -- sh -c", &["head -c $0 /dev/zero"]);
+    let task = laptop.ok(&cluster, "job tasks j -o name", &[]);
+    assert_eq!(cluster.ended(&task).state, TaskState::Done);
+    cluster.until("the store has the output", || is_stored(&store, &task));
+    cluster.processes.kill(2);
+    fs::rename(&store, &away).unwrap();
+
+    let client = cluster.client.clone().timeout(Duration::from_secs(1));
+    let read = || cluster.wait(client.send(Request::get(format!("/v1/tasks/{task}/stdout?limit=1")))).map(|_| ());
+    let is_counted_as = |words: &str| out(&ask(&cluster, &["job", "get", "j"])).contains(words);
+    // Clients wait after a retryable error, and run the line again after `NotFound`.
+    let names_store = || read().is_err_and(|why| why.is_retryable() && why.message.contains("store cannot be read"));
+    cluster.until("a read names the store", names_store);
+    cluster.until("the output is unavailable", || is_counted_as("1 unavailable"));
+
+    fs::rename(&away, &store).unwrap();
+    cluster.until("the output is back", || read().is_ok());
+
+    // An empty store responds, and the only node with the file stays away.
+    fs::rename(&store, &away).unwrap();
+    fs::create_dir(&store).unwrap();
+    cluster.until("a read finds nothing", || read().is_err_and(|why| why.code == Code::NotFound));
+    cluster.until("the output is missing", || is_counted_as("1 missing"));
+}
+
+#[test]
+fn a_command_waits_for_sent_files_in_the_store_and_fails_only_if_they_are_lost() {
+    let (mount, laptop) = (tempfile::tempdir().unwrap(), Laptop::with(&[("kept", "one"), ("lost", "two")]));
+    let [store, away] = ["tenure", "away"].map(|name| mount.path().join(name));
+    fs::create_dir(&store).unwrap();
+    let mut cluster = TestCluster::with(|settings| {
+        settings.nodes = 1;
+        settings.flags.push(format!("--store={}", store.display()));
+    });
+    let uploads = || {
+        let objects = fs::read_dir(&store).unwrap().flat_map(|folder| fs::read_dir(folder.unwrap().path()).unwrap());
+        let paths = objects.map(|object| object.unwrap().path());
+        Vec::from_iter(paths.filter(|path| path.to_string_lossy().contains(".upload.")))
+    };
+    laptop.ok(&cluster, "kind pause exec", &[]);
+    let lost = laptop.ok(&cluster, "submit exec -o name --retries 0 --send lost -- cat lost", &[]);
+    cluster.until("the store has the first upload", || uploads().len() == 1);
+    let lost_object = uploads().remove(0);
+    let kept = laptop.ok(&cluster, "submit exec -o name --retries 0 --send kept -- cat kept", &[]);
+    cluster.until("the store has both uploads", || uploads().len() == 2);
+
+    cluster.processes.kill(0);
+    for name in ["copies", "spare-outputs"] {
+        let entries = fs::read_dir(cluster.processes.data_directory(0).join(name)).into_iter().flatten();
+        let paths = entries.map(|entry| entry.unwrap().path());
+        paths.filter(|path| path.is_file()).for_each(|path| fs::remove_file(path).unwrap());
+    }
+    fs::remove_file(lost_object).unwrap();
+    fs::rename(&store, &away).unwrap();
+    cluster.processes.restart(0).expect("it starts again");
+    cluster.ready();
+    laptop.ok(&cluster, "kind resume exec", &[]);
+    // A node hands an attempt back once after any failure to prepare it, so only the second time proves something.
+    cluster.until("the task is handed back twice", || cluster.count(&kept, TaskEventKind::Released) >= 2);
+
+    fs::rename(&away, &store).unwrap();
+    assert_eq!(laptop.ok(&cluster, "task wait", &[&kept]), "one");
+    assert_eq!(cluster.ended(&lost).state, TaskState::Failed);
+    let told = out(&ask(&cluster, &["task", "get", &lost, "-o", "json"]));
+    assert!(told.contains("all their copies are lost"), "{told}");
 }

@@ -17,6 +17,7 @@ use protocol::{Fence, NodeId, Revision, SessionId, TaskId};
 
 use crate::compat::remedies::has_remedy;
 use crate::compat::wording::reworded;
+use crate::handler::outputs::StoredAnswer;
 use crate::job_refusal::JobRefusal;
 use crate::refusal::{hint_for_full_task_share, in_words};
 use crate::step_refusal::StepRefusal;
@@ -150,7 +151,8 @@ pub enum Error {
     /// The actor has handled the message, but this code cannot decode the reply.
     #[error("the actor has handled the message, but its reply cannot be read: {}", abridged(.0, MAX_REFUSAL))]
     UnreadableReply(String),
-    /// The node that stores the output of a command does not respond. The output can be read again if the node returns.
+    /// The node or the store that has the output of a command does not respond. The output can be read again if that
+    /// node or the store returns.
     #[error("{}", abridged(.0, MAX_REFUSAL))]
     OutputUnavailable(String),
     /// The complete output of a command is not available: its file was removed or damaged, or the worker truncated it.
@@ -377,6 +379,8 @@ impl From<Error> for Diagnostic {
             Error::NoReply { .. } => Code::Deadline,
             Error::Partly { why, .. } | Error::PartlyRetried { why, .. } => Self::from((**why).clone()).code,
             Error::Denied(_) => Code::Forbidden,
+            // The command line of every release takes `NotFound` for a loss, and runs the command again.
+            Error::OutputUnavailable(why) if StoredAnswer::is_store_outage(why) => Code::Busy,
             Error::OutputUnavailable(_) => Code::NotFound,
             Error::OutputLost(_) | Error::ResultLost(_) => Code::Compacted,
         };
@@ -408,6 +412,9 @@ impl From<Error> for Diagnostic {
                 diagnostic.hint("wait longer, or try again later; `tenure right ls` shows the holders")
             }
             Error::Compacted { .. } => diagnostic.hint("list the keys again, and watch from the revision of that list"),
+            Error::OutputUnavailable(_) if code == Code::Busy => {
+                diagnostic.hint("try again when the store is back; `tenure status` shows its fault")
+            }
             Error::OutputUnavailable(_) => diagnostic.hint("try again when the node is back, or run the task again"),
             Error::OutputLost(_) => diagnostic.hint("run the task again"),
             Error::ResultLost(_) => diagnostic.hint(

@@ -206,7 +206,7 @@ impl Files {
         let is_intact = match self.on_disk(move |disk| disk.hash(file.id)).await {
             Ok(actual) => actual == file,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(false),
-            Err(error) if error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error()) => false,
+            Err(error) if is_media_error(&error) => false,
             Err(error) => return Err(error),
         };
         self.step(Input::Verified { file: file.id, is_intact });
@@ -269,6 +269,11 @@ async fn join_limited<F: Future>(limit: usize, work: Vec<F>) -> Vec<F::Output> {
         });
     }
     join_all(limited).await
+}
+
+/// Returns true if the disk cannot deliver the content of a file, which then counts as damaged.
+fn is_media_error(error: &io::Error) -> bool {
+    error.raw_os_error() == Some(rustix::io::Errno::IO.raw_os_error())
 }
 
 const STOPPED: &str = "the asked node has stopped";

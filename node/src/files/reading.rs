@@ -9,6 +9,8 @@
 //! # Invariants
 //!
 //! * A file is reported as lost only if all of these locations have responded.
+//! * If the store could not be asked, the error of a read says so, whatever else has failed. Clients give up on a node
+//!   that stays away, but they wait for the store.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
@@ -21,10 +23,10 @@ use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 use protocol::files::{BATCH, COPY_MAX, FileId, FileKind, FileLocation, FileRef, Input, Intent};
 use protocol::{Attempt, NodeId};
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::peers::Peer;
-use super::{CONCURRENT_NODES, Files, join_limited, records};
+use super::{CONCURRENT_NODES, Files, is_media_error, join_limited, records};
 
 /// The number of locations that have a file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,7 +61,7 @@ impl Files {
                     stored_answer(own)
                 } else if self.peers.exchanges_files().await {
                     let found = self.read_elsewhere(Some(named), id, offset, own).await;
-                    if !is_part(&found) {
+                    if !is_part(&found) && !is_store_outage(&found) {
                         // Tells the machine that no location has supplied the output.
                         self.step(Input::Missed(attempt.task));
                     }
@@ -108,7 +110,16 @@ impl Files {
     /// Reads a part for another node, from this node's disk or from its output store.
     pub(super) async fn read_here(&self, id: FileId, offset: u64) -> ReadResult {
         let own = self.read_disk(id, offset).await;
-        if is_part(&own) { own } else { best_of(own, self.read_store(id, offset).await) }
+        if is_part(&own) {
+            return own;
+        }
+        let stored = timeout(RELAYED_STORE_TIMEOUT, self.read_store(id, offset)).await;
+        best_of(own, stored.unwrap_or_else(|_| Err(self.no_response_message(Source::Store))))
+    }
+
+    /// Returns true if a file cannot be read, and the store could not be asked for it.
+    pub(crate) async fn is_hidden_by_store_outage(&self, id: FileId) -> bool {
+        is_store_outage(&Box::pin(self.read_elsewhere(None, id, 0, Ok(None))).await)
     }
 
     /// Tries the other locations in turn, until one returns the part. If a location is slow, the next one is tried
@@ -160,7 +171,7 @@ impl Files {
     fn no_response_message(&self, source: Source) -> String {
         match source {
             Source::Named(node) => format!("its node {} does not answer", self.peers.name_of(node)),
-            Source::Store => "the store does not answer".into(),
+            Source::Store => StoredAnswer::store_outage("it does not answer"),
             Source::Voter(node) => {
                 format!("the voter {}, which may have it, does not answer", self.peers.name_of(node))
             }
@@ -187,6 +198,7 @@ impl Files {
         let part = match self.on_disk(move |disk| disk.read(id, offset, PART_MAX)).await {
             Ok(part) => part,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
+            Err(error) if is_media_error(&error) => return Ok(Some(Bytes::new())),
             Err(error) => return Err(format!("its node cannot read the file: {error}")),
         };
         if offset == 0
@@ -200,9 +212,10 @@ impl Files {
 
     async fn read_store(&self, id: FileId, offset: u64) -> ReadResult {
         let Some(store) = self.store.as_ref().filter(|_| id.kind != FileKind::Log) else { return Ok(None) };
-        let Some(file) = self.expected(id).await? else { return Ok(None) };
+        let expected = self.expected(id).await.map_err(|why| StoredAnswer::store_outage(&why))?;
+        let Some(file) = expected else { return Ok(None) };
         let part = Box::pin(store.read(self.cluster(), file, offset)).await;
-        part.map_err(|fault| format!("the store cannot be read ({})", fault.as_str()))
+        part.map_err(|fault| StoredAnswer::store_outage(fault.as_str()))
     }
 
     /// Returns the length and the hash that a file should have.
@@ -252,10 +265,15 @@ fn is_part(found: &ReadResult) -> bool {
     matches!(found, Ok(Some(part)) if !part.is_empty())
 }
 
-/// Returns the more useful of two results, or the first if they rank equally. A part ranks above an error (the file may
-/// still exist), an error above a damaged file, and a damaged file above a missing one.
+fn is_store_outage(found: &ReadResult) -> bool {
+    found.as_ref().is_err_and(|why| StoredAnswer::is_store_outage(why))
+}
+
+/// Returns the more useful of two results, or the first if they rank equally. From best to worst, the results are
+/// a part, an outage of the store, another error (the file may still exist), a damaged file, and a missing one.
 fn best_of(first: ReadResult, second: ReadResult) -> ReadResult {
-    let rank = |found: &ReadResult| (is_part(found), found.is_err(), matches!(found, Ok(Some(_))));
+    let rank =
+        |found: &ReadResult| (is_part(found), is_store_outage(found), found.is_err(), matches!(found, Ok(Some(_))));
     if rank(&second) > rank(&first) { second } else { first }
 }
 
@@ -272,13 +290,20 @@ const SLOW_AFTER: Duration = Duration::from_secs(1);
 /// Timeout for all locations together. The caller waits for five seconds.
 const READ_TIMEOUT: Duration = Duration::from_millis(4_500);
 
+/// Timeout for a read of the store for another node. It is shorter than [`READ_TIMEOUT`], so that the other node learns
+/// that the store does not respond, and does not blame this node.
+const RELAYED_STORE_TIMEOUT: Duration = Duration::from_secs(4);
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn a_file_is_lost_or_damaged_only_if_all_places_have_answered() {
-        let rising: [ReadResult; 4] = [Ok(None), Ok(Some(Bytes::new())), Err("down".into()), Ok(Some("text".into()))];
+        // The words of released nodes.
+        let outage = Err("the store cannot be read (away)".into());
+        let rising: [ReadResult; 5] =
+            [Ok(None), Ok(Some(Bytes::new())), Err("down".into()), outage, Ok(Some("text".into()))];
         for pair in rising.windows(2) {
             assert_eq!(best_of(pair[0].clone(), pair[1].clone()), pair[1]);
             assert_eq!(best_of(pair[1].clone(), pair[0].clone()), pair[1]);

@@ -8,6 +8,7 @@
 //!
 //! * A client is told that an upload is complete only when it is durable on this node.
 //! * A node fetches an upload once, however many attempts wait for it. They get it only after its hash was checked.
+//! * An attempt is declined, and so uses no retry, if a location that may have its upload cannot be asked.
 
 use std::collections::HashMap;
 use std::fs::File;
@@ -15,6 +16,8 @@ use std::io::{self, ErrorKind};
 use std::sync::Weak;
 use std::time::{Duration, Instant};
 
+use actors::links::cluster::StoredAnswer;
+use api::diagnostic::Diagnostic;
 use api::types::UploadProgress;
 use bytes::Bytes;
 use parking_lot::Mutex;
@@ -99,13 +102,14 @@ impl Files {
         }
         let file = self.find_upload(hash).await?;
         // Waits until no other attempt is fetching this upload. That attempt may have succeeded, so check again.
+        let began = Instant::now();
         let _claim = self.fetches.claim(file.id).await;
         if let Some(opened) = self.open_checked(hash).await {
             return Ok(opened);
         }
         let unreadable = |error| TaskError::retry(format!("cannot read the files of the command: {error}"));
         if !self.verify(file).await.map_err(unreadable)? {
-            self.fetch(file).await?;
+            self.fetch(file, began).await?;
         }
         self.checked_uploads.insert(hash, file.id);
         self.open_checked(hash).await.ok_or_else(|| write_error(ErrorKind::StorageFull.into()))
@@ -125,18 +129,21 @@ impl Files {
     /// Looks up the upload with this hash in the cluster.
     async fn find_upload(&self, hash: UploadHash) -> Result<FileRef, TaskError> {
         let found = records::uploads(&self.peers.client, &[UploadKey::Hash(hash)]).await;
-        let found =
-            found.map_err(|error| TaskError::retry(format!("cannot find the files of the command: {error}")))?;
+        let found = found.map_err(|error| {
+            let why = format!("cannot find the files of the command: {error}");
+            if Diagnostic::from(error).is_retryable() { TaskError::postponed(why) } else { TaskError::retry(why) }
+        })?;
         found.into_iter().flatten().next().ok_or_else(|| TaskError::fatal(EXPIRED))
     }
 
-    /// Copies an upload into the cache, from the store or from the voters.
-    async fn fetch(&self, file: FileRef) -> Result<(), TaskError> {
-        let unavailable = |why: &str| TaskError::retry(format!("cannot fetch the files of the command: {why}"));
+    /// Copies an upload into the cache, from the store or from the voters. The attempt has been waiting for the upload
+    /// since `began`, so attempts that queue for one upload wait for an outage together, and not one after the other.
+    async fn fetch(&self, file: FileRef, began: Instant) -> Result<(), TaskError> {
+        let message = |why: &str| format!("cannot fetch the files of the command: {why}");
         self.delete_if_damaged(file.id).await.map_err(write_error)?;
-        let (me, mut offset, mut last_progress) = (self.peers.me, 0, Instant::now());
+        let (me, mut offset, mut last_progress) = (self.peers.me, 0, began);
         loop {
-            let obstacle = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
+            let (obstacle, stall_max) = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
                 Ok(Some(part)) if !part.is_empty() => {
                     let end = offset + part.len() as u64;
                     match self.on_disk(move |disk| disk.cache(me, file, offset, &part)).await {
@@ -145,14 +152,18 @@ impl Files {
                             (offset, last_progress) = (end, Instant::now());
                             continue;
                         }
-                        Err(error) if error.kind() == ErrorKind::WouldBlock => write_error(error),
+                        Err(error) if error.kind() == ErrorKind::WouldBlock => (write_error(error), STALL_MAX),
                         Err(error) => return Err(write_error(error)),
                     }
                 }
-                Ok(_) => return Err(unavailable(LOST)),
-                Err(why) => unavailable(&why),
+                Ok(_) => return Err(TaskError::retry(message(LOST))),
+                Err(why) => {
+                    // A new attempt would start from the first byte, so a fetch that has advanced waits longer.
+                    let is_brief = offset == 0 && StoredAnswer::is_store_outage(&why);
+                    (TaskError::postponed(message(&why)), if is_brief { STORE_STALL_MAX } else { STALL_MAX })
+                }
             };
-            if last_progress.elapsed() >= STALL_MAX {
+            if last_progress.elapsed() >= stall_max {
                 return Err(obstacle);
             }
             sleep(PAUSE).await;
@@ -185,8 +196,12 @@ const COPY_WAIT: Duration = Duration::from_secs(2);
 /// Time for which a client's part waits for the disk.
 const DISK_WAIT: Duration = Duration::from_secs(3);
 
-/// Time without progress after which a fetch fails. A node that restarts returns within it.
+/// Time without progress after which a fetch ends. A node that restarts returns within it.
 const STALL_MAX: Duration = Duration::from_secs(45);
+
+/// Time for which an attempt holds its slot while the store cannot be read. It also limits how often a task is handed
+/// back during an outage.
+const STORE_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Pause before a part is tried again.
 const PAUSE: Duration = Duration::from_millis(200);

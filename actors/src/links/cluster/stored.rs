@@ -55,6 +55,27 @@ pub enum StoredAnswer {
     Unavailable(String),
 }
 
+impl StoredAnswer {
+    /// Returns the reason for a read that has failed because the output store could not be asked.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn store_outage(cause: &str) -> String {
+        format!("{STORE_OUTAGE} ({cause})")
+    }
+
+    /// Returns true if a message contains a reason from [`Self::store_outage`]. The file may then be intact, even if
+    /// its node never returns.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_store_outage(message: &str) -> bool {
+        message.contains(STORE_OUTAGE)
+    }
+}
+
+/// The words that mark an outage of the output store. The messages between nodes have no field for that, and released
+/// nodes send these words, so they must not change.
+const STORE_OUTAGE: &str = "the store cannot be read";
+
 impl Output {
     /// Serves requests for the stored outputs of any node with this function. Only the first call has an effect.
     pub fn serve_stored<F>(&self, source: impl Fn(NodeId, StoredQuestion) -> F + Send + Sync + 'static)

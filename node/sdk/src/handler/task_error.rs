@@ -186,6 +186,14 @@ impl TaskError {
         }
     }
 
+    /// Creates the error of a node that cannot reach the files of a command at the moment. The node declines the
+    /// attempt, and tries again if it gets the task again, so the command waits for its files without using a retry.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn postponed(why: impl Into<String>) -> Self {
+        Self::retry(why).because(FailureCause::NotStarted).declining(true)
+    }
+
     /// Returns `could_run` if the attempt was declined; see `declining`.
     #[doc(hidden)]
     #[must_use]

@@ -144,9 +144,9 @@ impl OutputReader {
     ///
     /// # Errors
     ///
-    /// [`Error::OutputUnavailable`] if the node that stores the output does not respond, and [`Error::OutputLost`] if
-    /// the file has been removed or is damaged. If the hash does not match, the error is returned instead of the last
-    /// chunk.
+    /// [`Error::OutputUnavailable`] if the node or the store that has the output does not respond, and
+    /// [`Error::OutputLost`] if the file has been removed or is damaged. If the hash does not match, the error is
+    /// returned instead of the last chunk.
     pub async fn next(&mut self) -> Result<Option<Bytes>, Error> {
         if self.offset >= self.size() {
             return Ok(None);
@@ -179,7 +179,8 @@ impl OutputReader {
             StoredAnswer::Part(part) => Ok(part),
             StoredAnswer::NoFile => Err(lost(task, stream, "its node does not have the file any more")),
             StoredAnswer::Unavailable(why) => {
-                Err(Error::OutputUnavailable(format!("the {stream} of {task} is missing: {why}")))
+                let state = if StoredAnswer::is_store_outage(&why) { "unavailable" } else { "missing" };
+                Err(Error::OutputUnavailable(format!("the {stream} of {task} is {state}: {why}")))
             }
             StoredAnswer::Count(_) => Err(Error::Codec("the node's response contains no output".into())),
         }

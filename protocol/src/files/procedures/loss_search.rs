@@ -11,11 +11,12 @@
 //!
 //! * A suspect is reported only after a check of its own, and only until its output is found or is not needed any more.
 //! * A node that is cut off confirms no suspect, because the check begins with a linearizable read (O9).
+//! * A node whose store is failing confirms no suspect, because the store may have the output (O9).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Next, Procedure, StepContext, take_front};
-use crate::files::{BATCH, FileLocation, FileRef, Intent, PeerProcess, Request, Response};
+use crate::files::{BATCH, FileLocation, FileRef, Intent, PeerProcess, Request, Response, StoreStatus};
 use crate::mutants::{self, Bug};
 use crate::{Nanos, NodeId, TaskId};
 
@@ -178,11 +179,13 @@ impl LossSearch {
 
     fn end_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
         let lost = BTreeSet::from_iter(self.missing.iter().map(|(_, file)| file.id.task()));
+        // A lookup does not find the files in a store that cannot be read.
+        let is_certain = cx.environment.store() != StoreStatus::Failing;
         for &task in &self.batch {
             match (&self.scope, lost.contains(&task)) {
                 (Scope::Audit(..), true) => cx.suspects.add(task),
                 (Scope::Audit(..), false) => {}
-                (Scope::Suspects(_), true) => _ = cx.suspects.tasks.insert(task, true),
+                (Scope::Suspects(_), true) => _ = cx.suspects.tasks.insert(task, is_certain),
                 (Scope::Suspects(_), false) => _ = cx.suspects.tasks.remove(&task),
             }
         }

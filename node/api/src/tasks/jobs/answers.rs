@@ -235,6 +235,8 @@ pub struct JobOutputs {
     pub one_copy: u64,
     /// The number of files that are neither in the store nor on a reachable node.
     pub missing: u64,
+    /// The number of files that no reachable node has, but that may be in the store, which cannot be read.
+    pub unknown: u64,
     /// The number of tasks that were examined, starting with the first task of the job.
     pub examined: u64,
     /// True if not all finished tasks could be examined within two seconds.

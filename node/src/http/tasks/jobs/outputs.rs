@@ -59,10 +59,16 @@ async fn count_pages(job: &NamedJob, mut ended: u64, sum: &mut JobOutputs) -> An
             ended = ended.saturating_sub(u64::from(member.task.state.is_final()));
         }
         if let Some(files) = job.state.node.files() {
-            for copies in files.copies(&needed).await {
-                sum.one_copy += u64::from(copies == Copies::One);
-                sum.missing += u64::from(copies == Copies::Missing);
-            }
+            let copies = files.copies(&needed).await;
+            let count = |wanted: Copies| copies.iter().filter(|found| **found == wanted).count() as u64;
+            // An outage of the store affects all files, so one read decides for the whole page.
+            let is_unknown = match copies.iter().position(|found| *found == Copies::Missing) {
+                Some(index) => files.is_hidden_by_store_outage(needed[index].1.id).await,
+                None => false,
+            };
+            let not_found = if is_unknown { &mut sum.unknown } else { &mut sum.missing };
+            *not_found += count(Copies::Missing);
+            sum.one_copy += count(Copies::One);
         }
         sum.files += (delivered.len() + needed.len()) as u64;
         sum.delivered += delivered.len() as u64;

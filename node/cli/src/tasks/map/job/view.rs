@@ -250,9 +250,13 @@ fn asked(job: &Job, usage: &JobUsage) -> Option<String> {
     (!amounts.is_empty()).then(|| format!("up to {amounts} per task{}", sample.unwrap_or_default()))
 }
 
-/// Returns the numbers of outputs with one copy or none, if there are any.
+/// Returns the numbers of outputs that are missing, are unavailable or have one copy, if there are any.
 fn outputs_at_risk(outputs: &JobOutputs) -> Option<String> {
-    let counts = [(outputs.missing, "missing"), (outputs.one_copy, "with one copy")];
+    let counts = [
+        (outputs.missing, "missing"),
+        (outputs.unknown, "unavailable while the store cannot be read"),
+        (outputs.one_copy, "with one copy"),
+    ];
     let parts = Vec::from_iter(
         counts.into_iter().filter(|(count, _)| *count > 0).map(|(count, what)| format!("{count} {what}")),
     );

@@ -8,7 +8,8 @@ import { counted, number } from "./words.js";
 
 /**
  * @typedef {import("./jobs.js").Job} Job
- * @typedef {{files: number, missing: number, one_copy: number, examined: number, is_sample: boolean}} Outputs
+ * @typedef {{files: number, missing: number, unknown?: number, one_copy: number, examined: number,
+ *   is_sample: boolean}} Outputs
  * @typedef {{job: Job, cache: Cached<Outputs | Error | null>, found?: Outputs | Error | null}} Count
  */
 
@@ -51,6 +52,7 @@ export function filesRemark({ id, state }) {
   if (found instanceof Error) return { text: "files not checked", look: "odd" };
   if (!found) return state === "done" ? { text: "checking its files", look: "dim" } : null;
   if (found.missing) return { text: `${counted(found.missing, "file")} missing`, look: "bad" };
+  if (found.unknown) return { text: `${counted(found.unknown, "file")} unavailable`, look: "odd" };
   return found.is_sample && state === "done" ? { text: "files partly checked", look: "dim" } : null;
 }
 
@@ -60,13 +62,15 @@ export function filesSection({ id }) {
   const box = (/** @type {string} */ look, /** @type {import("./dom.js").Parts[]} */ ...parts) =>
     h("section", { id: "files", class: look }, h("h2", {}, "Output files"), ...parts);
   if (found instanceof Error) return box("caution", remark(`The files could not be counted: ${found.message}`));
-  if (!found || !(found.missing || found.one_copy || found.is_sample)) return null;
+  if (!found || !(found.missing || found.unknown || found.one_copy || found.is_sample)) return null;
   const share = (/** @type {number} */ count) => `${number(count)} of ${counted(found.files, "file")}`;
   return box(found.missing ? "alarm" : "caution",
     found.missing > 0 && [
       h("p", { class: "bad" }, `✕ Missing: ${share(found.missing)}. No reachable node or store has them.`),
       remark("Start the nodes that are down, or run these tasks again with `tenure job retry NAME --missing`."),
     ],
+    !!found.unknown &&
+      h("p", { class: "odd" }, `⚠ Unavailable while the store cannot be read: ${share(found.unknown)}.`),
     found.one_copy > 0 && h("p", { class: "odd" }, `⚠ On only one node: ${share(found.one_copy)}.`),
     found.is_sample && remark(`Only the first ${counted(found.examined, "task")} were checked.`));
 }
