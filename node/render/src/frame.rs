@@ -149,7 +149,7 @@ mod tests {
         }
     }
 
-    /// Prints the list to ship: `cargo test -p tenure --lib print_the_golden_sums -- --ignored --nocapture`.
+    /// Prints the list to ship: `cargo test -p tenure-render print_the_golden_sums -- --ignored --nocapture`.
     #[test]
     #[ignore = "writes nothing, takes as long as the demo"]
     fn print_the_golden_sums() {

@@ -214,7 +214,7 @@ def _environment(values: Mapping[str, str]) -> Iterator[None]:
         yield
 
 
-#: The cluster version that this package is made for.
+#: The oldest cluster version that a test cluster may have. A new cluster rises to its newest version in one step.
 VERSION = 9
 
 __all__ = [
