@@ -305,6 +305,9 @@ class Settling:
             ending = error
         if isinstance(cause := error if ending is None else ending, Exception):
             ending = state.ending.error = pause_for(self._attempt, cause) or ending
+        if workflow and ending is None and isinstance(error, Exception):
+            workflow.accept_failure(error)
+            ending = state.ending.error
         if workflow:
             workflow.operations.hold_if_cut_off(ending)
         if ending is None or isinstance(ending, self._absorbs):

@@ -172,6 +172,9 @@ class Task(Generic[R_co]):
         task's arguments: pass the single argument, or ``function.with_args(…)``. ``result`` finishes the task with that
         result, and undoes nothing. ``restart`` is for a task that has reached the maximum number of steps: every step
         runs again with a new idempotency key, and nothing is undone.
+
+        ``rerun`` repeats all children of a step with new keys, and the step keeps its first undo task. It is refused
+        for a wait that has taken a queued signal if finished steps follow that wait.
         """
         body = {name: it for name, it in (("step", step), ("rerun", rerun), ("restart", restart)) if it}
         if value is not _ABSENT:

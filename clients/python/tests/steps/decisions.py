@@ -56,6 +56,52 @@ def account(case: str) -> Any:
 
 
 @tenure.task(retries=0)
+def inbox(case: str) -> None:
+    """Rename its waits at a deployment. A step follows the first one."""
+    run, prefix = tenure.current(), "event" if SEEN[case] else "next"
+    run.step("handle", str, run.signal(f"{prefix}-0", of="item"))
+    for number in (1, 2):
+        run.signal(f"{prefix}-{number}", of="item")
+
+
+@tenure.task(retries=0)
+def basket(case: str, ending: str) -> Any:
+    """Take fewer items after a deployment, and then end in the given way."""
+    run = tenure.current()
+    items = [run.signal(f"next-{number}", of="item") for number in range(1 if SEEN[case] else 3)]
+    if SEEN[case] and ending == "restart":
+        run.restart(case, "return")
+    if SEEN[case] and ending in ("fatal", "error"):
+        raise (tenure.Fatal if ending == "fatal" else ValueError)("too few items")
+    if SEEN[case] and ending == "step":
+        run.step("deny", str, "denied")
+    return items
+
+
+@tenure.task(retries=0)
+def review(case: str, change: str) -> None:
+    """Lose a wait and its step at a deployment, or gain a step that fails in front of them."""
+    run = tenure.current()
+    if SEEN[case] and change == "add":
+        run.step("screen", refuse)
+    if not SEEN[case]:
+        run.step("file", str, run.signal("approval"))
+    run.signal("shipped")
+
+
+def refuse() -> None:
+    raise tenure.Fatal("refused")
+
+
+@tenure.task(retries=0)
+def accounts(case: str) -> None:
+    """Add an input to a map at a deployment."""
+    run = tenure.current()
+    run.map("accounts", pack, [1, 2] if SEEN[case] else [1])
+    run.signal("go")
+
+
+@tenure.task(retries=0)
 def shipment(case: str) -> None:
     """Rename a wait and its signal at a deployment."""
     run = tenure.current()

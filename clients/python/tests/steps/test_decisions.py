@@ -98,9 +98,58 @@ class Decisions(cases.Base):
         SEEN["account"].append("deployed")
         for amount in (3, 4, 5):
             task.send("deposit", amount)
-        assert "`event-0` takes the place of `next-1`" in self.settled(task)["pause"]["why"]
-        self.client._http.send("POST", f"/v1/tasks/{task.id}/resume", {"step": "next-1", "rerun": True})
+        for wait in ("next-1", "next-0"):
+            assert f"`event-0` takes the place of `{wait}`" in self.settled(task)["pause"]["why"]
+            task.resume(step=wait, rerun=True)
         assert task.result(60) == [3, 4, 5]
+
+    def test_a_discarded_signal_does_not_let_a_stored_step_answer_for_the_next_one(self) -> None:
+        task = self.client.submit(decisions.inbox, "inbox")
+        for item in "ab":
+            task.send("item", item)
+        self.await_wait(task, "next-2")
+        SEEN["inbox"].append("deployed")
+        task.send("item", "c")
+        assert "--rerun" not in self.settled(task)["pause"]["why"]
+        task.resume(step="next-1", rerun=True)
+        assert "`event-0` takes the place of `next-0`" in self.settled(task)["pause"]["why"]
+        SEEN["inbox"].clear()
+        task.send("item", "d")
+        task.resume()
+        task.result(60)
+
+    def test_a_shortened_loop_pauses_instead_of_dropping_signals_and_resumes_after_a_rollback(self) -> None:
+        for ending in ("return", "restart", "fatal", "error", "step"):
+            task = self.client.submit(decisions.basket, case := f"basket-{ending}", ending)
+            for item in range(2):
+                task.send("item", item)
+            self.await_wait(task, "next-2")
+            SEEN[case].append("deployed")
+            task.send("item", 2)
+            assert "without reaching the wait `next-1`" in self.settled(task)["pause"]["why"], ending
+            task.resume()
+            assert "without reaching the wait `next-1`" in self.settled(task)["pause"]["why"], ending
+            SEEN[case].clear()
+            task.resume()
+            assert task.result(60) == [0, 1, 2], ending
+
+    def test_a_removed_wait_and_the_failure_of_an_added_step_cause_no_pause(self) -> None:
+        for change, state in (("remove", "done"), ("add", "failed")):
+            task = self.client.submit(decisions.review, case := f"review-{change}", change)
+            task.signal("approval", "yes")
+            self.await_wait(task, "shipped")
+            SEEN[case].append("deployed")
+            task.signal("shipped", None)
+            assert self.settled(task)["state"] == state, change
+
+    def test_the_pause_for_a_changed_map_does_not_advise_to_repeat_its_children(self) -> None:
+        task = self.client.submit(decisions.accounts, "accounts")
+        self.await_wait(task, "go")
+        SEEN["accounts"].append("deployed")
+        task.signal("go", None)
+        why = self.settled(task)["pause"]["why"]
+        assert "a step with another name" in why and "--rerun" not in why, why
+        task.cancel()
 
     def test_a_renamed_signal_wakes_a_task_at_its_wait_and_pauses_one_that_has_passed_it(self) -> None:
         waiting, passed = (self.client.submit(decisions.shipment, "shipment") for _ in range(2))

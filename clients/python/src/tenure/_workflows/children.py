@@ -18,7 +18,7 @@ from ..errors import TaskFailed
 from ..steps.errors import ChildFailed, Suspended
 from ..tasks import Call
 from .inputs import in_fixed_order, places_of
-from .records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading, rerun
+from .records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading
 
 #: The status of a child, as a node describes it.
 Child = Mapping[str, Any]
@@ -85,7 +85,7 @@ class Children:
         return places
 
     def _other_children(self, difference: str) -> Suspended:
-        remedy = f"give it the same inputs in each attempt, or {rerun(self._name)}"
+        remedy = "give it the same inputs in each attempt, and submit any further children in a step with another name"
         return Suspended(self._name, f"the step `{self._name}` has begun with {difference}; {remedy}")
 
 

@@ -25,7 +25,8 @@ def error_fields(error: Exception) -> dict[str, str]:
 
 def failure_of(record: Record, raised: BaseException | None = None) -> StepFailed:
     """Return the error of a failed step. ``raised`` is the original error, whose tracebacks are copied."""
-    with reading(record["name"], f"the error of the step `{record['name']}`"):
+    remedy = f"run the step again with `tenure task resume TASK --step {record['name']} --rerun`"
+    with reading(record["name"], f"the error of the step `{record['name']}`", remedy):
         cause = load_error(record.get("error_detail"))
     failure = StepFailed(record["error"], step=record["name"])
     if cause is not None:

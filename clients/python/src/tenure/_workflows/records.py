@@ -74,7 +74,7 @@ class Records:
         self._by_name: dict[str, Record] = {}
         self._reading, self._changing = threading.Lock(), threading.Lock()
         #: The steps that earlier attempts have reached, including the waits that they have withdrawn.
-        self._earlier: list[Record] = []
+        self.earlier: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
         #: The values of ``orders``.
@@ -90,8 +90,8 @@ class Records:
         self.unreceived: frozenset[str] = frozenset()
         #: The steps that a remedy, a replay or a withdrawal has opened again.
         self.reopened: Collection[str] = ()
-        #: The positions of the waits for signals that a remedy has opened again.
-        self.discarded_waits: Mapping[str, int] = {}
+        #: The waits for signals that a remedy has opened again.
+        self.discarded_waits: Collection[str] = ()
         #: The steps that mark deployments.
         self.markers: tuple[Record, ...] = ()
         self.is_read = not state_of(attempt).steps.are_stored
@@ -114,15 +114,15 @@ class Records:
                 for record in listed:
                     if record["is_reached"]:
                         self._keep(record)
-                self._earlier = [it for it in listed if _was_reached(it) and not _is_marker(it)]
-                self._earlier.sort(key=lambda it: it.get("number", 0))
-                ended = (it["name"] for it in self._earlier if it["name"] in self.orders)
+                self.earlier = [it for it in listed if _was_reached(it) and not _is_marker(it)]
+                self.earlier.sort(key=lambda it: it.get("number", 0))
+                ended = (it["name"] for it in self.earlier if it["name"] in self.orders)
                 self._expected = deque(sorted((self.orders[name], name) for name in ended))
                 self.unreceived = frozenset(it["name"] for it in listed if it.get("is_unreceived"))
                 self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
                 # A withdrawn wait still has its timeout.
                 waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
-                self.discarded_waits = {it["name"]: it["number"] for it in waits if not it.get("until")}
+                self.discarded_waits = {it["name"] for it in waits if not it.get("until")}
                 self.is_read = True
 
     def refresh(self, names: Container[str]) -> None:
@@ -165,24 +165,24 @@ class Records:
 
     def has_unreached(self, reached: Collection[str]) -> bool:
         """Return true if earlier attempts have reached other steps than these."""
-        return any(record["name"] not in reached for record in self._earlier)
+        return any(record["name"] not in reached for record in self.earlier)
 
     def left_out(self, reached: Container[str]) -> list[Record]:
         """Return the earlier steps that are not ``reached``, unless a replay or a checkpoint explains that."""
         if self.has_checkpoint:
             return []
         # `attempt` is the last attempt that changed the step. A replay resets it to 0.
-        return [it for it in self._earlier if it["name"] not in reached and it.get("attempt")]
+        return [it for it in self.earlier if it["name"] not in reached and it.get("attempt")]
 
     def ended_but_unreached(self, reached: Container[str]) -> list[Record]:
         """Return the earlier steps that have end numbers and are not ``reached``, except withdrawn waits."""
         with self._changing:
-            names = (it["name"] for it in self._earlier if it["name"] not in reached)
+            names = (it["name"] for it in self.earlier if it["name"] not in reached)
             return [self._by_name[name] for name in names if self.orders.get(name)]
 
-    def has_all_ends_through(self, order: int) -> bool:
-        """Return true if the task has a step for each number up to this one."""
-        return self._numbers.issuperset(range(1, order + 1))
+    def may_be_skipped_by_replay(self, record: Record) -> bool:
+        """Return true if a replay has kept this finished step, and repeats a step that ended before it."""
+        return not record.get("attempt") and not self._numbers.issuperset(range(1, record["end_order"] + 1))
 
     @property
     def has_end_numbers(self) -> bool:
@@ -191,7 +191,7 @@ class Records:
 
     def last_before(self, marker: Record | None) -> Record | None:
         """Return the step that earlier attempts have begun last, before a marker or at all."""
-        return next((it for it in reversed(self._earlier) if marker is None or it["number"] < marker["number"]), None)
+        return next((it for it in reversed(self.earlier) if marker is None or it["number"] < marker["number"]), None)
 
     def unreached(self, reached: Container[str], *, before: float) -> list[Record]:
         """Return the expected steps that are not ``reached`` and have an end number below ``before``, in that order."""
@@ -277,8 +277,9 @@ def key_hash(key: str) -> str:
 
 
 def rerun(name: str) -> str:
-    """Return the remedy for a pause that applies to every step."""
-    return f"run the step again with `tenure task resume TASK --step {name} --rerun`"
+    """Return the remedy for the result of a child that the code cannot use."""
+    command = f"`tenure task resume TASK --step {name} --rerun`"
+    return f"run all its children again with {command}, which gives them new keys and does not undo their first run"
 
 
 def checked(call: object, role: str) -> Call[Any]:

@@ -6,8 +6,6 @@ therefore pauses before a new wait if the attempt has skipped such a wait, and o
 
 * The new wait accepts the same signal, and the function has not passed a later wait for signals.
 * The skipped wait is the next step in the order in which the steps of earlier attempts ended.
-
-An operator who discards a wait accepts the loss of its signal, and of the signals of all earlier waits.
 """
 
 from __future__ import annotations
@@ -44,10 +42,6 @@ def check_new_wait(
         return bool(wait.get("can_withdraw")) and (is_same_signal or wait["end_order"] == next_end)
 
     old = max(filter(is_replaced, unreached), key=lambda it: it["number"], default=None)
-    if old is None or any(it not in reached and at > old["number"] for it, at in records.discarded_waits.items()):
-        return
-    # A replay may keep a wait, and repeat the steps before it.
-    if old.get("attempt") or records.has_all_ends_through(old["end_order"]):
+    if old and not records.may_be_skipped_by_replay(old):
         why = f"the new wait `{name}` takes the place of `{old['name']}`, whose signal the task has received"
-        discard = f"discard that signal with `tenure task resume TASK --step {old['name']} --rerun`"
-        raise Suspended("", f"{why}; deploy code that keeps the old wait for this task with `patched`, or {discard}")
+        raise Suspended("", f"{why}; deploy the earlier code again, or keep the old wait for this task with `patched`")

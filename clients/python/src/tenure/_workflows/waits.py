@@ -49,7 +49,8 @@ def winner_of(record: Record, sources: Collection[str]) -> str | None:
     name = record["name"]
     winner: str = record.get("winner") or name
     if winner not in sources:
-        remedy = f"name it again, or repeat the wait with `tenure task resume TASK --step {name} --rerun`"
+        command = f"`tenure task resume TASK --step {name} --rerun`"
+        remedy = f"name it again, or, if no finished step follows the wait, repeat the wait with {command}"
         raise Suspended("", f"`{winner}` has ended the wait `{name}`, and the code does not name it; {remedy}")
     return winner
 

@@ -44,6 +44,7 @@ from ..tasks import Call
 from .abandoned import AbandonedWaits
 from .children import Children
 from .code import CodeRun, check_code, is_wrong_call
+from .dropped_signals import check_end, dropped_wait
 from .failures import failure_of
 from .operations import Operation, Operations
 from .records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
@@ -341,8 +342,19 @@ class Workflow:
         else:
             self._warn_of_unawaited_children()
 
+    def accept_failure(self, error: Exception) -> None:
+        """Note a pause in place of an error with which the function itself fails the task. This may block."""
+        if _failed_steps(error) or self._attempt.stopped.is_set():
+            return
+        if dropped_wait(self._records, self.operations.names) and self._attempt.is_final(error):
+            try:
+                self._abandoned.withdraw()
+                check_end(self._records, self.operations.names)
+            except (Exception, Suspended) as ending:
+                self.operations.abort(ending)
+
     def _leave_round(self) -> None:
-        """Before a result or a restart, check for a forgotten ``await``, and withdraw the abandoned waits."""
+        """Before a result or a restart, withdraw the abandoned waits, and check that no step or signal is lost."""
         # A branch that was cut short may have been given a coroutine that it had no chance to await.
         if not self.operations.has_cut_short:
             self._state.steps.coroutines.refuse_unawaited()
@@ -350,6 +362,7 @@ class Workflow:
             self._records.read()
         if self._abandoned:
             self._abandoned.withdraw()
+        check_end(self._records, self.operations.names)
 
     def _warn_of_unawaited_children(self) -> None:
         """Warn of the children that the result of the function cancels, although it has never looked at them."""
@@ -388,9 +401,7 @@ class Workflow:
                 await in_thread(self.blame_for, error)
 
     def _steps_to_blame(self, error: BaseException) -> list[str]:
-        causes = (it if isinstance(it, StepFailed) else it.__cause__ or it for it in members_of(error))
-        names = {it.step for cause in causes for it in members_of(cause) if isinstance(it, StepFailed)}
-        return sorted(self._setbacks.to_blame(names) & self.operations.names)
+        return sorted(self._setbacks.to_blame(_failed_steps(error)) & self.operations.names)
 
     def _end(self, error: BaseException) -> None:
         """Note the ending of the attempt. Raises an exception in place of an error that the function might catch."""
@@ -430,6 +441,12 @@ class Workflow:
                 self._abandoned.withdraw()
             await operation.park(name)
         return self._records[name]
+
+
+def _failed_steps(error: BaseException) -> set[str]:
+    """Return the steps whose stored failures have caused an error."""
+    causes = (it if isinstance(it, StepFailed) else it.__cause__ or it for it in members_of(error))
+    return {it.step for cause in causes for it in members_of(cause) if isinstance(it, StepFailed)}
 
 
 def _shortened_key(key: str) -> str:
