@@ -14,11 +14,17 @@ fn a_deployment_changes_no_decision_and_loses_no_signal() {
                 .task::<tally>()
                 .task::<browse>()
                 .task::<account>()
+                .task::<basket>()
+                .task::<review>()
+                .task::<accounts>()
                 .task::<three>()
         },
         async |client| {
             a_renamed_wait_gets_the_signal_of_the_old_one(client).await;
             a_renamed_wait_that_the_task_has_passed_pauses_it(client).await;
+            a_shortened_loop_pauses_instead_of_dropping_signals(client).await;
+            a_removed_wait_causes_no_pause(client).await;
+            the_pause_for_a_changed_map_does_not_advise_a_rerun(client).await;
             concurrent_waits_take_signals_in_their_order(client).await;
             the_loser_of_a_select_leaves_its_signal(client).await;
             a_signal_in_a_checkpoint_is_not_received_again(client).await;
@@ -73,6 +79,73 @@ async fn a_renamed_wait_that_the_task_has_passed_pauses_it(client: &Client) {
     client.send_signal(task.id(), "deposit", "two").await.unwrap();
     let why = until_paused(client, task.id()).await.why;
     assert!(why.contains("the new wait `event 1` takes the place of `next 1`"), "{why}");
+    assert!(!why.contains("--rerun"), "{why}");
+}
+
+/// Takes fewer items after a deployment, and then ends in the way that its case names.
+#[task]
+async fn basket(cx: &TaskCx, case: String) -> Result<Vec<u32>, TaskError> {
+    let is_new = is_deployed(&case) && !notes(&case).iter().any(|text| text == "rolled back");
+    let (count, mut items) = (if is_new { 1 } else { 3 }, Vec::new());
+    for number in 0..count {
+        items.push(cx.signal::<u32>(format!("next {number}")).of("item").await?);
+    }
+    match case.as_str() {
+        "basket restarts" if is_new => cx.restart("basket has restarted").await,
+        "basket fails" if is_new => Err(TaskError::fatal("too few items")),
+        _ => Ok(items),
+    }
+}
+
+async fn a_shortened_loop_pauses_instead_of_dropping_signals(client: &Client) {
+    for case in ["basket returns", "basket restarts", "basket fails"] {
+        let task = client.submit::<basket>(case.into()).await.unwrap();
+        for item in 0..2_u32 {
+            client.send_signal(task.id(), "item", &item).await.unwrap();
+        }
+        until_awaiting(client, task.id(), "next 2").await;
+        note(case, "deployed");
+        client.send_signal(task.id(), "item", &2_u32).await.unwrap();
+        let why = until_paused(client, task.id()).await.why;
+        assert!(why.contains("without reaching the wait `next 1`"), "{case}: {why}");
+        note(case, "rolled back");
+        client.resume_task(task.id(), tenure::Remedy::Retry).await.unwrap();
+        assert_eq!(task.result().await.unwrap(), [0, 1, 2], "{case}");
+    }
+}
+
+#[task]
+async fn review(cx: &TaskCx) -> Result<String, TaskError> {
+    if !is_deployed("removed wait") {
+        cx.signal::<String>("approval").of("verdict").await?;
+    }
+    cx.signal("shipment").of("parcel").await
+}
+
+async fn a_removed_wait_causes_no_pause(client: &Client) {
+    let task = client.submit::<review>(()).await.unwrap();
+    client.send_signal(task.id(), "verdict", "yes").await.unwrap();
+    until_awaiting(client, task.id(), "shipment").await;
+    note("removed wait", "deployed");
+    client.send_signal(task.id(), "parcel", "sent").await.unwrap();
+    assert_eq!(task.result().await.unwrap(), "sent");
+}
+
+/// Gives an input to an empty map after a deployment.
+#[task]
+async fn accounts(cx: &TaskCx) -> Result<(), TaskError> {
+    let inputs = if is_deployed("changed map") { vec!["mail"] } else { Vec::new() };
+    cx.map_raw("accounts", "create account", inputs).await?;
+    cx.sleep("rest", DAY).await
+}
+
+async fn the_pause_for_a_changed_map_does_not_advise_a_rerun(client: &Client) {
+    let task = client.submit::<accounts>(()).await.unwrap().id();
+    until_awaiting(client, task, "rest").await;
+    note("changed map", "deployed");
+    client.skip_wait(task, "rest").await.unwrap();
+    let why = until_paused(client, task).await.why;
+    assert!(why.contains("a step with another name") && !why.contains("--rerun"), "{why}");
 }
 
 #[task]

@@ -283,6 +283,17 @@ impl StepJournal {
         look(&self.facts.lock().stored)
     }
 
+    /// Calls a function with the steps at the last read, if there was one, and with those that the attempt has not
+    /// reached.
+    pub(crate) fn with_steps<T>(
+        &self,
+        look: impl FnOnce(&KnownSteps, &BTreeMap<String, StepRecord>) -> T,
+    ) -> Option<T> {
+        let known = self.known.lock();
+        let facts = self.facts.lock();
+        known.as_ref().map(|known| look(known, &facts.stored))
+    }
+
     /// Keeps the children of an ended step for later attempts on this worker.
     pub(crate) fn keep_children(&self, ended: &StepRecord, children: &[MemberView]) {
         self.known.lock().iter_mut().for_each(|known| known.keep_children(ended, children));

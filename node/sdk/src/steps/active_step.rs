@@ -177,8 +177,8 @@ impl<'a> ActiveStep<'a> {
         match stored.filter(|record| record.began.is_some()) {
             Some(known) if known.kind == self.kind => Some(known),
             Some(known) => {
-                let (name, other, rerun) = (quoted(&self.name), StepRefusal::OtherKind, self.rerun_command());
-                let why = format!("{name}: {other}; deploy code that gives this step another name, or use {rerun}");
+                let (name, other) = (quoted(&self.name), StepRefusal::OtherKind);
+                let why = format!("{name}: {other}; deploy code that gives this step another name");
                 self.halt(self.pause_as(known.kind, &why)).await
             }
             None => self.value_or_halt(self.check_new().map(|()| None)).await,
@@ -282,7 +282,7 @@ impl<'a> ActiveStep<'a> {
         let remedy = match self.kind {
             StepKind::Run => replace,
             StepKind::Signal => format!("`tenure task signal {task} NAME VALUE` or {replace}"),
-            _ => self.rerun_command(),
+            _ => self.rerun_advice(),
         };
         self.halt(unreadable(&self.name, what, error, &remedy))
     }
@@ -292,9 +292,14 @@ impl<'a> ActiveStep<'a> {
         self.halt(self.pause_as(self.kind, why))
     }
 
-    /// Returns the command that discards the stored step.
-    pub(super) fn rerun_command(&self) -> String {
-        format!("`tenure task resume {} --step NAME --rerun`", self.cx.task())
+    /// Returns the command that discards the stored step, with its condition or its consequences.
+    pub(super) fn rerun_advice(&self) -> String {
+        let caveat = match self.kind {
+            StepKind::Signal => " if no finished step follows the wait",
+            StepKind::Children => ", which runs all children again with new keys and does not undo their first run",
+            _ => "",
+        };
+        format!("`tenure task resume {} --step NAME --rerun`{caveat}", self.cx.task())
     }
 
     /// Ends the attempt with this error. The driver drops the handler, and with it the returned future.
@@ -329,10 +334,9 @@ impl<'a> ActiveStep<'a> {
         let pause = |why: String| self.pause_as(self.kind, &why);
         match error {
             Error::NotHeld { .. } | Error::NotFound => revoked(),
-            Error::Job(JobRefusal::OtherTotal(_) | JobRefusal::OtherTask(_)) => pause(format!(
-                "an earlier attempt has submitted other children; deploy its code again, or use {}",
-                self.rerun_command()
-            )),
+            Error::Job(JobRefusal::OtherTotal(_) | JobRefusal::OtherTask(_)) => {
+                pause("an earlier attempt has submitted other children; deploy its code again".to_owned())
+            }
             Error::Quota(_) => pause(format!("{error}; free some space, or raise the limit with `tenure quota SIZE`")),
             Error::Step(_) | Error::Job(_) | Error::Invalid(_) | Error::TooLarge { .. } | Error::Codec(_) => {
                 let why = format!("the step {} cannot be stored: {error}", quoted(&self.name));

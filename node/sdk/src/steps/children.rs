@@ -337,7 +337,7 @@ async fn places(active: &ActiveStep<'_>, inputs: &ChildInputs, stored: &StoredCh
 
 /// Pauses the task, because this attempt gives the step other children than an earlier one did.
 fn other_children<T>(active: &ActiveStep<'_>, difference: &str) -> Pending<T> {
-    let remedy = format!("give it the same inputs in each attempt, or use {}", active.rerun_command());
+    let remedy = "give it the same inputs in each attempt, and submit any further children in a step with another name";
     active.pause(&format!("the step has begun with {difference}; {remedy}"))
 }
 

@@ -128,7 +128,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
         let Some(StepOutcome::Value(value)) = record.outcome else { return None };
         let winner = record.winner.unwrap_or(name);
         let Some(place) = sources.iter().position(|source| *source == winner) else {
-            let (wait, winner, rerun) = (quoted(&active.name), quoted(&winner), active.rerun_command());
+            let (wait, winner, rerun) = (quoted(&active.name), quoted(&winner), active.rerun_advice());
             let why = format!("the wait {wait} was won by {winner}; deploy code that waits for it, or use {rerun}");
             return active.pause(&why).await;
         };

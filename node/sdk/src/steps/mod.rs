@@ -16,6 +16,7 @@ mod blame;
 mod children;
 mod code;
 mod driver;
+mod dropped_signals;
 mod endings;
 mod first;
 mod hashed;

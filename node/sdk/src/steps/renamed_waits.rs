@@ -6,8 +6,6 @@
 //!
 //! * The new wait accepts the same signal, and the handler has not passed a later wait for signals.
 //! * The skipped wait is the next step in the order in which the steps of earlier attempts ended.
-//!
-//! An operator who discards a wait accepts the loss of its signal, and of the signals of all earlier waits.
 
 use std::collections::BTreeMap;
 
@@ -39,11 +37,11 @@ impl NewWait {
         // A replay may inherit a wait from the dead task (its `attempt` is then zero), and repeat the steps before it.
         // The handler has then not skipped that wait, but has yet to reach it.
         let is_kept_by_replay = old.attempt == 0 && !journal.open().has_all_ends_through(old.end_order);
-        let (new, old, rerun) = (quoted(&active.name), quoted(&old.name), active.rerun_command());
+        let (new, old) = (quoted(&active.name), quoted(&old.name));
         (!is_kept_by_replay && !active.cx.has_checkpoint() && !active.is_reopened()).then(|| {
             format!(
-                "the new wait {new} takes the place of {old}, whose signal the task has received; deploy code that keeps \
-                 {old} for this task with `patched`, or discard the signal of {old} with {rerun}"
+                "the new wait {new} takes the place of {old}, whose signal the task has received; deploy the earlier \
+                 code again, or keep {old} for this task with `patched`"
             )
         })
     }
@@ -56,10 +54,7 @@ impl NewWait {
             let is_same_signal = sources.contains(wait.winner.as_ref().unwrap_or(&wait.name));
             wait.can_withdraw && ((is_same_signal && wait.end_order > self.after_wait) || Some(wait.end_order) == next)
         };
-        // Only the last of these waits counts. If an operator has discarded it, the loss of the earlier signals is
-        // accepted, too.
-        let waits = unreached.values().filter(|step| is_replaced(step) || is_reopened(step));
-        waits.max_by_key(|wait| wait.number).filter(|last| !is_reopened(last))
+        unreached.values().filter(|step| is_replaced(step)).max_by_key(|wait| wait.number)
     }
 }
 

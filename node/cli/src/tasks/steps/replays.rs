@@ -126,12 +126,13 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
         let name = step.name.escape_debug();
         output.warning(&format!("`{name}` of {id} was not undone, and {replay} repeats it with a new key"));
     }
-    if !before.iter().any(|step| is_failure(step)) {
+    if last_setback(&Vec::from_iter(before.iter().map(|step| &**step))).is_none() {
         return;
     }
     let steps = timeline::read_without_values(cluster, replay).await.unwrap_or_default();
     // A step with the attempt number 0 was not run by the replay, but copied from the dead task.
-    if let Some(kept) = steps.iter().rfind(|step| step.attempt == 0 && is_failure(step)) {
+    let inherited = Vec::from_iter(steps.iter().map(|step| &**step).filter(|step| step.attempt == 0));
+    if let Some(kept) = last_setback(&inherited) {
         let name = kept.name.escape_debug();
         let outcome = if kept.state == StepState::Elapsed { "timeout" } else { "failure" };
         output.note(format!(
@@ -139,6 +140,14 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
              `tenure task replay {replay} --from-step STEP`"
         ));
     }
+}
+
+/// Returns the last step that has failed or timed out, or the timer that has won a later wait.
+fn last_setback<'a>(steps: &[&'a Step]) -> Option<&'a Step> {
+    steps.iter().copied().rev().find_map(|step| {
+        let has_won = |timer: &&Step| timer.kind == StepKind::Sleep && step.winner.as_ref() == Some(&timer.name);
+        if is_failure(step) { Some(step) } else { steps.iter().copied().find(has_won) }
+    })
 }
 
 fn is_failure(step: &Step) -> bool {
@@ -173,6 +182,19 @@ mod tests {
         let announced = announce(&cluster, &[WantedDeadTasks::default()], &output).await;
         node.join().unwrap();
         announced.map_err(|error| error.code)
+    }
+
+    #[test]
+    fn a_timer_that_has_won_is_named_instead_of_an_earlier_timeout() {
+        let steps: Vec<Step> = serde_json::from_value(json!([
+            { "name": "reminder", "kind": "signal", "state": "elapsed" },
+            { "name": "end", "kind": "sleep", "state": "elapsed" },
+            { "name": "answer", "kind": "signal", "state": "done", "winner": "end" },
+        ]))
+        .unwrap();
+        let steps = Vec::from_iter(&steps);
+        assert_eq!(last_setback(&steps).unwrap().name, "end");
+        assert_eq!(last_setback(&steps[..2]).unwrap().name, "reminder");
     }
 
     #[tokio::test]

@@ -102,7 +102,7 @@ impl<T: Send> OutcomeReader<T> {
         for mut child in children {
             let task = child.id;
             if let Err(error) = commands.complete(&mut child).await {
-                let remedy = format!("start the node that has it, or use {}", active.rerun_command());
+                let remedy = format!("start the node that has it, or use {}", active.rerun_advice());
                 return active
                     .pause(&format!("the output of the child {task} cannot be read: {error}; {remedy}"))
                     .await;

@@ -99,6 +99,22 @@ async fn each_remedy_ends_a_pause() {
 }
 
 #[tokio::test]
+async fn a_wait_for_a_queued_signal_is_not_repeated_in_front_of_finished_steps() {
+    let flow = Workflow::start().await;
+    let wait = |name: &str| json!({ "name": name, "for": "signal", "of": ["item"] });
+    for item in ["tea", "milk"] {
+        flow.send("signals/item/queue", json!({ "value": item })).await.unwrap();
+    }
+    flow.step("wait", wait("first")).await.unwrap();
+    flow.step("store", json!({ "name": "handle" })).await.unwrap();
+    flow.step("wait", wait("second")).await.unwrap();
+    flow.report("suspend", json!({ "name": "handle", "pause": "renamed" })).await.unwrap();
+    let refused = flow.send("resume", json!({ "step": "first", "rerun": true })).await.unwrap_err();
+    assert!(refused.message.contains("followed by finished steps"), "{refused:?}");
+    flow.send("resume", json!({ "step": "second", "rerun": true })).await.unwrap();
+}
+
+#[tokio::test]
 async fn an_unreadable_signal_is_replaced() {
     let mut flow = Workflow::start().await;
     let wait = json!({ "name": "count", "for": "signal" });
