@@ -21,8 +21,7 @@ with_attempt_settings! {
         /// The priority.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub priority: Option<i32>,
-        /// The labels that the worker must have. A `null` value removes that label. Labels that are not listed are
-        /// kept.
+        /// The labels that the worker must have. A `null` value removes that label. Labels that are not listed are kept.
         #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
         pub needs: BTreeMap<String, Option<String>>,
         /// The headers to set. A `null` value removes that header. Headers that are not listed are kept.
@@ -31,8 +30,8 @@ with_attempt_settings! {
         /// The tenant. An empty string removes the task from its tenant.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub tenant: Option<String>,
-        /// The retention period: how long the record is kept after the task has finished. A task that belongs to a job
-        /// is kept as long as the job.
+        /// The retention period: how long the record is kept after the task has finished. A task that belongs to a job is
+        /// kept as long as the job.
         #[serde(skip_serializing_if = "Option::is_none")]
         pub keep_ms: Option<u64>,
     }
