@@ -32,7 +32,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 155] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 156] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -133,6 +133,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 155] = [
     ("RequestBody::Read::Version", Observer, Allowed),
     ("RequestBody::Read::Task", Observer, LookedUp),
     ("RequestBody::Read::Await", Observer, LookedUp),
+    ("RequestBody::Read::TaskOutcome", Observer, LookedUp),
     ("RequestBody::Read::Plan", Observer, LookedUp),
     ("RequestBody::Read::Schedules", Observer, Refused),
     ("RequestBody::Read::Schedule", Observer, Refused),
