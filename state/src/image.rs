@@ -23,8 +23,16 @@
 //! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
 //! because they are computed from the records. The digest in the head shows whether the restored state is correct.
 //!
-//! The list only names the kinds of records. `Item` describes each of them, and the part of the state that owns a
-//! record explains it.
+//! `Item` describes each kind of record. Some names in the list need a translation. The *calendar* and the *date*
+//! convert cluster time to wall-clock time, and the dates of tokens are their expiry times. *Unmet needs* are the tasks
+//! for which a dead task was still waiting. A *runner* is the external worker of an attempt. *Reports* are checkpoints,
+//! progress and warnings. An *in-doubt mark* makes a task a held task. An *acknowledgement* allows the early eviction
+//! of a finished task's record, and a *spent key* is the idempotency key that remains of it. A *pin* keeps a record for
+//! a task that depends on it.
+//!
+//! The *tree* is the keys as ZooKeeper clients see them. A counter's *marks* are the idempotency keys of its additions.
+//! A schedule's *tally* records its skipped ticks. A *floor* is the revision below which idempotency keys may have been
+//! forgotten.
 //!
 //! # Invariants
 //!
@@ -198,7 +206,7 @@ pub enum Item {
     Right(RightId, RightHead),
     /// An item of the preceding queue.
     Queued(ItemKey, Bytes),
-    /// A claim to the preceding primitive.
+    /// A claim to the preceding primitive. `Standing` is its request, and its grant if it has one.
     Claim(ClaimId, Standing),
     /// A counter.
     Counter(Arc<str>, Counted),
@@ -241,7 +249,7 @@ pub enum Item {
     TreeKey(Arc<str>, Value, Arc<Attributes>),
     /// The password of a client session.
     Password(SessionId, Password),
-    /// The dates of cluster times.
+    /// The calendar, which says which wall-clock time corresponds to a cluster time.
     Calendar(Calendar),
     /// The date at which a token expires. The tokens come before.
     TokenDate(TokenHash, UnixTime),
@@ -251,12 +259,13 @@ pub enum Item {
     Tally(Arc<str>, Tally),
     /// An attempt that has lost its grant and may still run. The tasks come before, and their plans after.
     Stopping(StoppingAttempt),
-    /// Like [`Item::LimitedTask`], for a task that also has a position in the queues of the tasks that wait for
-    /// permits.
+    /// The limits that a task names, as in [`Item::LimitedTask`], and its `PermitSeat`: its position in the queues of
+    /// the tasks that wait for permits of these limits.
     SeatedTask(TaskId, LimitedTask, PermitSeat),
     /// The unmet dependencies of a dead task: the tasks that it still waited for when it ended. The tasks come before.
     Unmet(TaskId, Unmet),
-    /// The session of an external worker.
+    /// The session of an external worker. `moves` increases when the worker moves to another node, and takes the place
+    /// of a node's incarnation.
     Outside {
         id: SessionId,
         ttl: Duration,

@@ -7,6 +7,11 @@
 //! foca is the library that implements SWIM. What foca calls a member's `incarnation` is its refutation counter, which
 //! this crate calls `generation`. Our own incarnation is the number of a node's process.
 //!
+//! There are two tables. *foca's table* has the *neighbours*, the sample of members that this node probes. The engine's
+//! own table, `peers`, has all members, and a member in it is *listed*. Beside it, the engine keeps three collections.
+//! `accused` has the suspected members that have missed a probe of this node. `doubted` has the active members that
+//! another node has reported as down. `unlisted` has the nodes whose tags have arrived before they were listed.
+//!
 //! # Invariants
 //!
 //! * The events and the view agree (`Event::apply`).
@@ -140,6 +145,8 @@ impl Engine {
             self.load(node);
             let name = self.foca.iter_membership_state().map(|row| *row.id()).find(|name| name.node == node);
             let Some(name) = name else {
+                // Only the leave message of this node is known. Forget the node, and keep a tombstone: a note that it
+                // has left.
                 self.broadcasts.lock().bury_left(node);
                 continue;
             };
@@ -211,7 +218,7 @@ impl Engine {
         self.peers.insert(peer, version);
     }
 
-    /// Updates the data beside the table after a member has changed.
+    /// Updates the collections beside `peers` after a member has changed.
     fn track(&mut self, id: Identity, is_active: bool, old: Option<&MemberRecord>) {
         self.accused.remove(&id.node);
         self.unlisted.remove(&id.node);
@@ -224,6 +231,7 @@ impl Engine {
         if !is_active {
             self.neighbours.retain(|node| *node != id.node);
         } else if !old.is_some_and(MemberRecord::is_active) {
+            // The member has become active, so it gets the same random chance to be a neighbour as all others.
             self.draw_neighbour(id.node);
         }
         let mut broadcasts = self.broadcasts.lock();
@@ -245,7 +253,7 @@ impl Engine {
                 self.unlisted.insert(node, now);
             }
             let Some(mut peer) = self.peers.get(node).filter(|peer| peer.is_active()).cloned() else { continue };
-            // Tags of a process that is not in the table yet stay in the broadcasts until it is.
+            // Tags of a process that is not in `peers` yet stay in the broadcasts until it is.
             let tags = self.broadcasts.lock().tags(node, peer.id.incarnation);
             if let Some(tags) = tags.filter(|tags| *tags != peer.tags) {
                 peer.tags = tags;

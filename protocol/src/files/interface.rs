@@ -3,6 +3,9 @@
 //! The *driver* is the code that performs the I/O for this state machine. The *store* is the shared directory or bucket
 //! for outputs. A file's *partner* is its second place: another node, or the store. A *pass* is a run over all files of
 //! a node, for example to hand them over, and a *sweep* is the periodic check which files are still needed.
+//!
+//! A *command* is a task that runs a program. The *log* of an attempt or a task is what it has printed. Raft's log is
+//! called the *replicated log* here.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -29,7 +32,7 @@ pub enum Input {
         response: Response,
     },
     /// An attempt has ended, or a client has completed an upload. The reply says that the outcome may be reported: each
-    /// file has a second place, or none could be had (O1).
+    /// file has a second place, or none could be found (O1 in `docs/internals/rules.md`).
     Written {
         /// The call.
         call: CallId,
@@ -64,7 +67,7 @@ pub enum Input {
     Missed(TaskId),
     /// An output or a copy lacks disk space.
     Shortage,
-    /// This node holds the log and knows a leader, so it needs the list of erased tasks now.
+    /// This node holds the replicated log and knows a leader, so it needs the list of erased tasks now.
     JoinedLog,
     /// A node orders a pass, or polls it. [`backlog`](super::FileReplica::backlog) has the result.
     OrderPass {
@@ -73,7 +76,7 @@ pub enum Input {
         /// A random number that names the order. A number that this node does not know orders a new pass.
         round: u64,
     },
-    /// A test orders a sweep of the disk, the logs and the store. The reply says that it has ended.
+    /// A test orders a sweep of the disk, the logs of tasks and the store. The reply says that it has ended.
     SweepAll {
         /// The call.
         call: CallId,
@@ -99,7 +102,8 @@ pub enum Effect {
         /// Its result.
         response: Response,
     },
-    /// Deletes a file that the store has, but only from [`OutputDir::Copies`]. [`Input::Deleted`] reports a deletion.
+    /// Deletes this node's copy of a file, because the store has the file. The driver does nothing unless the file is
+    /// in [`OutputDir::Copies`], so a node's own output stays. [`Input::Deleted`] reports a deletion.
     DeleteCopy(FileId),
     /// A hand-over has dealt with the outputs, so the node's alarms should be updated before it stops.
     OutputsHandedOver,
@@ -131,9 +135,9 @@ pub enum Request {
     KeepLog(Attempt),
     /// Asks if the disk has less free space than is reserved for the replicated log: `Answer`.
     IsDiskShort,
-    /// Asks if the disk has any output, log or history: `Answer`.
+    /// Asks if the disk has any output, log of a task, or task history: `Answer`.
     HasAnyData,
-    /// Lists the logs that are older than the retention of the history: `OldLogs`.
+    /// Lists the logs of tasks that are older than the retention of the history: `OldLogs`.
     ListOldLogs,
     /// Deletes the complete logs of these tasks, which only the node of an attempt has: `Done`.
     DeleteWholeLogs(Vec<TaskId>),
@@ -141,7 +145,8 @@ pub enum Request {
     Erase {
         /// All erased tasks.
         tasks: TaskSet,
-        /// The cluster time. A former voter applies no log entries, so its history learns the time only from this.
+        /// The cluster time. A former voter does not apply the replicated log, so its history learns the time only from
+        /// this.
         time: ClusterTime,
         /// True if all outputs and logs of these tasks shall be deleted, too.
         includes_files: bool,
@@ -205,7 +210,7 @@ pub enum Request {
     ReadRecords {
         /// The tasks.
         tasks: Vec<TaskId>,
-        /// The ids of the uploads.
+        /// The ids of the uploads. An upload takes its id from the same sequence as tasks.
         uploads: Vec<TaskId>,
     },
     /// Reads the results of these tasks, linearizably: `Results`.
@@ -269,8 +274,8 @@ pub enum Response {
     },
 }
 
-/// The facts that a node knows without waiting: from gossip, from its role in the log, and from its last use of the
-/// store.
+/// The facts that a node knows without waiting: from gossip, from its role in the replicated log, and from its last use
+/// of the store.
 pub trait Environment {
     /// Returns the current process of another node, if that node is up.
     fn process(&self, node: NodeId) -> Option<PeerProcess>;

@@ -1,7 +1,8 @@
-//! The leader's work with its wall clock: it dates each entry, and lists the dates of schedules that are due.
+//! The leader's work with its wall clock: it puts the time into each entry, and lists the ticks that are due.
 //!
-//! The replicated state cannot read a clock, so the leader begins each entry with its own *date*, the wall-clock time.
-//! When a schedule is due, for example at midnight, the leader proposes a list of the due times, and applying that list
+//! The replicated state cannot read a clock, so the leader begins each entry with the present *date*. A date is any
+//! wall-clock time, to the millisecond. The *dates of a schedule* are the wall-clock times of its ticks. When a
+//! schedule is due, for example at midnight, the leader proposes a list of the due times, and applying that list
 //! submits the tasks.
 //!
 //! The leader also *reviews* the schedules once per second, a limited number at a time. It looks for those whose next
@@ -78,6 +79,8 @@ impl Replica {
     /// Returns true if this leader cannot know yet if its entries need dates. They do from cluster version 4 on, and
     /// the entries that it has not applied yet may raise the version.
     pub(super) fn may_need_dates(&self) -> bool {
+        // `speaks` is the newest cluster version that this node supports. A leader is *at work* once it has applied the
+        // first entry of its epoch, and thus all earlier ones, unless it is transferring the leadership.
         self.state.version() < Version::V4 && self.speaks >= Version::V4 && !self.consensus.is_at_work()
     }
 
@@ -131,10 +134,12 @@ impl Replica {
         }
     }
 
-    /// Answers a query about tokens. Until the present leader has logged a date, the state's date may be from before an
-    /// outage. In that case, this node's clock also counts for the expiry of tokens.
+    /// Answers a query for the tokens of HTTP clients. It is in this file because tokens expire at a date. Until the
+    /// present leader has logged a date, the state's date may be from before an outage. In that case, this node's clock
+    /// also counts for the expiry of tokens.
     pub(super) fn tokens(&self, with: Option<&TokenHash>) -> Answer {
         let is_current = self.wall_clock.dated == self.consensus.epoch() && self.is_master_fresh(self.now);
+        // The state uses the later of its own date and this one, so the default of zero has no effect.
         self.state.tokens_at(with, self.wall_clock.date.filter(|_| !is_current).unwrap_or_default())
     }
 }

@@ -1,5 +1,10 @@
 //! Converts operations to the oldest encoding that can express them, so that an old cluster can read them. A
 //! submission, for example, has three variants.
+//!
+//! `since` returns the first cluster version that has an operation. Tasks have typed options from version 4 on. For
+//! older versions, `write_labels` encodes the options in a task's labels and idempotency key, and returns false if one
+//! does not fit. Then the operation has no old form. In the operations for undo tasks, `by` is the task that does the
+//! undoing.
 
 use std::collections::BTreeMap;
 
@@ -46,11 +51,13 @@ impl Operation {
     /// Returns the same request in a form that a cluster of this older version accepts, if there is one.
     #[must_use]
     pub fn downgraded(mut self, version: Version) -> Option<Self> {
-        // `has_chosen_keep` keeps a record from being retained beyond its retention period, for example for a replay.
-        // An old cluster never does that, so the period in the spec is all that it needs.
+        // The option `has_chosen_keep` says that the submitter has explicitly chosen the retention period. It stops a
+        // new cluster from keeping the record for longer, for example for a replay. An old cluster never extends the
+        // period, so the option can be dropped.
         self.edit_options(|options| options.has_chosen_keep = false);
         let old = match self {
             _ if self.since() <= version => self,
+            // The cluster has typed options, but not all of these. Drop the ones that it can do without.
             Self::SubmitWith { tasks, plans, options } if version >= Version::V4 => {
                 let options = options.into_iter().map(|(index, it)| (index, it.unpack().essential().into())).collect();
                 Self::SubmitWith { tasks, plans, options }
@@ -58,7 +65,9 @@ impl Operation {
             Self::SubmitWith { mut tasks, plans, options } => {
                 for (index, options) in options {
                     let mut options = options.unpack();
+                    // Before version 3, the trace is dropped, so that it does not prevent the submission.
                     options.trace.take_if(|_| version < Version::V3);
+                    // Returns `None` from the function if the options do not fit.
                     write_labels(tasks.get_mut(index as usize)?, options).then_some(())?;
                 }
                 without_options(tasks, plans)

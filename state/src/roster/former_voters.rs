@@ -7,6 +7,9 @@
 //!
 //! The lines are derived from the configurations in the log, so every leader knows them.
 //!
+//! Two sets record an operator's promotions. `Roster::preferred` has a promoted node only until it votes. The set
+//! `promoted` in this file still has it afterwards.
+//!
 //! # Invariants
 //!
 //! * A former voter is in one line, has no vote, and is not excluded.
@@ -91,7 +94,8 @@ impl FormerVoters {
                 None => vacant.push(line),
             }
         }
-        // A node that an operator has promoted is an additional voter, and replaces no other.
+        // A new voter that was in `preferred` has its vote from an operator's promotion. It is an additional voter, and
+        // replaces no other.
         for (stand_in, mut line) in unmatched.difference(&before.preferred).zip(vacant) {
             line.retain(|node| !before.excluded.contains(node));
             self.lines.insert(*stand_in, line.split_off(line.len().saturating_sub(LINE_MAX)));

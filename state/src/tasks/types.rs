@@ -35,8 +35,8 @@ pub struct TaskSpec {
     ///
     /// [`bounds::MIN_KEEP`]: crate::bounds::MIN_KEEP
     pub keep: Duration,
-    /// Labels that a worker must have to run this task. No worker needs the labels [`Self::TENANT`] and
-    /// [`Self::TRACE`].
+    /// Labels that a worker must have to run this task. The entries [`Self::TENANT`] and [`Self::TRACE`] are
+    /// exceptions: they only store the task's tenant and trace, and are not compared with the labels of workers.
     pub needs: BTreeMap<String, String>,
 }
 
@@ -212,8 +212,9 @@ pub enum ReleaseCause {
     Evidence,
     /// The worker's session ended.
     SessionEnded,
-    /// The attempt may have started and is lost, but the task is not blamed for it. The worker is alive without the
-    /// attempt or has left, or its death probably had another cause (F11 in `docs/internals/rules.md`).
+    /// The attempt may have started and is lost, but the task is not blamed for it. Either the worker is alive without
+    /// the attempt (F11 in `docs/internals/rules.md`), or it has left, or it has died and the master spares the task,
+    /// because something else, such as another attempt that had just begun there, may have killed the worker.
     NotHeld,
     /// The attempt exceeded its timeout.
     TimedOut,

@@ -1,18 +1,23 @@
 //! Limits on the connections that have not finished their hello: their number, and the rate at which their handshakes
 //! begin.
 //!
+//! A new connection begins with a *handshake*, which authenticates the caller. Then both sides send a *hello*, a
+//! message with their identity (see `hello`).
+//!
 //! Handshakes use the thread that also sends heartbeats, and after a power cut thousands of workers connect at the same
 //! time. So a caller waits for its turn before this node spends any work on it.
 //!
 //! # Invariants
 //!
-//! * Callers from the addresses that this process dials have a queue of their own, and no other caller ends their
-//!   handshakes. So voters do not wait for the workers of other machines.
+//! * Callers from *targets*, the addresses that this process dials, have a queue of their own. So voters do not wait
+//!   for the workers of other machines. While targets use at most half of the capacity, none of their connections is
+//!   closed to make room.
 //! * In each queue, the addresses take turns, and at most one handshake begins per [`GAP`].
 //! * A turn does not wait for the end of an earlier handshake, so a slow caller delays no other one.
-//! * If there are too many connections, one is closed. It belongs to an address that has more than an eighth of them,
-//!   or else it is the oldest. A connection that still waits for its turn is preferred, because otherwise a flood of
-//!   callers would end every handshake before it is complete.
+//! * If there are too many connections, one is closed. It is taken from the address with the most connections, if that
+//!   address uses more than an eighth of the capacity, and otherwise from any address. Among these, the oldest one that
+//!   still waits for its turn is preferred, because otherwise a flood of callers would end every handshake before it is
+//!   complete.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -103,8 +108,9 @@ impl Handshakes {
         let rank = |at: &usize| {
             let pending = &self.pending[*at];
             // The connection with the lowest rank is closed, and the oldest among equals. An address with more
-            // connections ranks lower, but all counts up to an eighth of the capacity are equal. Otherwise a few nodes
-            // behind one address would be evicted in favour of idle callers with one address each.
+            // connections ranks lower. But an address may use an eighth of the capacity (8 of 64, for example) without
+            // ranking below an address with one connection. Otherwise a few nodes behind one address would be evicted
+            // in favour of idle callers with one address each.
             let crowd = std::cmp::Reverse(Arc::strong_count(&pending.source).max(self.capacity / 8));
             (spares_targets && pending.is_target, crowd, spares_begun && pending.has_begun())
         };

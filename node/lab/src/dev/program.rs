@@ -1,4 +1,7 @@
 //! The flags with which `tenure dev` runs a copy of the user's program beside each node.
+//!
+//! The purpose is to test that program under faults. In the help text, *the schedule* is the fault schedule: the
+//! sequence of faults that the test injects. It is unrelated to the schedules that submit tasks.
 
 use std::ffi::OsString;
 

@@ -5,6 +5,9 @@
 //! program is polling, the attempt goes back after [`PollFacts::FETCH_TIMEOUT`]. The program then counts as *away*, and
 //! its slots are not offered until it polls again.
 //!
+//! A *waiting parent* is an attempt of the program that waits for its child tasks. A program that is ending still takes
+//! attempts while it has such parents, because they cannot finish until their children have run.
+//!
 //! # Invariants
 //!
 //! * An attempt does not wait long for a program that has stopped fetching, while another one could run it.

@@ -1,4 +1,8 @@
-"""Tracks which steps of an attempt are running, and holds the workflow engine that stores them."""
+"""Tracks which steps of an attempt are running, and holds the workflow engine that stores them.
+
+The *host* is the code that runs the attempt: a worker, a test without a cluster, or a direct call of the task function.
+The *engine* (``Workflow``) comes from the host. A direct call has none, so its steps run without being stored.
+"""
 
 from __future__ import annotations
 
@@ -43,7 +47,8 @@ class Steps:
 
     __slots__ = ("_lock", "are_stored", "coroutines", "root", "running", "workflow")
 
-    #: Creates an engine for a single operation, if the host has no engine.
+    #: Creates a temporary engine that runs one step without storing it, for a host that has no engine. The package's
+    #: ``__init__`` sets this to ``SingleStep``, which is in a higher layer and cannot be imported here.
     single: ClassVar[Callable[[Attempt], Workflow]]
 
     def __init__(self, lock: PerProcess[threading.Lock]) -> None:
@@ -92,7 +97,7 @@ class Steps:
             STEP.reset(outer)
 
     def present(self) -> RunningStep | None:
-        """Return the step that the calling code runs in.
+        """Return the current step: the one that the calling code runs in, or ``None`` outside of all steps.
 
         A thread that the function has started without copying its context variables has no ``STEP``. It is taken to
         belong to the only step that runs on another thread. If there are several, that is a mistake.

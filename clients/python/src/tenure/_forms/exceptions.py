@@ -36,8 +36,9 @@ def load_error(text: str | None) -> BaseException | None:
         return None
     try:
         form = json.loads(text)["python"]
-        # The module is imported, so the class was renamed. With a stand-in, `except` could take another branch than in
-        # earlier attempts.
+        # If the module of the error's class is imported but lacks the class, the class was renamed or removed after the
+        # error was stored. That is refused: with a stand-in, `except` could take another branch than in earlier
+        # attempts.
         if is_imported(own := form["classes"][0]) and find_class(own) is None:
             raise ValueError(f"the class `{own}` does not exist")
         return _restored(form)
@@ -97,6 +98,8 @@ def _described(error: BaseException, depth: int, part_max: int) -> dict[str, Any
         "name": name_of(type(error)),
         "classes": [name_of(cls) for cls in classes if find_class(name_of(cls)) is cls],
         "text": _text(error)[:part_max],
+        # `part_max` also limits the number of arguments, so that the last try, with zero, stores none. An argument that
+        # is too large or cannot be encoded is replaced by the beginning of its text.
         "args": [part(value) or {"value": _text(value)[:part_max]} for value in args[:part_max]],
         "attributes": {name: form for name, it in {**attributes_of(error), **causes}.items() if (form := part(it))},
     }
@@ -118,6 +121,9 @@ def _restored(form: dict[str, Any]) -> BaseException:
             continue
         with suppress(Exception):
             error: BaseException = instance_of(cls, args, attributes)
+            # A stand-in is needed in three cases: `cls` is only a base of the original class; it has a `__getattr__`,
+            # which may need attributes that were not stored; or the restored error prints another text than the
+            # original.
             if name != form["name"] or hasattr(cls, "__getattr__") or not _text(error).startswith(form["text"]):
                 error = instance_of(_stand_in(form["name"], cls), args, {**attributes, "_stored_text": form["text"]})
             return error

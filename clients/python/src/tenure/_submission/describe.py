@@ -3,6 +3,10 @@
 The *description* of a task, usually called ``new``, is the dictionary that is sent to the HTTP API. The ``way`` says
 how it is submitted: alone, in a job, by a schedule, as an undo task or as a failure hook. ``adapt`` recognises the task
 objects of other frameworks.
+
+*Hook* has two meanings here. A *failure hook* (``Hook``, ``on_failure``) is a task that the cluster submits after a
+failure. A *submit hook* is a callback in this process: ``SUBMIT_HOOKS`` run before a task is sent, and
+``SUBMITTED_HOOKS`` after the cluster has recorded it.
 """
 
 from __future__ import annotations
@@ -32,11 +36,11 @@ def describe(
     way: Way = "task",
     shown: Call[Any] | None = None,
 ) -> dict[str, Any]:
-    """Call the hooks, and return the description of a new task for these nodes.
+    """Call the submit hooks, and return the description of a new task for these nodes.
 
     ``options`` override the decorator's options, but the headers and resources of both are merged. A single task always
     gets an idempotency key, so that the request can be retried. The cluster distinguishes the tasks of schedules and
-    jobs by a time or a number. If the call wraps the user's call, the hooks get the arguments of ``shown``.
+    jobs by a time or a number. If the call wraps the user's call, submit hooks get the arguments of ``shown``.
     """
     (new, declared), own = resolve(call, nodes, way), given(options)
     headers = {**declared.get("headers", {}), **own.get("headers", {})}
@@ -51,7 +55,7 @@ def describe(
     fields = sent_fields({**merged(declared, own), "headers": with_header(headers, new)})
     new = {**new, "queue": True, **fields}
     if SUBMITTED_HOOKS and way == "task":
-        # `Followed` carries the submission along, for the hooks that run when the cluster has recorded the task.
+        # `Followed` is the same dictionary with one more attribute, which holds the argument for `SUBMITTED_HOOKS`.
         new = Followed(new)
         new.submission = Submission(new["kind"], shown.args, shown.kwargs, headers, way)
     return new
@@ -66,7 +70,7 @@ def sent_fields(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
-    """Return the description of a hook. Raises :class:`TypeError` for a function that cannot take the failure."""
+    """Return the description of a failure hook. Raises :class:`TypeError` if its function cannot take the failure."""
     if function := task_of(hook):
         hook = Hook(function)
     elif adapt(hook):
@@ -86,16 +90,20 @@ def resolve(
 ) -> tuple[dict[str, Any], Mapping[str, Any]]:
     """Return the fields with the kind and the arguments of a task, and the options of its decorator.
 
-    If ``way`` is ``None``, the input is in the form that identifies the call in every release.
+    ``way`` is ``None`` if the call is only to be identified, and not sent. The input then has a form that is the same
+    in every release.
     """
     if isinstance(call.kind, str):
-        # The worker may be in any language, and a single list may stand for its arguments.
+        # The task is named by a string, so its worker may be in any language. `encode` appends white space that tells
+        # `f([1, 2])` from `f(1, 2)`. `rstrip` removes it, so that the worker may take a single list as the list of its
+        # arguments.
         text = arguments.encode(call.args, call.kwargs)
         text = with_sorted_sets(text) if way in _COMPARED else text
         return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}, {}
     if adapted := adapt(call.kind):
         return _input_fields(adapted.function.kind, adapted.write(call), way), adapted.options
     function = as_task(call.kind)
+    # Raises an error if the workers could confuse this function with another one of the same task type.
     function._claim_kind(nodes)
     return _input_fields(function.kind, function._parameters.write(call.args, call.kwargs), way), function._options()
 

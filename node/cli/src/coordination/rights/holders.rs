@@ -1,4 +1,8 @@
 //! The holders of a lock or another primitive, printed once or after each change.
+//!
+//! The API returns the holders in pages. A long poll returns only the first page, and its field `more` is true if
+//! further pages exist. Such a list is *incomplete*. `Cluster::holders` reads all pages, and so returns a *complete*
+//! list.
 
 use std::convert::Infallible;
 
@@ -71,8 +75,8 @@ async fn next_holders(
     }
 }
 
-/// Waits for one [`LONG_POLL`] at most for a change after `revision`. The list of holders is complete if it may
-/// differ from `shown`.
+/// Waits for one [`LONG_POLL`] at most for a change after `revision`. Reads the remaining pages only if the revision or
+/// the first page has changed. So an incomplete list means that the holders are still those in `shown`.
 async fn poll(
     id: &RightId,
     shown: &PrimitiveWithHolders,

@@ -1,9 +1,11 @@
-//! Receipts for returned files. A command returns its files as one archive, and the archive's *receipt* lists the files
-//! that it has brought into a local directory. With them, a second `job attach` need not fetch the archive again.
+//! Receipts for returned files. A command (a task that runs a program) returns its files as one tar file, here called
+//! an *archive*, and the archive's *receipt* lists the files that it has brought into a local directory. With them, a
+//! second `job attach` need not fetch the archive again.
 //!
 //! Receipts are stored in the user's state directory, so that they do not clutter the directory of the results. Each
-//! job has a file for each directory, with a line of JSON for each receipt. If a receipt is lost, its archive is merely
-//! fetched and written again. Single tasks share one file for each day, so that their receipts expire too.
+//! job has a file for each directory, with one JSON record for each receipt, separated by newlines. If a receipt is
+//! lost, its archive is merely fetched and written again. Single tasks share one file for each day, so that their
+//! receipts expire too.
 
 use std::collections::HashMap;
 use std::fs::{self, DirBuilder, File};
@@ -24,7 +26,7 @@ use sha2::{Digest as _, Sha256};
 /// An open file of receipts.
 pub(super) struct Receipts {
     file: File,
-    /// The position of the last receipt of each archive, by the hash of the archive's text.
+    /// The position of the last receipt of each archive, by the hash of `Receipt::archive`.
     positions: HashMap<u64, Range<u64>>,
     /// The position of the last receipt of each input line of the job.
     lines: HashMap<u64, Range<u64>>,
@@ -34,13 +36,16 @@ pub(super) struct Receipts {
 /// The files of one archive.
 #[derive(Serialize, Deserialize)]
 pub(super) struct Receipt {
+    /// The id of the archive: the id of its task, and the beginning of its SHA-256 hash.
     pub(super) archive: String,
+    /// The number of the job's input line from which the command was made. It is not a line of the receipt file.
     pub(super) line: u64,
     pub(super) files: Vec<ReceivedFile>,
 }
 
 #[derive(Serialize, Deserialize)]
 pub(super) struct ReceivedFile {
+    /// The file's path. A `Word` is an `OsString` that can be written as JSON.
     pub(super) name: Word,
     /// The beginning of the hash of its content.
     pub(super) content: u64,
@@ -87,7 +92,7 @@ impl Receipts {
         for text in BufReader::new(&file).split(b'\n') {
             let text = text?;
             let end = start + text.len() as u64;
-            // A process may have been killed in the middle of a line.
+            // A process may have been killed while it wrote a receipt, so invalid JSON is skipped.
             if let Ok(receipt) = serde_json::from_slice::<Receipt>(&text) {
                 positions.insert(hasher.hash_one(receipt.archive.as_str()), start..end);
                 lines.insert(receipt.line, start..end);
@@ -125,7 +130,7 @@ impl Receipts {
         self.read(self.positions.get(&self.hasher.hash_one(archive))?)
     }
 
-    /// Returns the last receipt of a line.
+    /// Returns the last receipt for an input line of the job.
     pub(super) fn last_of(&self, line: u64) -> Option<Receipt> {
         self.read(self.lines.get(&line)?)
     }
@@ -148,7 +153,7 @@ impl Receipts {
 }
 
 impl Receipt {
-    /// Returns its JSON after a newline, which ends any line that a killed process has left incomplete.
+    /// Returns its JSON after a newline, which ends any record that a killed process has left incomplete.
     fn to_line(&self) -> io::Result<Vec<u8>> {
         let mut text = vec![b'\n'];
         serde_json::to_writer(&mut text, self)?;

@@ -7,6 +7,9 @@
 //!
 //! A *cast* is a message without a reply. The *placement* says which node holds each shard. The *depth* of a call is
 //! the number of handlers that wait for it in a chain of nested calls.
+//!
+//! There are two kinds of *port*. The router's `Port` is the address at which this sender exchanges frames with hosts.
+//! A *reply port* is ractor's channel for the reply to one call.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
@@ -56,7 +59,7 @@ struct State {
     refusal: Option<Error>,
     /// The number of buffered messages that this sender has added to the metric.
     shown_messages: usize,
-    /// The number of messages that have failed without an error for their senders.
+    /// The number of messages that have failed without an error for the code that has sent them.
     dropped: u64,
     /// The keys whose dropped messages were logged in the present interval of `drop_log`.
     logged_keys: HashSet<Box<str>>,
@@ -68,7 +71,7 @@ struct State {
 
 /// The receiver of the outcome of a call.
 pub(super) enum OutcomeReceiver {
-    /// The port of a ractor call, which can only be dropped if the call fails.
+    /// The reply port of a ractor call, which can only be dropped if the call fails.
     Port(envelope::EncodedReplyPort),
     /// A caller that waits for the reply or for the reason of the failure.
     Waiting(oneshot::Sender<Result<Bytes, DeliveryFailure>>),
@@ -165,7 +168,8 @@ impl OutgoingMessages {
         Ok(())
     }
 
-    /// Accepts a message with the port that ractor has given it, if it is a call.
+    /// Buffers a message that was sent through ractor. Despite the name, it may be a call: ractor sends a call as a
+    /// cast that contains a reply port, which is then in `port`.
     pub(super) fn cast(
         &self,
         key: &Arc<str>,
@@ -177,7 +181,8 @@ impl OutgoingMessages {
         self.submit(key, body, port.map(|port| (OutcomeReceiver::Port(port), depth)), timeout)
     }
 
-    /// Counts a message whose sender cannot be told of its failure. The log names each key at most once per second.
+    /// Counts a failed message for which no caller can be given an error. The log names each key at most once per
+    /// second.
     pub(super) fn note_dropped(&self, key: &str, why: &Error) {
         self.count_dropped(&mut self.state.lock(), key, why);
     }

@@ -4,11 +4,15 @@
 //! batches, and orders the start and the stop. `HostInput::Capacity` tells it how many messages the next batch may
 //! have.
 //!
+//! The nodes that offer to run the singleton form a replicated set. `member` is this node's session in that set, and
+//! `member.tell` sends an input to the host. `ShardAction::Drain` gives up the grant and leaves the set. It is
+//! unrelated to ractor's `drain`, which stops an actor after it has emptied its mailbox.
+//!
 //! # Invariants
 //!
 //! * The host is told of the stop only after the actor's task has ended, and after its replies.
-//! * After an instance has ended without an order from the host, its node leaves the set of hosts. So another node can
-//!   run the singleton.
+//! * After an instance has ended without an order from the host, its node leaves the set of nodes that offer to run the
+//!   singleton. So another node can run it.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -117,8 +121,8 @@ async fn run_instance<A: Actor>(
     Ok(())
 }
 
-/// Kills an actor whose `post_stop` hangs, because no other instance can start meanwhile. During a shutdown, the drain
-/// time applies instead.
+/// Kills an actor whose `post_stop` hangs, because no other instance can start meanwhile. During a shutdown, the node's
+/// time limit for the shutdown applies instead.
 async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<ActorLifecycle>, member: &HostSession) -> Infallible {
     life.ending.notified().await;
     tokio::time::sleep(STOP_TIMEOUT).await;
@@ -165,6 +169,8 @@ impl<M: Message> SingletonInstance<M> {
                 let growth = BATCH_TIME.div_duration_f64(began.elapsed()).min(GROWTH_MAX);
                 // Sizes the next batch so that it takes about `BATCH_TIME` at the speed of this one.
                 self.member.tell(HostInput::Capacity((messages.len() as f64 * growth) as usize));
+                // `stamp` identifies the batch. Only durable actors report `turns`, because the cluster stores their
+                // state.
                 self.member.tell(HostInput::Ran { fence, stamp, turns: None });
             }
             while self.replies.try_join_next().is_some() {}
@@ -180,7 +186,8 @@ impl<M: Message> SingletonInstance<M> {
     /// Waits until the actor has handled all that is in its mailbox. Returns false immediately if that cannot be
     /// determined.
     async fn handled(&self) -> bool {
-        // ractor drops the marker, which closes its channel, when all earlier messages are handled.
+        // The marker is a call that the actor cannot decode. ractor drops it when all earlier messages are handled,
+        // which closes its reply channel. So an error from that channel is the expected signal.
         match message_in_flight::mark::<M>(&self.actor.get_cell()) {
             Ok(marker) => marker.await.is_err(),
             Err(why) => why == Unmarked::Closed,
@@ -209,7 +216,7 @@ impl<M> Drop for SingletonInstance<M> {
     }
 }
 
-/// The time that a batch should take, judged by the last one. A drain must wait for it, and a crash loses it.
+/// The time that a batch should take, judged by the last one. An orderly stop must wait for it, and a crash loses it.
 const BATCH_TIME: Duration = Duration::from_millis(50);
 
 /// The greatest factor by which a batch is longer than the last one.

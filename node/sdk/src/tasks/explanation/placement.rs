@@ -3,6 +3,12 @@
 //! The master sorts the workers into groups by the reason why they do not take the task (`Unfit`), such as "all slots
 //! are taken". It also lists the *holds*: reasons that keep the task from starting on any worker. This file only puts
 //! them into words. It does not itself decide whether a worker could run the task.
+//!
+//! Each reason comes with a `WaitEnd`, which says what would end it: a time, or the tasks that are in the way.
+//!
+//! A *waiting parent* is an attempt that waits for its children. Meanwhile it *lends* its slot, so that the worker can
+//! run another attempt. The *depth* of a task is its nesting level below its parents. A *trial* is the isolated run of
+//! a task that is suspected of killing its workers.
 
 use api::text::counted;
 use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
@@ -17,7 +23,9 @@ use crate::error::Error;
 
 /// Returns the groups of workers. The one that comes closest to taking the task is the first.
 pub fn closest_first(wait: &TaskWait) -> Vec<&WorkerGroup> {
-    // Reasons that can pass come before permanent ones. Within each, a worker is closer the more rules it has passed.
+    // Temporary reasons come first. The others (`is_never`) last until the worker changes its task types, labels,
+    // resources or slots. The master checks its rules in a fixed order, so within each class, a worker is closer the
+    // later the rule that has rejected it.
     let distance = |unfit: Unfit| {
         let position = UNFIT_WORDS.iter().position(|(known, _)| *known == unfit);
         (unfit.is_never(), position)
@@ -81,8 +89,9 @@ impl ExplanationFacts {
         Some(placement)
     }
 
-    /// Returns the reasons why no worker has the task. `may_start` is false if something else holds the task back, such
-    /// as its plan or a limit. Then the only reason is that no suitable worker exists, if that is so.
+    /// Returns the reasons why no worker has the task. The caller sets `may_start` to false if it already knows that
+    /// something else holds the task back, such as its plan or a limit. Then the result is empty, unless no suitable
+    /// worker exists at all.
     pub(super) fn unplaced(&self, may_start: bool) -> Vec<Reason> {
         let wait = self.wait();
         let groups = closest_first(&wait);
@@ -91,6 +100,7 @@ impl ExplanationFacts {
         if !may_start {
             return Vec::new();
         }
+        // Unlike the parameter, this is the cluster's view: the task has no hold, and a worker would take it.
         if wait.may_start() {
             return vec![self.next_in_line(closest, wait.is_from_master)];
         }
@@ -257,6 +267,7 @@ impl ExplanationFacts {
                 ReasonCode::Isolated,
                 "a worker died while it ran, so it waits for a node on which nothing else has just begun",
             ),
+            // The job may start only a few more members, and keeps that capacity for members that need more resources.
             (HoldCode::JOB_KEPT, _) => reason(
                 ReasonCode::NoSlot,
                 format!("its job reserves a place under its concurrency limit for {}", other_tasks([end])),
@@ -290,7 +301,7 @@ fn suitable_nodes(Requirements { kind, labels, resources, .. }: &Requirements) -
     format!("the nodes that run `{}`{labels}{amounts}", kind.escape_debug())
 }
 
-/// Returns the events that would end the wait for each example worker of a group.
+/// Returns what would end the wait at each of the few workers that the master has named as examples of a group.
 fn ends(group: &WorkerGroup) -> impl Iterator<Item = &WaitEnd> {
     group.examples.iter().map(|example| &example.end)
 }
@@ -315,7 +326,7 @@ fn word<T: PartialEq>(words: &[(T, &'static str)], code: T) -> &'static str {
 }
 
 /// The name of each reason why a worker does not take a task, from the last rule of the master's filter to the first. A
-/// worker that is rejected for one reason has passed all the rules that follow it in this list.
+/// worker that is rejected for one reason satisfies all the rules that follow it in this list.
 const UNFIT_WORDS: &[(Unfit, &str)] = &[
     (Unfit::AVOIDED, "avoided"),
     (Unfit::FAILING, "failing"),

@@ -1,7 +1,11 @@
 //! The check of a job's retry that brings new uploads for the job's commands.
 //!
-//! A command that receives files runs in a private directory, which is removed afterwards. So a command that was
-//! written for a shared directory would succeed, and lose its results.
+//! A *command* is a task that runs a program. If it neither receives nor returns files, it runs in an existing
+//! directory of the worker, such as a shared one, and leaves its results there. Otherwise it runs in a private
+//! directory, its *workspace*, which is removed afterwards.
+//!
+//! So adding uploads to a command without a workspace would change its directory. The command would succeed, but its
+//! results would be removed with the workspace. Such a retry is refused.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -21,7 +25,8 @@ use crate::http::tasks::task::LIST_MAX;
 /// retry, or `None` for those without a result.
 pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>, client: &Client) -> Answer<()> {
     let mut tasks = retried_tasks(job, numbers).await?;
-    // If there is nothing to retry, the job's first task is checked instead.
+    // If there is nothing to retry, the job's first task shows whether the job uses workspaces. Without it, no command
+    // would be found below, and even a job that sends files would be refused.
     if tasks.is_empty() {
         tasks = retried_tasks(job, Some(&BTreeSet::from([1]))).await?;
     }
