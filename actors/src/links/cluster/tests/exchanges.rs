@@ -22,12 +22,15 @@ async fn requests_and_responses_keep_their_released_bytes() {
     let log = OutputQuestion { attempt, offset: 3, wait: Duration::from_secs(4) };
     let view = LogView::new(Some(Stream::Stderr), None);
     let file = FileQuestion::Read { file: FileId { attempt, kind: FileKind::Log }, offset: 3 };
+    // A frame has its length, the format byte 1, and then the value.
     let nodes = (&*caller.0, &*server.0);
-    check(nodes, (log, LogView::default()), b"TENO", b"TENU\0\x05\x01\x02\x03\x04\0", b"\0\0\0\x04\x03\x01a\0").await;
-    let with_view = b"TENU\0\x05\x01\x02\x03\x04\0TENU\0\x03\x01\x01\0";
-    check(nodes, (log, view), b"TENV", with_view, b"\0\0\0\x04\x03\x01a\x01").await;
-    check(nodes, (NodeId(7), StoredQuestion::Count), b"TENS", b"TENU\0\x02\x07\x01", b"\0\0\0\x02\x01\x07").await;
-    check(nodes, file, b"TENF", b"\0\0\0\x05\x02\x01\x02\x02\x03", b"\0\0\0\x01\x03").await;
+    check(nodes, (log, LogView::default()), b"TENO", b"TENU\0\x06\x01\x01\x02\x03\x04\0", b"\0\0\0\x05\x01\x03\x01a\0")
+        .await;
+    let with_view = b"TENU\0\x06\x01\x01\x02\x03\x04\0TENU\0\x04\x01\x01\x01\0";
+    check(nodes, (log, view), b"TENV", with_view, b"\0\0\0\x05\x01\x03\x01a\x01").await;
+    check(nodes, (NodeId(7), StoredQuestion::Count), b"TENS", b"TENU\0\x03\x01\x07\x01", b"\0\0\0\x03\x01\x01\x07")
+        .await;
+    check(nodes, file, b"TENF", b"\0\0\0\x06\x01\x02\x01\x02\x02\x03", b"\0\0\0\x02\x01\x03").await;
 }
 
 /// Checks that a caller encodes a request as these bytes, and that a node responds to them with the bytes of
