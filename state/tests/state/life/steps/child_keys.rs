@@ -79,6 +79,8 @@ fn a_continued_child_keeps_its_key_although_its_parent_was_undone() {
         if is_undone {
             world.step(child, "lock", undoing(of_child.1, task()));
         }
+        // A step that begins in the millisecond in which a child fails might be a reaction to that failure.
+        world.pass(SECOND);
         for (id, fence) in [world.grant_next(grandchild), of_child, live] {
             world.finish(id, fence, failed("no", false));
             for by in world.submitted() {
