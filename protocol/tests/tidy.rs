@@ -375,7 +375,7 @@ fn retired_terms_are_found_only_in_the_prose_of_comments() {
 /// The retired terms: their spellings, the usual term, and the number of uses that may remain in all comments. A use
 /// remains if it explains a released name or has its ordinary meaning. The numbers only go down.
 const RETIRED_TERMS: [(&[&str], &str, usize); 17] = [
-    (&["once key", "once keys"], "idempotency key", 40),
+    (&["once key", "once keys"], "idempotency key", 0),
     (&["the page"], "the web UI", 60),
     (&["outside worker", "outside workers"], "external worker", 12),
     (&["for good"], "permanently", 0),

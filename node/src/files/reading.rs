@@ -150,9 +150,14 @@ impl Files {
                 (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
                 (_, Some(Source::Named(node) | Source::Voter(node))) => self.peers.note_failure(node),
                 (_, Some(Source::Store)) => {}
-                (_, None) => return answers.into_values().fold(own, best_of),
+                (_, None) => break,
             }
         }
+        // If the store works here and lacks the file, it does not matter that a voter cannot read the same store.
+        if self.store.is_some() && self.store_fault().is_none() && answers.get(&Source::Store) == Some(&Ok(None)) {
+            answers.retain(|_, found| !is_store_outage(found));
+        }
+        answers.into_values().fold(own, best_of)
     }
 
     /// Returns the locations other than this disk. Locations that have recently failed come last.
@@ -198,7 +203,10 @@ impl Files {
         let part = match self.on_disk(move |disk| disk.read(id, offset, PART_MAX)).await {
             Ok(part) => part,
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-            Err(error) if is_media_error(&error) => return Ok(Some(Bytes::new())),
+            Err(error) if is_media_error(&error) => {
+                self.step(Input::Verified { file: id, is_intact: false });
+                return Ok(Some(Bytes::new()));
+            }
             Err(error) => return Err(format!("its node cannot read the file: {error}")),
         };
         if offset == 0

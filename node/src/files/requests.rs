@@ -22,7 +22,10 @@ impl Files {
     pub(super) async fn perform(&self, request: Request) -> Result<Response, String> {
         let (client, logs) = (&self.peers.client, || self.logs.clone());
         Ok(match request {
-            Request::List => Response::Files(self.list_disk().await?.iter().map(describe).collect()),
+            Request::List { must_be_complete } => {
+                let files = if must_be_complete { self.list_all().await? } else { self.list_readable().await };
+                Response::Files(files.iter().map(describe).collect())
+            }
             Request::Find(ids) => {
                 Response::Files(self.for_each_file(ids, |disk, id| Some(describe(&disk.find(id)?))).await)
             }
@@ -43,7 +46,8 @@ impl Files {
             }
             Request::ListOldLogs => {
                 let (logs, retention) = (logs(), self.log_retention);
-                let old = self.list_disk().await?.into_iter().filter(|file| file.id.is_log() && file.age > retention);
+                let old =
+                    self.list_readable().await.into_iter().filter(|file| file.id.is_log() && file.age > retention);
                 let failed = old.map(|file| file.id).collect();
                 Response::OldLogs { whole: self.on_disk(move |_| logs.tasks(retention)).await, failed }
             }
@@ -101,7 +105,11 @@ impl Files {
         self.history.has_files() || self.on_disk(|disk| disk.list().next().is_some()).await
     }
 
-    async fn list_disk(&self) -> Result<Vec<LocalFile>, String> {
+    async fn list_readable(&self) -> Vec<LocalFile> {
+        self.on_disk(|disk| disk.list().collect()).await
+    }
+
+    async fn list_all(&self) -> Result<Vec<LocalFile>, String> {
         let listed = self.on_disk(OutputStore::list_all).await;
         listed.map_err(|error| format!("cannot list the stored outputs: {error}"))
     }
@@ -140,8 +148,14 @@ impl Files {
                 logs.remove(&Vec::from_iter(logs.tasks(Duration::ZERO).into_iter().filter(is_erased)))
             })
             .await;
-            let files = self.list_disk().await?.into_iter().map(|file| file.id).filter(|id| tasks.contains(id.task()));
-            self.change_disk(Vec::new(), files.collect()).await?;
+            // An unreadable directory fails the erasure, but the files in the other ones are deleted.
+            let (files, failure) = match self.list_all().await {
+                Ok(files) => (files, None),
+                Err(failure) => (self.list_readable().await, Some(failure)),
+            };
+            let erased = files.into_iter().map(|file| file.id).filter(|id| tasks.contains(id.task()));
+            self.change_disk(Vec::new(), erased.collect()).await?;
+            failure.map_or(Ok(()), Err)?;
         }
         history
     }

@@ -7,7 +7,7 @@ use actors::links::cluster::FileQuestion;
 use bytes::Bytes;
 use protocol::Incarnation;
 use protocol::effects::Part;
-use protocol::files::{COPY_MAX, FileCaller, FileLocation, Intent, MaintenancePass, OutputDir};
+use protocol::files::{COPY_MAX, FileCaller, FileLocation, Intent, MaintenancePass, OutputDir, Request, Response};
 use sdk::handler::task_logs::Limits;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
@@ -93,7 +93,10 @@ async fn a_node_without_a_response_counts_what_it_cannot_hand_over() {
 async fn a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one() {
     let data = tempfile::tempdir().unwrap();
     fs::write(data.path().join("copies"), "").unwrap();
-    assert_ne!(hand_over(&voter(&data)).await, 0);
+    let files = voter(&data);
+    assert_ne!(hand_over(&files).await, 0);
+    let listed = files.perform(Request::List { must_be_complete: false }).await;
+    assert!(matches!(listed, Ok(Response::Files(_))), "the sweeps continue with the other directories");
 }
 
 #[tokio::test]

@@ -116,8 +116,11 @@ pub enum Effect {
 /// Each variant names its response. Any request may end with [`Response::Failed`] instead.
 #[derive(Clone, Debug)]
 pub enum Request {
-    /// Lists all files on the disk: `Files`.
-    List,
+    /// Lists the files on the disk: `Files`.
+    List {
+        /// True if a directory that cannot be read fails the request. Otherwise its files are left out.
+        must_be_complete: bool,
+    },
     /// Looks for these files on the disk: `Files`, with those that exist.
     Find(Vec<FileId>),
     /// Reads these files: `Hashes`, with those that could be read.

@@ -26,7 +26,7 @@ pub(in crate::files) struct DiskSweep {
 impl Procedure for DiskSweep {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
         match &self.remaining {
-            None => Next::Ask(Request::List),
+            None => Next::Ask(Request::List { must_be_complete: self.occasion == Occasion::HandOver }),
             Some(remaining) if remaining.is_empty() => Next::DONE,
             Some(_) => cx.read_voters(),
         }

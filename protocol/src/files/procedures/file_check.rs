@@ -22,6 +22,8 @@ pub(in crate::files) enum Occasion {
     Routine,
     /// Other work waits for the ledger.
     Urgent,
+    /// A hand-over waits for the ledger, and must not miss a file.
+    HandOver,
     /// A writer waits for disk space.
     Shortage,
 }
@@ -153,7 +155,7 @@ impl FileCheck {
     fn enter_if_complete(&mut self, file: DiskFile, recorded: FileRef, cx: &mut StepContext<'_>) {
         if file.bytes == recorded.bytes {
             cx.ledger.enter_from_result(recorded, cx.now);
-        } else {
+        } else if !cx.ledger.is_damaged(file.id) {
             self.doubtful.push(recorded);
         }
     }

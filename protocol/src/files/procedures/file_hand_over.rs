@@ -24,6 +24,9 @@ pub(super) struct FileHandOver {
     stage: HandOverStage,
     /// The files that the present stage still has to give away.
     remaining: VecDeque<FileRef>,
+    /// The files that lacked a durable partner when the giving last began. Only they can remain: a file that arrives
+    /// later has its sender as its partner, or waits for its own copy.
+    offered: Vec<FileRef>,
     /// True after all files were offered once.
     has_given: bool,
     /// The reason why the sweep has not checked all files.
@@ -64,7 +67,7 @@ impl Procedure for FileHandOver {
                 self.enter(HandOverStage::ProbingPartners, Next::call(PartnerProbe::default()))
             }
             HandOverStage::ProbingPartners => {
-                let sweep = Box::new(DiskSweep::new(Occasion::Urgent));
+                let sweep = Box::new(DiskSweep::new(Occasion::HandOver));
                 // A node that stops may get no response from the cluster. All files in its ledger count as needed then.
                 let next = if cx.is_leaving() { Next::CallWithin(LAST_SWEEP_MAX, sweep) } else { Next::Call(sweep) };
                 self.enter(HandOverStage::Sweeping, next)
@@ -81,7 +84,8 @@ impl Procedure for FileHandOver {
                 if !dismiss_drained_partners(cx) && self.has_given {
                     return self.count_remaining_files(cx);
                 }
-                (self.remaining, self.obstacle) = (files_to_give(cx).into(), None);
+                self.offered = files_to_give(cx);
+                (self.remaining, self.obstacle) = (self.offered.clone().into(), None);
                 self.give_next_batch(cx)
             }
             HandOverStage::Giving => {
@@ -133,14 +137,17 @@ impl FileHandOver {
 
     fn count_remaining_files(&mut self, cx: &mut StepContext<'_>) -> Next {
         match self.sweep_failure {
-            Some(_) => self.enter(HandOverStage::CountingUnchecked, Next::Ask(Request::List)),
+            Some(_) => {
+                self.enter(HandOverStage::CountingUnchecked, Next::Ask(Request::List { must_be_complete: true }))
+            }
             None => self.give_history(0, cx),
         }
     }
 
     fn give_history(&mut self, unchecked: u64, cx: &mut StepContext<'_>) -> Next {
         let obstacle = self.obstacle.take().or(self.sweep_failure.take()).unwrap_or_else(|| NO_VOTER.into());
-        self.obstacle = (report(files_to_give(cx), unchecked, cx) > 0).then_some(obstacle);
+        self.offered.retain(|file| cx.ledger.lacks_partner(file.id, Intent::Leave));
+        self.obstacle = (report(self.offered.drain(..), unchecked, cx) > 0).then_some(obstacle);
         cx.effects.push(Effect::OutputsHandedOver);
         self.enter(HandOverStage::GivingHistory, Next::Ask(Request::HandOverHistory))
     }

@@ -21,6 +21,8 @@ pub(in crate::files) struct LogExpiry {
     page: BTreeMap<TaskId, OldTaskLogs>,
     /// The tasks of the last page that have no record, with the logs of their failed attempts.
     unrecorded: VecDeque<(TaskId, Vec<FileId>)>,
+    /// True while logs of failed attempts are being deleted.
+    is_deleting: bool,
     /// The pause after the last page.
     pause: Duration,
 }
@@ -43,7 +45,10 @@ impl Procedure for LogExpiry {
     }
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        let was_deleting = std::mem::take(&mut self.is_deleting);
         match response {
+            // A log that cannot be deleted must not keep the others from expiring.
+            Response::Failed(_) if was_deleting => Next::Resume(Response::Done),
             Response::OldLogs { whole, failed } => {
                 let remaining = self.remaining.insert(BTreeMap::new());
                 whole.into_iter().for_each(|task| remaining.entry(task).or_default().has_whole_log = true);
@@ -69,6 +74,7 @@ impl Procedure for LogExpiry {
                     self.pause += PAUSE_PER_KEPT;
                     return Next::Resume(Response::Done);
                 }
+                self.is_deleting = true;
                 Next::Ask(cx.delete(logs))
             }
             failure => Next::give_up(failure),

@@ -13,7 +13,7 @@ use super::*;
 impl World {
     pub(super) fn perform(&mut self, at: usize, id: RequestId, request: Request) {
         let response = match request {
-            Request::List => Response::Files(self.find_files(at, self.disk(at).files.keys().copied().collect())),
+            Request::List { .. } => Response::Files(self.find_files(at, self.disk(at).files.keys().copied().collect())),
             Request::Find(ids) => Response::Files(self.find_files(at, ids)),
             Request::Hash(ids) => Response::Hashes(ids.into_iter().filter_map(|id| self.content(at, id)).collect()),
             Request::Change { moves, deletions } => {

@@ -49,7 +49,7 @@ pub struct Nesting {
 }
 
 /// The capacity of a worker for resource holders, which are tasks that would keep resources while they wait for other
-/// tasks (M14). The stored name calls them keepers.
+/// tasks (M14). The stored name calls them `keepers`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct KeeperRoom {
     /// The greatest depth of a resource holder that waits for tasks.
