@@ -7,6 +7,7 @@
 use std::fmt;
 use std::time::Duration;
 
+use actors::links::cluster::StoredAnswer;
 use api::diagnostic::{Code, Diagnostic, RETRY_AFTER};
 use protocol::client::{CALLS_MAX, CallError, Denied, PUT_OFF_MAX};
 use protocol::replica::WAITING_MAX;
@@ -17,7 +18,6 @@ use protocol::{Fence, NodeId, Revision, SessionId, TaskId};
 
 use crate::compat::remedies::has_remedy;
 use crate::compat::wording::reworded;
-use crate::handler::outputs::StoredAnswer;
 use crate::job_refusal::JobRefusal;
 use crate::refusal::{hint_for_full_task_share, in_words};
 use crate::step_refusal::StepRefusal;
