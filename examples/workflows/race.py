@@ -12,9 +12,7 @@ def review(cents: int) -> str:
     run = tenure.current()
     check = run.start("check", screen.with_args(cents))
     end = run.timer("end", timedelta(days=3))
-    won = run.first(
-        "answer", "approve", "reject", check, end, timeout=timedelta(days=1)
-    )
+    won = run.first("answer", "approve", "reject", check, end, timeout=timedelta(days=1))
     if won.name is None:
         # The step adds 1 to the counter `reminders`, which stands for sending a reminder.
         run.step("remind", run.add, "reminders")
@@ -31,9 +29,7 @@ def screen(cents: int) -> str:
 
 if __name__ == "__main__":
     with testing.cluster(review, screen) as client:
-        small, rejected, reminded, forgotten = (
-            client.submit(review, cents) for cents in (5, 2000, 3000, 4000)
-        )
+        small, rejected, reminded, forgotten = (client.submit(review, cents) for cents in (5, 2000, 3000, 4000))
         assert small.result(TIMEOUT) == "check: harmless"
 
         rejected.signal("reject", "too dear")

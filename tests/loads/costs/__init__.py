@@ -39,12 +39,8 @@ def add_options(parser: ArgumentParser) -> None:
         default=10,
         help=f"short run; the long one has {FACTOR} times more",
     )
-    parser.add_argument(
-        "--rows", nargs="+", choices=ROWS, default=ROWS, help="the workflows"
-    )
-    parser.add_argument(
-        "--max-ratio", type=float, default=15, help="largest growth of each figure"
-    )
+    parser.add_argument("--rows", nargs="+", choices=ROWS, default=ROWS, help="the workflows")
+    parser.add_argument("--max-ratio", type=float, default=15, help="largest growth of each figure")
     parser.add_argument(
         "--profile",
         choices=["lan", "wan"],
@@ -64,10 +60,7 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
         cluster.wait_for_kind(options.rows[0])
         for row in options.rows:
             short = WINDOW_ITEMS if row == "window" else options.rounds
-            few, many = (
-                run(cluster, meter, worker.pid, row, rounds)
-                for rounds in (short, FACTOR * short)
-            )
+            few, many = (run(cluster, meter, worker.pid, row, rounds) for rounds in (short, FACTOR * short))
             ratios = [round(many[name] / few[name], 1) for name in few]
             yield {
                 "row": row,
@@ -78,9 +71,7 @@ def measure(options: Namespace) -> Iterator[dict[str, object]]:
     expect(f"the rows that grow more than {options.max_ratio:g} times", steep, [])
 
 
-def run(
-    cluster: Workflows, meter: Meter, worker: int, row: str, rounds: int
-) -> dict[str, int]:
+def run(cluster: Workflows, meter: Meter, worker: int, row: str, rounds: int) -> dict[str, int]:
     """Run a workflow, and return its costs, including the costs of polls, heartbeats and children."""
     meter.take()
     before = cpu_ms(worker)
@@ -95,16 +86,8 @@ def run(
 
 def cpu_ms(pid: int) -> int:
     """Return the CPU time that a process and its descendants have used."""
-    ticks = sum(
-        map(
-            int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]
-        )
-    )
-    children = (
-        int(child)
-        for file in Path(f"/proc/{pid}/task").glob("*/children")
-        for child in pids_in(file)
-    )
+    ticks = sum(map(int, Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[11:15]))
+    children = (int(child) for file in Path(f"/proc/{pid}/task").glob("*/children") for child in pids_in(file))
     return 1000 * ticks // os.sysconf("SC_CLK_TCK") + sum(map(cpu_ms, children))
 
 
@@ -124,6 +107,4 @@ def send_message(cluster: Workflows, task: str, turn: int) -> None:
         f"waits for `{name}`",
         lambda it: it.get("waits_for", {}).get("name") == name,
     )
-    cluster.post(
-        f"tasks/{task}/signals/message/queue", {"value": '"hello"', "id": name}
-    )
+    cluster.post(f"tasks/{task}/signals/message/queue", {"value": '"hello"', "id": name})

@@ -21,12 +21,7 @@ def text(number: int, size: int) -> str:
 
 
 def steps(rounds: int) -> int:
-    return len(
-        [
-            tenure.current().step(f"step-{number}", echo, number)
-            for number in range(rounds)
-        ]
-    )
+    return len([tenure.current().step(f"step-{number}", echo, number) for number in range(rounds)])
 
 
 def one_map(rounds: int) -> int:
@@ -34,10 +29,7 @@ def one_map(rounds: int) -> int:
 
 
 async def gather(rounds: int) -> int:
-    calls = (
-        tenure.current().call_async(f"child-{number}", child.with_args(number))
-        for number in range(rounds)
-    )
+    calls = (tenure.current().call_async(f"child-{number}", child.with_args(number)) for number in range(rounds))
     return len(await asyncio.gather(*calls))
 
 
@@ -70,12 +62,7 @@ def sleeps(rounds: int) -> int:
 
 
 def calls(rounds: int) -> int:
-    return len(
-        [
-            tenure.current().call(f"child-{number}", child.with_args(number))
-            for number in range(rounds)
-        ]
-    )
+    return len([tenure.current().call(f"child-{number}", child.with_args(number)) for number in range(rounds)])
 
 
 def agent(rounds: int) -> int:
@@ -90,12 +77,7 @@ def agent(rounds: int) -> int:
 
 
 def maps(rounds: int) -> int:
-    return len(
-        [
-            tenure.current().map(f"map-{number}", child, range(MAP_WIDTH))
-            for number in range(rounds)
-        ]
-    )
+    return len([tenure.current().map(f"map-{number}", child, range(MAP_WIDTH)) for number in range(rounds)])
 
 
 child = tenure.task(name="echo")(echo)
