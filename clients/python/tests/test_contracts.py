@@ -73,7 +73,7 @@ class Futures(RealCluster):
     def test_a_result_does_not_wait_for_the_requests_of_other_futures(self) -> None:
         self.worker()
         executor = self.executor()
-        with mock.patch.multiple("tenure._ends", WAIT=3600.0, TURN=3600.0, THREADS_MAX=12):
+        with mock.patch.multiple("tenure._ends", WAIT=3600.0, CROWDED_WAIT=3600.0, THREADS_MAX=12):
             for number in range(40):
                 executor.submit("nobody runs this")
                 assert executor.submit("same", number).result(30) == number

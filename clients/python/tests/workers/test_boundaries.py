@@ -69,7 +69,7 @@ class Leases(unittest.TestCase):
         link = mock.Mock(return_value=mock.Mock(ttl=60, registered_at=now()))
         with mock.patch.multiple("tenure._worker.registration", Link=link, Reports=mock.Mock(), Waits=mock.Mock()):
             registration = Registration(mock.Mock(), {}, pool, mock.Mock())
-            with mock.patch.multiple(registration, _poll=poll, _keep=mock.Mock()):
+            with mock.patch.multiple(registration, _poll=poll, _maintain_lease=mock.Mock()):
                 registration.serve(is_stopping)
 
     def test_only_a_survivor_may_begin_a_step_after_the_lease(self) -> None:
