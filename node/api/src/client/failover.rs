@@ -7,6 +7,8 @@
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use protocol::backoff::Backoff;
+
 use super::exchange::{NodeFailure, Unreached};
 use super::idempotency::WriteIdentity;
 use super::silence::Silence;
@@ -237,12 +239,13 @@ fn with_causes(diagnostic: Diagnostic, unreached: &[(&str, Unreached)]) -> Diagn
     unreached.iter().fold(diagnostic, |diagnostic, (node, why)| diagnostic.cause(format!("{node}  {}", why.why)))
 }
 
-/// Returns the delay after a round: at most 20 ms at first, later at most 500 ms. It is random, so that many clients do
-/// not return at the same time.
+/// Returns the delay after a round. It is random, so that many clients do not return at the same time.
 fn backoff(round: u32) -> Duration {
-    let full = (20u64 << round.min(5)).min(500);
-    Duration::from_millis(full / 2 + rand::random_range(0..=full / 2))
+    BACKOFF.nth(round).mul_f64(rand::random_range(0.5_f64..=1.0))
 }
+
+/// The longest delays between rounds. Up to half of each delay is left out at random.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(20), Duration::from_millis(500));
 
 /// Time that the first node of a long poll may search for the master. It gets half as much again to respond.
 const LONG_POLL_SHARE: Duration = Duration::from_secs(1);
