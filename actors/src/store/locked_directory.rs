@@ -15,6 +15,8 @@ use std::io::{self, Read, Seek, Write};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 
+use platform::files::sync_directory;
+
 use super::disk::{FILE, JOURNAL};
 use super::{StoreError, page_cache, recovery, spare};
 
@@ -186,7 +188,7 @@ fn create(path: &Path) -> Result<(), StoreError> {
 
 /// Makes the names in the directory `path` durable.
 pub(super) fn sync(path: &Path) -> Result<(), StoreError> {
-    File::open(path).and_then(|directory| directory.sync_all()).map_err(|cause| StoreError::io("sync", path, cause))
+    sync_directory(path).map_err(|cause| StoreError::io("sync", path, cause))
 }
 
 /// Makes the names in a directory durable that may belong to another user. If this process cannot read or sync the

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use actors::store::spare::{DRAFT_PREFIX, Worth};
 use parking_lot::Mutex;
+use platform::files::sync_directory;
 use protocol::files::{FileId, OutputDir};
 use tempfile::NamedTempFile;
 
@@ -128,9 +129,9 @@ impl OutputDirs {
 
     /// Syncs an output directory, so that the names of its files are durable.
     pub(super) fn sync(&self, dir: OutputDir) -> io::Result<()> {
-        File::open(self.dir_path(dir)?)?.sync_all()?;
+        sync_directory(&self.dir_path(dir)?)?;
         if !self.durable.lock().contains(&dir) {
-            File::open(self.root()?)?.sync_all()?;
+            sync_directory(&self.root()?)?;
             self.durable.lock().push(dir);
         }
         Ok(())
