@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, storable};
 use super::clients::RequestAdmission;
-use super::keys::WriteContext;
+use super::keys::{Keys, WriteContext};
 use super::nodes::NodeRun;
 use super::prefix_quotas::Growth;
 use super::tasks::Tasks;
@@ -370,37 +370,40 @@ impl State {
         }
     }
 
-    /// Returns the greatest total size of all keys, in bytes.
-    pub(super) fn room_for_keys(&self) -> u64 {
-        self.quota.left(self.charged_bytes() - self.keys.bytes())
-    }
-
-    fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
-        let limit = self.room_for_keys();
+    /// Calls `write` with the keys, the data that a write of keys is checked against, and the step of the command.
+    pub(super) fn write_keys<T>(
+        &mut self,
+        changes: &mut Vec<ClusterChange>,
+        write: impl FnOnce(&mut Keys, &WriteContext<'_>, &mut Step<'_>) -> T,
+    ) -> T {
         let others = self.usage_beside(&self.keys);
-        let ceilings = others.ceilings();
         let context = WriteContext {
             time: self.time,
-            limit,
-            ceilings,
+            limit: self.quota.left(self.charged_bytes() - self.keys.bytes()),
+            ceilings: others.ceilings(),
             clients: &self.clients,
             rights: &self.rights,
             version: self.version,
         };
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let revision = step.upcoming();
-        match operation {
-            Operation::Put(put) => self.keys.put(put, revision, &context, step.changes)?,
-            Operation::Delete(delete) => self.keys.delete(delete, revision, &context, step.changes)?,
-            Operation::Transact(transaction) => {
-                return self.keys.transact(transaction, &context, step).map(Answer::Transacted);
+        write(&mut self.keys, &context, &mut Step { time: self.time, revision: &mut self.revision, changes })
+    }
+
+    fn change_keys(&mut self, operation: &Operation, changes: &mut Vec<ClusterChange>) -> Result<Answer, Refused> {
+        self.write_keys(changes, |keys, context, step| {
+            let revision = step.upcoming();
+            match operation {
+                Operation::Put(put) => keys.put(put, revision, context, step.changes)?,
+                Operation::Delete(delete) => keys.delete(delete, revision, context, step.changes)?,
+                Operation::Transact(transaction) => {
+                    return keys.transact(transaction, context, step).map(Answer::Transacted);
+                }
+                other => unreachable!("{other:?} is about no key"),
             }
-            other => unreachable!("{other:?} is about no key"),
-        }
-        step.grant();
-        Ok(match operation {
-            Operation::Put(put) if put.sequence => Answer::Sequenced { key: put.key_at(revision), revision },
-            _ => Answer::Written(revision),
+            step.grant();
+            Ok(match operation {
+                Operation::Put(put) if put.sequence => Answer::Sequenced { key: put.key_at(revision), revision },
+                _ => Answer::Written(revision),
+            })
         })
     }
 

@@ -29,10 +29,9 @@ pub use self::types::*;
 pub use self::view::Tree;
 
 use super::bounds::{MAX_IMPORTED_REVISION, TreeLimits};
-use super::keys::WriteContext;
-use super::{About, Answer, ClientEnd, ClusterChange, OpenSession, Refused, State, Step};
+use super::{About, Answer, ClientEnd, ClusterChange, OpenSession, Refused, State};
 use crate::mutants::{Bug, is_on};
-use crate::types::{Revision, SessionId, UnixTime};
+use crate::types::{Revision, SessionId};
 
 impl State {
     /// Returns a copy of the tree, which is cheap.
@@ -93,29 +92,21 @@ impl State {
 
     fn transact_all(&mut self, batch: &TreeBatch, changes: &mut Vec<ClusterChange>) -> Result<TreeResults, Refused> {
         batch.connection.map_or(Ok(()), |connection| self.require_current(connection))?;
-        let limit = self.prepare_tree(batch.date);
-        let others = self.usage_beside(&self.keys);
-        let ceilings = others.ceilings();
-        let context = WriteContext {
-            time: self.time,
-            limit,
-            ceilings,
-            clients: &self.clients,
-            rights: &self.rights,
-            version: self.version,
-        };
-        let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        let limits = TreeLimits::of(self.version);
-        let transact = |steps: &Vec<TreeStep>| {
-            // An empty transaction is a read point: the gateway gets a copy of the tree as it is between two writes.
-            if let Some(connection) = batch.connection.filter(|_| steps.is_empty()) {
-                let tree = Box::new(Tree::new(self.keys.clone(), self.passwords.clone(), *step.revision));
-                step.changes.push(ClusterChange::Tree(TreeChange::ReadPoint { connection, tree }));
-            }
-            self.keys.transact_tree(steps, &batch.caller, (&context, limits), step)
-        };
-        let results = batch.transactions.iter().map(transact).collect();
-        Ok(TreeResults { results, revision: self.revision })
+        self.keys.ensure_root(batch.date, self.time);
+        let (passwords, limits) = (self.passwords.clone(), TreeLimits::of(self.version));
+        self.write_keys(changes, |keys, context, step| {
+            let transact = |steps: &Vec<TreeStep>| {
+                // An empty transaction is a read point: the gateway gets a copy of the tree as it is between two
+                // writes.
+                if let Some(connection) = batch.connection.filter(|_| steps.is_empty()) {
+                    let tree = Box::new(Tree::new(keys.clone(), passwords.clone(), *step.revision));
+                    step.changes.push(ClusterChange::Tree(TreeChange::ReadPoint { connection, tree }));
+                }
+                keys.transact_tree(steps, &batch.caller, (context, limits), step)
+            };
+            let results = batch.transactions.iter().map(transact).collect();
+            Ok(TreeResults { results, revision: *step.revision })
+        })
     }
 
     fn import(&mut self, import: &TreeImport, changes: &mut Vec<ClusterChange>) -> Result<Revision, Refused> {
@@ -123,26 +114,12 @@ impl State {
             let above = import.above;
             return Err(Refused::Invalid(format!("the revision {above} is above {MAX_IMPORTED_REVISION}")));
         }
-        let limit = self.prepare_tree(import.date);
-        let others = self.usage_beside(&self.keys);
-        let ceilings = others.ceilings();
-        let context = WriteContext {
-            time: self.time,
-            limit,
-            ceilings,
-            clients: &self.clients,
-            rights: &self.rights,
-            version: self.version,
-        };
-        let revision = self.revision.max(import.above).next();
-        self.keys.import(&import.keys, revision, (&context, TreeLimits::of(self.version)), changes)?;
+        self.keys.ensure_root(import.date, self.time);
+        let (revision, limits) = (self.revision.max(import.above).next(), TreeLimits::of(self.version));
+        self.write_keys(changes, |keys, context, step| {
+            keys.import(&import.keys, revision, (context, limits), step.changes)
+        })?;
         self.revision = revision;
         Ok(revision)
-    }
-
-    /// Creates the root if there is none, and records the date. Returns the greatest total size of all keys.
-    fn prepare_tree(&mut self, date: UnixTime) -> u64 {
-        self.keys.ensure_root(date, self.time);
-        self.room_for_keys()
     }
 }
