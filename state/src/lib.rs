@@ -143,7 +143,7 @@ pub use tasks::features::workflows::{
     UndoneStep, key_hash,
 };
 pub use tasks::views::survey::deadlocks::{Deadlock, DeadlockCause};
-pub use tasks::views::survey::{Demand, Survey};
+pub use tasks::views::survey::{Demand, ResourceDemands, Survey};
 pub use tokens::{NewToken, TokenOperation, TokenView};
 pub use tree::{
     AccessList, AccessRule, CONTAINER_GRACE, Caller, Connect, Connection, ImportedKey, Life, Network, PathEvent,
@@ -179,7 +179,6 @@ pub use self::tasks::definition::policy::{AttemptPolicy, Jitter, PolicyChoices};
 pub use self::tasks::definition::resources::Resources;
 use self::tasks::features::schedules::Schedules;
 pub use self::tasks::views::survey::later::{LaterDemand, LaterDemands};
-pub use self::tasks::views::survey::resources::ResourceDemands;
 pub use self::tasks::{AttemptLoss, Submission};
 pub use self::tasks::{
     AttemptReport, Decline, Delivery, FailureCause, FailureHistory, HeldQuery, HeldVerdict, HistoryEvent, HistoryLine,

@@ -38,7 +38,6 @@ mod renewals;
 mod requests;
 mod restoration;
 mod snapshots;
-mod stats;
 mod task_times;
 mod time_skips;
 mod upgrade;
@@ -56,8 +55,7 @@ pub use monitor::{HISTORIES_MAX, Rule, Violation};
 pub use numbering::is_clock_unfit;
 pub use recovery::{RecoveredIdentity, Remembered, Unrecoverable};
 pub use restoration::SavedState;
-pub use stats::Stats;
-pub use task_times::{Durations, TaskTimes};
+pub use task_times::{Durations, Stats, TaskTimes};
 pub use voters::reconcile::REPLACE_AFTER;
 
 use std::collections::BTreeMap;

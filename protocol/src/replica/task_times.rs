@@ -1,12 +1,31 @@
-//! Times and ends of tasks, for the metrics.
+//! Times and ends of tasks, and the statistics in which the replica reports them for the metrics.
 //!
 //! Only the master counts. So each attempt counts once in the sum over all nodes, and followers spend no time on this.
 //! Times are cluster time, which stands still without a leader.
 
 use std::collections::BTreeMap;
 
-use crate::state::{ClusterChange, LiveTask, State, TaskStage};
+use super::Replica;
+use crate::effects::Part;
+use crate::state::{ClusterChange, LiveTask, State, StateStats, TaskStage};
 use crate::types::{ClusterTime, TaskId};
+
+/// Numbers about the cluster and its tasks, read at one moment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stats {
+    /// The numbers of the replicated state. They are equal on all nodes that applied the same entries.
+    pub state: StateStats,
+    /// The times and ends of the tasks that this node has counted as master.
+    pub tasks: TaskTimes,
+}
+
+impl Replica {
+    /// Returns the numbers that operators watch, or `None` if this node does not hold the log.
+    #[must_use]
+    pub fn stats(&self) -> Option<Stats> {
+        (self.part() != Part::Outside).then(|| Stats { state: self.state.stats(), tasks: self.task_times.counts() })
+    }
+}
 
 /// The times and ends of the tasks that this node has counted as master since its process began.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]

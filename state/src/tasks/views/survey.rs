@@ -8,7 +8,6 @@
 mod awaited;
 pub(crate) mod deadlocks;
 pub(crate) mod later;
-pub(crate) mod resources;
 
 use std::collections::BTreeMap;
 
@@ -29,6 +28,16 @@ pub struct Survey {
     /// The schedules that skip runs, in the order of their names.
     pub skipping: Vec<SkippingSchedule>,
     /// True if the lists are incomplete, because there were too many tasks or schedules to visit.
+    pub is_cut: bool,
+}
+
+/// The answer to [`Query::ResourceDemands`](crate::Query::ResourceDemands).
+#[derive(Clone, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct ResourceDemands {
+    /// The tasks that are due and wait for a worker, with the amounts that each of them asks for.
+    pub demands: Vec<(Demand, Resources)>,
+    /// True if there were too many tasks to look at all.
     pub is_cut: bool,
 }
 
@@ -60,6 +69,13 @@ impl State {
 }
 
 impl Tasks {
+    /// Returns the demands of the kinds that begin with the prefix.
+    pub(crate) fn resource_demands(&self, prefix: &str) -> ResourceDemands {
+        let Demands { by_need, is_cut, .. } =
+            self.demands(prefix, Demands { by_resources: true, ..Demands::default() });
+        ResourceDemands { demands: by_need.into_iter().map(|((.., asked), demand)| (demand, asked)).collect(), is_cut }
+    }
+
     /// Adds the waiting tasks of the kinds that begin with the prefix to `demands`.
     fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
         // If only tasks with resources count and no queue has any, the queues need no visit.

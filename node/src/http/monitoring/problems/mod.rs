@@ -13,7 +13,6 @@ mod archive;
 mod data;
 mod failing;
 mod fleet;
-mod held;
 mod nodes;
 mod report;
 mod runs;
@@ -93,7 +92,7 @@ async fn run_bounded_checks(
         report.check("quota", data::room(client, report)),
         report.check("waiting tasks and schedules", tasks::stuck(client, master.as_ref(), workers, report)),
         report.check(runs::NAME, runs::failures(client, report)),
-        report.check("held tasks", held::tasks(client, report)),
+        report.check("held tasks", tasks::held(client, report)),
         report.check(stalls::NAME, stalls::all(client, report)),
         report.check("workers", failing::places(client, workers, report)),
         report.check("actors", actors::all(client, report)),

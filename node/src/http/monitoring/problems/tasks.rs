@@ -1,4 +1,4 @@
-//! Checks of the tasks: those that no worker can run, schedules that skip, and dead tasks.
+//! Checks of the tasks: those that no worker can run, schedules that skip, held tasks, and dead tasks.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -12,7 +12,7 @@ use protocol::state::{
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
 use sdk::handler::exec;
-use sdk::tasks::{dead_tasks, search};
+use sdk::tasks::{dead_tasks, held_tasks, search};
 
 use super::report::{ProblemReport, critical_if, warning};
 use super::unfit::{self, WorkersByKind};
@@ -109,6 +109,20 @@ fn skipping(SkippingSchedule { name, ago, reason, after, .. }: &SkippingSchedule
     let message = format!("the schedule `{}` skipped a run {ago:#} ago, because {why}", name.escape_debug());
     let task = after.filter(|_| *reason == SkipReason::Overlap).map(|task| task.to_string());
     ClusterProblem { task, ..warning(ProblemCode::ScheduleSkips, name, message, hint) }
+}
+
+/// Reports the tasks that wait for an operator after a restore or a recovery.
+pub(super) async fn held(client: &Client, report: &ProblemReport) -> Result<(), Error> {
+    let count = held_tasks::count(client).await?;
+    if count > 0 {
+        let tasks = counted(count, "task");
+        let message = format!(
+            "the cluster holds {tasks} that may have run, or become unnecessary, before a restore or a recovery"
+        );
+        let hint = "`tenure task held ls` shows them; release the tasks that still need to run, and drop the others";
+        report.add(critical_if(true, warning(ProblemCode::HeldTasks, "", message, hint)));
+    }
+    Ok(())
 }
 
 /// Reports dead tasks. It counts only the newest ones, because each is read with its output.
