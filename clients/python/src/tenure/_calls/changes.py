@@ -3,24 +3,16 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from datetime import timedelta
-from typing import Any, Literal, TypedDict
+from typing import Any
 
 from .._forms.fields import check_options
 from .._forms.resources import Resources, amounts_of
-from .options import fields_of
+from .options import PolicyOptions, fields_of
 
 
-class Changes(TypedDict, total=False):
+class Changes(PolicyOptions, total=False):
     """New options for tasks that run again. In ``needs`` and ``headers``, ``None`` removes a name."""
 
-    retries: int | None
-    backoff: float | timedelta | None
-    backoff_max: float | timedelta | None
-    jitter: Literal["quarter", "full", "none"] | None
-    timeout: float | timedelta | None
-    keep: float | timedelta | None
-    priority: int | None
     needs: Mapping[str, str | None] | None
     headers: Mapping[str, str | None] | None
     tenant: str | None

@@ -16,7 +16,9 @@ if TYPE_CHECKING:
     from ..submitted import Task
 
 
-class _CommonOptions(TypedDict, total=False):
+class PolicyOptions(TypedDict, total=False):
+    """The options that have the same type in a submission and in a later change."""
+
     retries: int | None
     backoff: float | timedelta | None
     backoff_max: float | timedelta | None
@@ -24,6 +26,9 @@ class _CommonOptions(TypedDict, total=False):
     timeout: float | timedelta | None
     keep: float | timedelta | None
     priority: int | None
+
+
+class _CommonOptions(PolicyOptions, total=False):
     needs: Mapping[str, str] | None
     tenant: str | None
     limits: str | Iterable[str]
