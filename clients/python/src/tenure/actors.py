@@ -12,7 +12,7 @@ from typing import Any
 
 from ._forms.fields import millis, record
 from ._http import Transport, escape
-from .errors import ActorFailed, Invalid, NotFound
+from .errors import ActorFailed, Invalid
 
 
 class Actor:
@@ -84,11 +84,7 @@ class Actor:
 
     def remove(self) -> bool:
         """Remove the state, the timers and the waiting messages. Returns false if there were none."""
-        try:
-            self._http.send("DELETE", self._path)
-        except NotFound:
-            return False
-        return True
+        return self._http.delete(self._path)
 
     def _deliver(
         self,

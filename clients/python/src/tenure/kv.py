@@ -94,11 +94,7 @@ class Kv:
     def delete(self, key: str, *, revision: int | None = None) -> bool:
         """Remove a key. Returns false if it did not exist."""
         headers = {} if revision is None else {"If-Match": str(revision)}
-        try:
-            self._http.send("DELETE", f"/v1/kv/{escape(key)}", headers=headers)
-        except NotFound:
-            return False
-        return True
+        return self._http.delete(f"/v1/kv/{escape(key)}", headers=headers)
 
     def txn(
         self, *, when: Iterable[Condition] = (), then: Iterable[Operation] = (), or_else: Iterable[Operation] = ()

@@ -111,11 +111,7 @@ class Schedules:
 
     def remove(self, name: str) -> bool:
         """Remove a schedule. A task that is already running continues. Returns false if there was no such schedule."""
-        try:
-            self._http.send("DELETE", _path(name))
-        except NotFound:
-            return False
-        return True
+        return self._http.delete(_path(name))
 
     def _set(self, name: str, new: dict[str, Any]) -> Schedule:
         # A second request sets the same schedule again.

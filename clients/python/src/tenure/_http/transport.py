@@ -343,6 +343,14 @@ class Transport:
             hangup.use(None)  # Raises `HungUp` also while no node accepts a connection.
             pause, is_first_round = min(pause * 2, 0.5) if keeps_trying else pause * 2, False
 
+    def delete(self, path: str, *, headers: Mapping[str, str] | None = None) -> bool:
+        """Delete the object at ``path``. Returns false if it did not exist."""
+        try:
+            self.send("DELETE", path, headers=headers)
+        except NotFound:
+            return False
+        return True
+
     def rows(self, path: str, field: str) -> Iterator[Any]:
         """Yield the rows of all pages of a list."""
         after: str | None = ""

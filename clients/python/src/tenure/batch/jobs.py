@@ -234,11 +234,7 @@ class Job:
 
         The next :meth:`add` creates a new job.
         """
-        existed = True
-        try:
-            self._http.send("DELETE", self._target())
-        except NotFound:
-            existed = False
+        existed = self._http.delete(self._target())
         with self._adding:
             self._reset()
         return existed

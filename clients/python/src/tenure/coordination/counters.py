@@ -6,7 +6,6 @@ import uuid
 
 from .._http import Transport, escape
 from .._http.threads import Pool
-from ..errors import NotFound
 
 
 class Counter:
@@ -33,11 +32,7 @@ class Counter:
 
     def remove(self) -> bool:
         """Remove the counter, so that its value is zero again. Returns false if it did not exist."""
-        try:
-            self._http.send("DELETE", self._path)
-        except NotFound:
-            return False
-        return True
+        return self._http.delete(self._path)
 
 
 class AsyncCounter:

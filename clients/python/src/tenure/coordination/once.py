@@ -56,11 +56,7 @@ class Once:
 
     def forget(self) -> bool:
         """Delete the outcome, so that the work can be done again. Returns false if there was none."""
-        try:
-            self._primitive.http.send("DELETE", self._primitive.path)
-        except NotFound:
-            return False
-        return True
+        return self._primitive.http.delete(self._primitive.path)
 
     def _recorded(self) -> bytes | None:
         view = self._primitive.first_page()
