@@ -21,12 +21,12 @@ use tokio::sync::{Semaphore, oneshot, watch};
 use crate::clock::Clock;
 use crate::links::Credit;
 use crate::machine_driver::MachineDriver;
-use crate::mailbox::{Mailbox, Recipient};
+use crate::mailbox::{MailboxSender, Recipient};
 
 /// Makes calls to the cluster. Cheap to clone.
 #[derive(Clone)]
 pub struct ClientHandle {
-    pub(crate) mailbox: Mailbox<Message>,
+    pub(crate) mailbox: MailboxSender<Message>,
     calls: Arc<Calls>,
 }
 
@@ -60,7 +60,7 @@ impl ClientHandle {
         let calls = Arc::new(Calls { permits: Semaphore::new(CALLS_MAX), last_number: AtomicU64::new(0) });
         let client =
             ClientActor { driver, waiting: BTreeMap::new(), sessions: KeptSessions::default(), calls: calls.clone() };
-        Self { mailbox: Mailbox::spawn(client, supervisor).await, calls }
+        Self { mailbox: MailboxSender::spawn(client, supervisor).await, calls }
     }
 
     /// Makes one call and waits for its result, at most `timeout`.
@@ -131,7 +131,7 @@ impl ClientHandle {
 
 /// Tells the actor that the caller has stopped waiting, if the future of a call is dropped before its end.
 struct Forget<'a> {
-    mailbox: &'a Mailbox<Message>,
+    mailbox: &'a MailboxSender<Message>,
     call: Option<u64>,
 }
 

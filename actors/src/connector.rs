@@ -106,10 +106,10 @@ pub(crate) enum Message {
 
 impl ractor::Message for Message {}
 
-/// The actor. Its data is in [`State`].
+/// The actor. Its data is in [`ConnectorState`].
 pub(crate) struct Connector;
 
-pub(crate) struct State {
+pub(crate) struct ConnectorState {
     outbound: Outbound,
     node: NodeId,
     fatal: Fatal,
@@ -144,10 +144,14 @@ pub(crate) struct Arguments {
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl Actor for Connector {
     type Msg = Message;
-    type State = State;
+    type State = ConnectorState;
     type Arguments = Arguments;
 
-    async fn pre_start(&self, myself: ActorRef<Message>, arguments: Arguments) -> Result<State, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        myself: ActorRef<Message>,
+        arguments: Arguments,
+    ) -> Result<ConnectorState, ActorProcessingErr> {
         let Arguments { outbound, node, fatal, join, known_addresses } = arguments;
         let names = JoinNames::new(join, known_addresses);
         if names.has_names() {
@@ -155,7 +159,8 @@ impl Actor for Connector {
         }
         myself.cast(Message::NextRound)?;
         let (members, plan, identified) = Default::default();
-        let mut state = State { outbound, node, fatal, names, members, plan, is_in_cluster: false, identified };
+        let mut state =
+            ConnectorState { outbound, node, fatal, names, members, plan, is_in_cluster: false, identified };
         state.note_join_list();
         state.follow_plan();
         Ok(state)
@@ -165,7 +170,7 @@ impl Actor for Connector {
         &self,
         myself: ActorRef<Message>,
         message: Message,
-        state: &mut State,
+        state: &mut ConnectorState,
     ) -> Result<(), ActorProcessingErr> {
         match message {
             Message::Update(update) => {
@@ -198,7 +203,7 @@ impl Actor for Connector {
     }
 }
 
-impl State {
+impl ConnectorState {
     fn on_update(&mut self, update: MemberUpdate) {
         match update {
             MemberUpdate::Here { node, link, part, is_ephemeral, is_observer, name } => {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use platform::Timer;
+use platform::SleepAwareTimer;
 use protocol::Nanos;
 
 use crate::clock::Clock;
@@ -20,7 +20,7 @@ pub(crate) struct DeadlineTimer {
     set: Option<Nanos>,
     /// The time before which the timer is not postponed again.
     stays_until: Nanos,
-    timer: Box<dyn Timer>,
+    timer: Box<dyn SleepAwareTimer>,
     /// True if the timer has fired since the last call of `set`.
     has_rung: Arc<AtomicBool>,
 }

@@ -43,11 +43,11 @@ pub(crate) trait Recipient: Send + 'static {
 }
 
 /// The sending end of a mailbox. Cheap to clone.
-pub(crate) struct Mailbox<M> {
+pub(crate) struct MailboxSender<M> {
     waiting: Arc<QueuedMessages<M>>,
 }
 
-impl<M: Send + 'static> Mailbox<M> {
+impl<M: Send + 'static> MailboxSender<M> {
     /// Starts an actor under this supervisor, and returns its mailbox.
     pub(crate) async fn spawn<R: Recipient<Message = M>>(recipient: R, supervisor: ActorCell) -> Self {
         let waiting = Arc::new(QueuedMessages(Mutex::new(Some(MailboxQueue {
@@ -55,7 +55,7 @@ impl<M: Send + 'static> Mailbox<M> {
             is_woken: false,
             waker: None,
         }))));
-        let state = State { recipient: Box::new(recipient), waiting: waiting.clone(), taken: Vec::new() };
+        let state = RecipientState { recipient: Box::new(recipient), waiting: waiting.clone(), taken: Vec::new() };
         let name = child_name(&supervisor, R::NAME);
         let spawned = Actor::spawn_linked(Some(name), Batching(PhantomData), state, supervisor).await;
         let (actor, _) = spawned.expect("the name is unique, and the start cannot fail");
@@ -91,18 +91,18 @@ impl<M: Send + 'static> Mailbox<M> {
     }
 }
 
-impl<M> Clone for Mailbox<M> {
+impl<M> Clone for MailboxSender<M> {
     fn clone(&self) -> Self {
         Self { waiting: self.waiting.clone() }
     }
 }
 
 /// Wakes an actor at the end of a task, even if the runtime stops before the task runs.
-struct WakeOnDrop<M: Send + 'static>(Mailbox<M>);
+struct WakeOnDrop<M: Send + 'static>(MailboxSender<M>);
 
 impl<M: Send + 'static> Drop for WakeOnDrop<M> {
     fn drop(&mut self) {
-        Mailbox::wake(self.0.waiting.0.lock());
+        MailboxSender::wake(self.0.waiting.0.lock());
     }
 }
 
@@ -151,10 +151,10 @@ struct Serve;
 
 impl ractor::Message for Serve {}
 
-/// The actor. Its data is in [`State`].
+/// The actor. Its data is in [`RecipientState`].
 struct Batching<R>(PhantomData<fn() -> R>);
 
-struct State<R: Recipient> {
+struct RecipientState<R: Recipient> {
     /// Without the box, an unoptimised build has a copy of the recipient in each of the many stack frames that start an
     /// actor.
     recipient: Box<R>,
@@ -166,15 +166,24 @@ struct State<R: Recipient> {
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<R: Recipient> Actor for Batching<R> {
     type Msg = Serve;
-    type State = State<R>;
-    type Arguments = State<R>;
+    type State = RecipientState<R>;
+    type Arguments = RecipientState<R>;
 
-    async fn pre_start(&self, _: ActorRef<Serve>, state: State<R>) -> Result<State<R>, ActorProcessingErr> {
+    async fn pre_start(
+        &self,
+        _: ActorRef<Serve>,
+        state: RecipientState<R>,
+    ) -> Result<RecipientState<R>, ActorProcessingErr> {
         Ok(state)
     }
 
-    async fn handle(&self, _: ActorRef<Serve>, _: Serve, state: &mut State<R>) -> Result<(), ActorProcessingErr> {
-        let State { recipient, waiting, taken } = state;
+    async fn handle(
+        &self,
+        _: ActorRef<Serve>,
+        _: Serve,
+        state: &mut RecipientState<R>,
+    ) -> Result<(), ActorProcessingErr> {
+        let RecipientState { recipient, waiting, taken } = state;
         loop {
             poll_fn(|cx| waiting.poll_take(cx, taken)).await;
             let mut messages = taken.drain(..);
@@ -194,7 +203,7 @@ impl<R: Recipient> Actor for Batching<R> {
     }
 }
 
-impl<R: Recipient> Drop for State<R> {
+impl<R: Recipient> Drop for RecipientState<R> {
     fn drop(&mut self) {
         // The messages are dropped after the lock is released, because dropping one takes the lock of its link.
         let _unhandled = self.waiting.0.lock().take();
@@ -242,9 +251,9 @@ mod tests {
         Supervisor::start("test", protocol::NodeId(1), Fatal::default()).await.get_cell()
     }
 
-    async fn recorded<M: Send + 'static>(supervisor: ActorCell) -> (Mailbox<M>, mpsc::UnboundedReceiver<Vec<M>>) {
+    async fn recorded<M: Send + 'static>(supervisor: ActorCell) -> (MailboxSender<M>, mpsc::UnboundedReceiver<Vec<M>>) {
         let (batches, heard) = mpsc::unbounded_channel();
-        (Mailbox::spawn(Recorder { batch: Vec::new(), batches }, supervisor).await, heard)
+        (MailboxSender::spawn(Recorder { batch: Vec::new(), batches }, supervisor).await, heard)
     }
 
     #[tokio::test]
@@ -271,7 +280,7 @@ mod tests {
     async fn an_actor_whose_mailbox_is_never_empty_lets_other_tasks_run() {
         /// Sends itself a message for each one that it handles, and reports the number of those that remain.
         struct Echo(mpsc::UnboundedSender<usize>);
-        struct Again(Mailbox<Again>, usize);
+        struct Again(MailboxSender<Again>, usize);
 
         impl Recipient for Echo {
             type Message = Again;
@@ -288,7 +297,7 @@ mod tests {
 
         const MANY: usize = 100_000;
         let (handled, mut heard) = mpsc::unbounded_channel();
-        let mailbox = Mailbox::spawn(Echo(handled), supervisor().await).await;
+        let mailbox = MailboxSender::spawn(Echo(handled), supervisor().await).await;
         mailbox.send(Again(mailbox.clone(), MANY));
         assert_eq!(heard.recv().await, Some(MANY));
         assert!(heard.len() < MANY);

@@ -18,7 +18,7 @@ use protocol::{Incarnation, NodeId, client, master, replica, route, wire, worker
 
 use crate::clock::Clock;
 use crate::links::{Credit, Links, SendError};
-use crate::mailbox::Mailbox;
+use crate::mailbox::MailboxSender;
 use crate::router::Router;
 use crate::store::StoreHandle;
 use crate::{client as client_actor, election, master as master_actor, worker as worker_actor};
@@ -26,10 +26,10 @@ use crate::{client as client_actor, election, master as master_actor, worker as 
 /// The outbound side of a driver. Cheap to clone; all drivers of a process share one.
 #[derive(Clone)]
 pub(crate) struct Outbound {
-    inner: Arc<Inner>,
+    inner: Arc<OutboundState>,
 }
 
-struct Inner {
+struct OutboundState {
     node: NodeId,
     incarnation: Incarnation,
     clock: Clock,
@@ -41,10 +41,10 @@ struct Inner {
 
 /// The actors of this process. A remote client has only `client`.
 pub(crate) struct LocalActors {
-    pub(crate) election: Option<Mailbox<election::Message>>,
-    pub(crate) master: Option<Mailbox<master_actor::Message>>,
-    pub(crate) worker: Option<Mailbox<worker_actor::Message>>,
-    pub(crate) client: Mailbox<client_actor::Message>,
+    pub(crate) election: Option<MailboxSender<election::Message>>,
+    pub(crate) master: Option<MailboxSender<master_actor::Message>>,
+    pub(crate) worker: Option<MailboxSender<worker_actor::Message>>,
+    pub(crate) client: MailboxSender<client_actor::Message>,
 }
 
 impl Outbound {
@@ -56,7 +56,9 @@ impl Outbound {
         store: Option<StoreHandle>,
     ) -> Self {
         let router = Router::new(node, &links);
-        Self { inner: Arc::new(Inner { node, incarnation, clock, links, router, store, routes: OnceLock::new() }) }
+        Self {
+            inner: Arc::new(OutboundState { node, incarnation, clock, links, router, store, routes: OnceLock::new() }),
+        }
     }
 
     /// Sets the actors that receive inputs. Until then, inputs are dropped.
@@ -107,7 +109,7 @@ impl Outbound {
     /// Sends a message together with others, at the latest when the links are flushed.
     #[inline]
     pub(crate) fn gather(&self, to: NodeId, body: Body) {
-        let Inner { node, incarnation, .. } = *self.inner;
+        let OutboundState { node, incarnation, .. } = *self.inner;
         if to == node {
             self.deliver(route::receive(node, incarnation, node, body));
         } else {
@@ -167,7 +169,7 @@ impl Outbound {
 }
 
 /// Puts a message into a mailbox, if there is one. If the mailbox is closed, the node is stopping.
-fn cast<M: Send + 'static>(mailbox: Option<&Mailbox<M>>, message: M) {
+fn cast<M: Send + 'static>(mailbox: Option<&MailboxSender<M>>, message: M) {
     if let Some(mailbox) = mailbox {
         mailbox.send(message);
     }

@@ -23,7 +23,7 @@ pub(crate) struct ShutdownFlag;
 
 impl ractor::Message for ShutdownFlag {}
 
-pub(crate) struct State {
+pub(crate) struct SupervisorState {
     fatal: Fatal,
     is_stopping: bool,
 }
@@ -40,18 +40,18 @@ impl Supervisor {
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl Actor for Supervisor {
     type Msg = ShutdownFlag;
-    type State = State;
+    type State = SupervisorState;
     type Arguments = Fatal;
 
-    async fn pre_start(&self, _: ActorRef<ShutdownFlag>, fatal: Fatal) -> Result<State, ActorProcessingErr> {
-        Ok(State { fatal, is_stopping: false })
+    async fn pre_start(&self, _: ActorRef<ShutdownFlag>, fatal: Fatal) -> Result<SupervisorState, ActorProcessingErr> {
+        Ok(SupervisorState { fatal, is_stopping: false })
     }
 
     async fn handle(
         &self,
         _: ActorRef<ShutdownFlag>,
         _: ShutdownFlag,
-        state: &mut State,
+        state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
         state.is_stopping = true;
         Ok(())
@@ -61,7 +61,7 @@ impl Actor for Supervisor {
         &self,
         myself: ActorRef<ShutdownFlag>,
         event: SupervisionEvent,
-        state: &mut State,
+        state: &mut SupervisorState,
     ) -> Result<(), ActorProcessingErr> {
         let name = |actor: &ActorCell| actor.get_name().unwrap_or_else(|| child_name(&myself, actor.get_id()));
         match event {

@@ -12,7 +12,7 @@ use protocol::replica::{Compaction, Status};
 use protocol::state::{
     Answer, HistoryEvent, Operation, Outcome, Put, Query, ReleaseCause, TaskSpec, TaskState, TaskView, WorkerOffer,
 };
-use protocol::worker::{AbortCause, Run};
+use protocol::worker::{AbortCause, RunOrder};
 use protocol::{Fence, NodeId, Profile, TaskId};
 use ractor::{ActorCell, registry};
 
@@ -26,7 +26,7 @@ use protocol::version::{Build, Version};
 struct Echo;
 
 impl Executor for Echo {
-    fn start(&self, run: Run, done: ResultReporter) {
+    fn start(&self, run: RunOrder, done: ResultReporter) {
         done.finish(Outcome::done(run.grant.payload));
     }
 
@@ -40,7 +40,7 @@ struct Endless {
 }
 
 impl Executor for Endless {
-    fn start(&self, run: Run, done: ResultReporter) {
+    fn start(&self, run: RunOrder, done: ResultReporter) {
         self.running.lock().insert(run.grant.fence, done);
     }
 
@@ -54,7 +54,7 @@ impl Executor for Endless {
 struct Panicking;
 
 impl Executor for Panicking {
-    fn start(&self, _: Run, _: ResultReporter) {
+    fn start(&self, _: RunOrder, _: ResultReporter) {
         panic!("a bug");
     }
 

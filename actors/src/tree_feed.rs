@@ -12,10 +12,10 @@ use tokio::sync::Notify;
 /// The changes that the reader has not taken yet. The replica never waits for the reader, so they accumulate. Cheap to
 /// clone.
 #[derive(Clone, Debug, Default)]
-pub struct TreeFeed(Arc<Shared>);
+pub struct TreeFeed(Arc<SharedTreeChanges>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct SharedTreeChanges {
     waiting: Mutex<PendingChanges>,
     is_urgent: Notify,
 }

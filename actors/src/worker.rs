@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use protocol::effects::{Event, LocalInput};
 use protocol::state::Outcome;
-use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, Input, Loan, Run, Workers as Machine};
+use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, Input, Loan, RunOrder, Workers as Machine};
 use protocol::{Fence, Nanos, SessionId};
 use tokio::sync::watch;
 
@@ -20,11 +20,11 @@ use crate::outbound::Outbound;
 /// sends heartbeats.
 pub trait Executor: Send + Sync + 'static {
     /// Starts an attempt and reports through `done` how it ended.
-    fn start(&self, run: Run, done: ResultReporter);
+    fn start(&self, run: RunOrder, done: ResultReporter);
     /// Stops an attempt. A failure that it reports later is ignored. A success may still be recorded.
     fn abort(&self, fence: Fence, why: AbortCause);
     /// Passes an attempt on to an external worker. An executor without external workers need not implement this.
-    fn relay(&self, _worker: Address, _run: Run, _done: ResultReporter) {}
+    fn relay(&self, _worker: Address, _run: RunOrder, _done: ResultReporter) {}
     /// Handles any other event of an external worker.
     fn hear(&self, _worker: Address, _news: ExternalWorkerEvent) {}
     /// Notes the current lease of the node's own worker.

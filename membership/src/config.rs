@@ -14,7 +14,7 @@ use protocol::{Incarnation, NodeId};
 use security::Keyring;
 
 use crate::engine::TagsTooLong;
-use crate::timing::Timing;
+use crate::timing::GossipTiming;
 
 /// The settings of a membership.
 #[derive(Clone, Debug)]
@@ -36,7 +36,7 @@ pub struct Config {
     /// ignored.
     pub seeds: Vec<SocketAddr>,
     /// The timers.
-    pub timing: Timing,
+    pub timing: GossipTiming,
     /// The tags of this node, at most [`crate::MAX_TAGS`] bytes when encoded.
     pub tags: BTreeMap<String, String>,
     /// The keys that encrypt all datagrams. Without them, datagrams are not encrypted.
@@ -93,7 +93,7 @@ impl Config {
             advertise: None,
             link,
             seeds: Vec::new(),
-            timing: Timing::default(),
+            timing: GossipTiming::default(),
             tags: BTreeMap::new(),
             keyring: None,
             insecure: false,

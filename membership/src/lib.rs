@@ -31,7 +31,7 @@ mod tombstones;
 
 pub use config::{Config, StartError};
 pub use engine::{CheckedTags, TagsTooLong};
-pub use member::{Event, LOG_TAG, MAX_TAGS, Member, MemberState, Tags, VOTER, View};
+pub use member::{LOG_TAG, MAX_TAGS, Member, MemberState, Tags, VOTER, View, ViewEvent};
 pub use membership::{EventStream, Membership};
-pub use stats::Stats;
-pub use timing::Timing;
+pub use stats::GossipStats;
+pub use timing::GossipTiming;

@@ -4,7 +4,7 @@
 //!
 //! # Invariants
 //!
-//! * `Event::apply` keeps a [`View`] up to date: a view to which all later events are applied equals the present view.
+//! * `ViewEvent::apply` keeps a [`View`] up to date: a view to which all later events are applied equals the present view.
 //! * A view has at most one member per node.
 
 use std::collections::BTreeMap;
@@ -42,7 +42,7 @@ pub struct Member {
     pub state: MemberState,
     /// The time of the last change of `state`, on the clock of this membership (see `Membership::now`).
     pub since: Nanos,
-    /// Its tags. Empty until they have arrived, which an [`Event::TagsChanged`] reports.
+    /// Its tags. Empty until they have arrived, which an [`ViewEvent::TagsChanged`] reports.
     pub tags: Arc<Tags>,
     /// Round-trip time of the last direct probe from this node that the member answered.
     pub rtt: Option<Duration>,
@@ -96,7 +96,7 @@ impl View {
 
 /// A change of the view.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
+pub enum ViewEvent {
     /// The whole view. It is the first event, and it comes again if a slow reader has missed events.
     Snapshot(Arc<View>),
     /// A member that was not known before.
@@ -141,7 +141,7 @@ pub enum Event {
     SelfDeclaredDown,
 }
 
-impl Event {
+impl ViewEvent {
     /// Applies this event to a view that was up to date before the event.
     pub fn apply(&self, view: &mut View) {
         match self {

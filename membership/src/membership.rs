@@ -19,9 +19,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::config::{Config, StartError};
 use crate::engine::{CheckedTags, Engine, Setup, TagsTooLong};
-use crate::member::{Event, View};
+use crate::member::{View, ViewEvent};
 use crate::sealing::Sealing;
-use crate::stats::Stats;
+use crate::stats::GossipStats;
 use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 
 /// A handle to a running membership. It is cheap to clone.
@@ -49,17 +49,17 @@ use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 /// ```
 #[derive(Clone, Debug)]
 pub struct Membership {
-    inner: Arc<Inner>,
+    inner: Arc<RunningMembership>,
 }
 
 /// The events of a membership, in order, beginning with a snapshot. The stream ends when the membership ends.
 #[derive(Debug)]
 pub struct EventStream {
-    events: mpsc::Receiver<Event>,
+    events: mpsc::Receiver<ViewEvent>,
 }
 
 #[derive(Debug)]
-struct Inner {
+struct RunningMembership {
     addr: SocketAddr,
     clock: Instant,
     commands: Sender<UdpCommand>,
@@ -91,12 +91,12 @@ impl Membership {
         let engine = Engine::new(setup, Nanos(0));
         let shown = Arc::new(PublishedView::new(engine.view()));
         let (events, stream) = mpsc::channel(EVENTS);
-        events.try_send(Event::Snapshot(shown.view())).expect("a fresh queue has room");
+        events.try_send(ViewEvent::Snapshot(shown.view())).expect("a fresh queue has room");
         let (commands, orders) = channel();
         let sealing = Sealing::new(keyring, node);
         let driver = UdpDriver { socket, sealing, engine, clock, commands: orders, events, shown: shown.clone() };
         let thread = std::thread::Builder::new().name("membership".into()).spawn(move || driver.run())?;
-        let inner = Inner { addr, clock, commands, shown, waker, thread: Mutex::new(Some(thread)) };
+        let inner = RunningMembership { addr, clock, commands, shown, waker, thread: Mutex::new(Some(thread)) };
         Ok((Self { inner: Arc::new(inner) }, EventStream { events: stream }))
     }
 
@@ -156,24 +156,24 @@ impl Membership {
 
     /// Returns the counters of this membership.
     #[must_use]
-    pub fn stats(&self) -> Stats {
+    pub fn stats(&self) -> GossipStats {
         self.inner.shown.stats()
     }
 }
 
 impl EventStream {
     /// Waits for the next event. Returns `None` when the membership has ended.
-    pub async fn next(&mut self) -> Option<Event> {
+    pub async fn next(&mut self) -> Option<ViewEvent> {
         self.events.recv().await
     }
 
     /// Returns the next event if there is one already.
-    pub fn try_next(&mut self) -> Option<Event> {
+    pub fn try_next(&mut self) -> Option<ViewEvent> {
         self.events.try_recv().ok()
     }
 }
 
-impl Inner {
+impl RunningMembership {
     fn order(&self, command: UdpCommand) {
         // Sending fails only if the thread has ended. Then the command is not needed any more.
         if self.commands.send(command).is_ok() {
@@ -182,7 +182,7 @@ impl Inner {
     }
 }
 
-impl Drop for Inner {
+impl Drop for RunningMembership {
     fn drop(&mut self) {
         self.order(UdpCommand::Stop);
         let thread = self.thread.get_mut().take();

@@ -2,7 +2,7 @@
 
 /// Counters since the start. They only grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stats {
+pub struct GossipStats {
     /// Datagrams sent.
     pub sent: u64,
     /// Bytes in them, without UDP and IP headers.

@@ -17,7 +17,7 @@ use std::time::Duration;
 /// The values hold for up to 16 nodes. Beyond that, `suspicion`, `gossip` and `sync` grow with the logarithm of the
 /// size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timing {
+pub struct GossipTiming {
     /// Time between two probes. Each one goes to a random member.
     pub probe_period: Duration,
     /// Time limit of a direct probe. After it, other members are asked to probe too.
@@ -42,7 +42,7 @@ pub struct Timing {
     pub forget_left: Duration,
 }
 
-impl Timing {
+impl GossipTiming {
     /// For tests and experiments on one machine. A crash is known after 0.7 s, but a stall of one second counts as a
     /// crash.
     pub const DEV: Self = Self {
@@ -101,7 +101,7 @@ impl Timing {
     }
 }
 
-impl Default for Timing {
+impl Default for GossipTiming {
     fn default() -> Self {
         Self::LAN
     }
@@ -113,12 +113,12 @@ mod tests {
 
     #[test]
     fn an_inconsistent_timing_is_refused_in_words() {
-        assert_eq!(Timing::DEV.validate(), Ok(()));
-        assert_eq!(Timing::LAN.validate(), Ok(()));
-        assert_eq!(Timing::WAN.validate(), Ok(()));
-        let hasty = Timing { probe_rtt: Duration::from_millis(250), ..Timing::LAN };
+        assert_eq!(GossipTiming::DEV.validate(), Ok(()));
+        assert_eq!(GossipTiming::LAN.validate(), Ok(()));
+        assert_eq!(GossipTiming::WAN.validate(), Ok(()));
+        let hasty = GossipTiming { probe_rtt: Duration::from_millis(250), ..GossipTiming::LAN };
         assert!(hasty.validate().unwrap_err().contains("leaves no time"));
-        let never = Timing { gossip: Duration::ZERO, ..Timing::LAN };
+        let never = GossipTiming { gossip: Duration::ZERO, ..GossipTiming::LAN };
         assert!(never.validate().unwrap_err().contains("greater than zero"));
     }
 }

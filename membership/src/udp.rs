@@ -22,10 +22,10 @@ use protocol::{Epoch, Nanos, NodeId};
 use tokio::sync::{mpsc, oneshot};
 use tracing::debug;
 
-use crate::engine::{CheckedTags, Effects, Engine, Input};
-use crate::member::{Event, View};
+use crate::engine::{CheckedTags, Engine, GossipEffects, Input};
+use crate::member::{View, ViewEvent};
 use crate::sealing::Sealing;
-use crate::stats::Stats;
+use crate::stats::GossipStats;
 
 /// A command from a handle to the thread.
 pub(crate) enum UdpCommand {
@@ -47,7 +47,7 @@ pub(crate) enum UdpCommand {
 #[derive(Debug)]
 pub(crate) struct PublishedView {
     view: RwLock<Arc<View>>,
-    stats: RwLock<Stats>,
+    stats: RwLock<GossipStats>,
 }
 
 impl PublishedView {
@@ -59,7 +59,7 @@ impl PublishedView {
         self.view.read().clone()
     }
 
-    pub(crate) fn stats(&self) -> Stats {
+    pub(crate) fn stats(&self) -> GossipStats {
         *self.stats.read()
     }
 }
@@ -71,14 +71,14 @@ pub(crate) struct UdpDriver {
     pub(crate) engine: Engine,
     pub(crate) clock: Instant,
     pub(crate) commands: Receiver<UdpCommand>,
-    pub(crate) events: mpsc::Sender<Event>,
+    pub(crate) events: mpsc::Sender<ViewEvent>,
     pub(crate) shown: Arc<PublishedView>,
 }
 
 impl UdpDriver {
     /// Runs until the leave messages are sent or the last handle is dropped.
     pub(crate) fn run(mut self) {
-        let mut effects = Effects::default();
+        let mut effects = GossipEffects::default();
         let mut queue = EventQueue::new(self.events.clone());
         let mut buffer = [0; BUFFER];
         let mut waiting = Vec::new();
@@ -101,7 +101,7 @@ impl UdpDriver {
 
     /// Waits for a datagram until the next deadline. Then handles all datagrams that have arrived, at most
     /// [`DRAINED_AT_ONCE`].
-    fn receive(&mut self, buffer: &mut [u8], effects: &mut Effects) {
+    fn receive(&mut self, buffer: &mut [u8], effects: &mut GossipEffects) {
         let wait = self.engine.next_deadline().since(self.now()).min(LONGEST_WAIT);
         if !wait.is_zero() {
             // The timeout must not be zero: the standard library refuses it.
@@ -123,7 +123,7 @@ impl UdpDriver {
         }
     }
 
-    fn receive_one(&mut self, buffer: &mut [u8], effects: &mut Effects) -> bool {
+    fn receive_one(&mut self, buffer: &mut [u8], effects: &mut GossipEffects) -> bool {
         match self.socket.recv_from(buffer) {
             // Handles send empty datagrams to wake this thread.
             Ok((0, _)) => true,
@@ -153,7 +153,7 @@ impl UdpDriver {
     }
 
     /// Carries out the commands of the handles. Returns true if the thread should end immediately.
-    fn handle_commands(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut Effects) -> bool {
+    fn handle_commands(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut GossipEffects) -> bool {
         loop {
             let input = match self.commands.try_recv() {
                 Ok(UdpCommand::Tags(tags)) => Input::Tags(tags),
@@ -171,7 +171,7 @@ impl UdpDriver {
         }
     }
 
-    fn send(&mut self, effects: &mut Effects, queue: &mut EventQueue) {
+    fn send(&mut self, effects: &mut GossipEffects, queue: &mut EventQueue) {
         // `is_cut` is true for an address behind an injected network partition.
         for (to, datagram) in effects.sends.drain(..).filter(|(to, _)| !platform::partition::is_cut(*to)) {
             if self.socket.send_to(&self.sealing.seal(datagram), to).is_err() {
@@ -180,7 +180,7 @@ impl UdpDriver {
         }
     }
 
-    fn publish(&mut self, effects: &mut Effects, queue: &mut EventQueue) {
+    fn publish(&mut self, effects: &mut GossipEffects, queue: &mut EventQueue) {
         let mut view = self.shown.view.write();
         self.engine.update_view(&mut view, &effects.events);
         drop(view);
@@ -191,7 +191,8 @@ impl UdpDriver {
         }
         queue.catch_up(&self.shown);
         let unsealed = self.sealing.dropped();
-        let stats = Stats { unsealed, dropped_events: queue.dropped, unsent: queue.unsent, ..self.engine.stats() };
+        let stats =
+            GossipStats { unsealed, dropped_events: queue.dropped, unsent: queue.unsent, ..self.engine.stats() };
         *self.shown.stats.write() = stats;
     }
 
@@ -202,7 +203,7 @@ impl UdpDriver {
 
 /// The queue of events for the reader, with counters for losses.
 struct EventQueue {
-    events: mpsc::Sender<Event>,
+    events: mpsc::Sender<ViewEvent>,
     /// True from the first dropped event until the reader has been sent a snapshot.
     is_behind: bool,
     /// The number of events that were dropped.
@@ -212,11 +213,11 @@ struct EventQueue {
 }
 
 impl EventQueue {
-    fn new(events: mpsc::Sender<Event>) -> Self {
+    fn new(events: mpsc::Sender<ViewEvent>) -> Self {
         Self { events, is_behind: false, dropped: 0, unsent: 0 }
     }
 
-    fn push(&mut self, event: Event) {
+    fn push(&mut self, event: ViewEvent) {
         if self.is_behind {
             self.dropped += 1;
         } else if let Err(mpsc::error::TrySendError::Full(_)) = self.events.try_send(event) {
@@ -229,7 +230,7 @@ impl EventQueue {
     /// would overflow again immediately, and fill with snapshots.
     fn catch_up(&mut self, shown: &PublishedView) {
         let is_free = self.events.capacity() * 2 >= self.events.max_capacity();
-        if self.is_behind && is_free && self.events.try_send(Event::Snapshot(shown.view())).is_ok() {
+        if self.is_behind && is_free && self.events.try_send(ViewEvent::Snapshot(shown.view())).is_ok() {
             self.is_behind = false;
         }
     }
@@ -271,13 +272,13 @@ mod tests {
     use super::*;
     use crate::engine::Setup;
     use crate::member::Tags;
-    use crate::timing::Timing;
+    use crate::timing::GossipTiming;
 
     fn view() -> View {
         let addr = SocketAddr::from(([127, 0, 0, 1], 1));
         let tags = CheckedTags::try_from(Tags::new()).unwrap();
         let (node, incarnation, cluster, seeds) = (NodeId(1), Incarnation(1), "queue".into(), vec![]);
-        let timing = Timing::LAN;
+        let timing = GossipTiming::LAN;
         let insecure = false;
         Engine::new(
             Setup { node, incarnation, cluster, addr, link: addr, seeds, timing, tags, insecure, seed: 1 },
@@ -292,16 +293,16 @@ mod tests {
         let (events, mut reader) = mpsc::channel(2);
         let mut queue = EventQueue::new(events);
         for _ in 0..5 {
-            queue.push(Event::Isolated);
+            queue.push(ViewEvent::Isolated);
             queue.catch_up(&shown);
         }
         assert_eq!(queue.dropped, 3);
-        assert_eq!(reader.try_recv(), Ok(Event::Isolated));
-        assert_eq!(reader.try_recv(), Ok(Event::Isolated));
+        assert_eq!(reader.try_recv(), Ok(ViewEvent::Isolated));
+        assert_eq!(reader.try_recv(), Ok(ViewEvent::Isolated));
         queue.catch_up(&shown);
-        queue.push(Event::Connected);
-        assert_eq!(reader.try_recv(), Ok(Event::Snapshot(shown.view())));
-        assert_eq!(reader.try_recv(), Ok(Event::Connected));
+        queue.push(ViewEvent::Connected);
+        assert_eq!(reader.try_recv(), Ok(ViewEvent::Snapshot(shown.view())));
+        assert_eq!(reader.try_recv(), Ok(ViewEvent::Connected));
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use membership::{Config, Event, EventStream, MemberState, Membership, StartError, Timing, View};
+use membership::{Config, EventStream, GossipTiming, MemberState, Membership, StartError, View, ViewEvent};
 use protocol::{Epoch, Incarnation, NodeId};
 use security::{Keyring, KeyringFiles, Secret};
 
@@ -17,14 +17,14 @@ fn link(node: u64) -> SocketAddr {
 fn config(node: u64, incarnation: u64, seeds: &[&Membership]) -> Config {
     Config {
         seeds: seeds.iter().map(|seed| seed.local_addr()).collect(),
-        timing: Timing::DEV,
+        timing: GossipTiming::DEV,
         tags: BTreeMap::from([("label".into(), format!("n{node}"))]),
         ..Config::loopback(NodeId(node), Incarnation(incarnation), "photos", link(node))
     }
 }
 
 /// Reads events until one satisfies `is_it`. The limit is there only to end a test that hangs.
-async fn until<T>(events: &mut EventStream, mut is_it: impl FnMut(&Event) -> Option<T>) -> T {
+async fn until<T>(events: &mut EventStream, mut is_it: impl FnMut(&ViewEvent) -> Option<T>) -> T {
     let wait = async {
         loop {
             let event = events.next().await.expect("the membership ended");
@@ -38,8 +38,8 @@ async fn until<T>(events: &mut EventStream, mut is_it: impl FnMut(&Event) -> Opt
 
 async fn joined(events: &mut EventStream, node: u64) {
     until(events, |event| match event {
-        Event::Joined(member) if member.node == NodeId(node) => Some(()),
-        Event::Snapshot(view) if view.members.contains_key(&NodeId(node)) => Some(()),
+        ViewEvent::Joined(member) if member.node == NodeId(node) => Some(()),
+        ViewEvent::Snapshot(view) if view.members.contains_key(&NodeId(node)) => Some(()),
         _ => None,
     })
     .await;
@@ -57,7 +57,7 @@ async fn holds(mut condition: impl FnMut() -> bool) {
 #[tokio::test]
 async fn the_stream_begins_with_a_snapshot() {
     let (alone, mut events) = Membership::start(config(1, 1, &[])).unwrap();
-    let Some(Event::Snapshot(view)) = events.next().await else { panic!("no snapshot") };
+    let Some(ViewEvent::Snapshot(view)) = events.next().await else { panic!("no snapshot") };
     assert_eq!(view.me.node, NodeId(1));
     assert_eq!(view.me.addr, alone.local_addr());
     assert!(view.members.is_empty() && !view.is_connected);
@@ -91,7 +91,7 @@ async fn a_node_whose_peers_have_moved_joins_them_at_their_new_addresses() {
     let (b, _) = Membership::start(config(2, 1, &[&a])).unwrap();
     joined(&mut events, 2).await;
     drop(b);
-    until(&mut events, |event| matches!(event, Event::Isolated).then_some(())).await;
+    until(&mut events, |event| matches!(event, ViewEvent::Isolated).then_some(())).await;
     // It does not know any other node, as after the loss of its data.
     let (moved, _) = Membership::start(config(3, 1, &[])).unwrap();
     a.set_seeds(vec![a.local_addr(), moved.local_addr()]);
@@ -101,7 +101,7 @@ async fn a_node_whose_peers_have_moved_joins_them_at_their_new_addresses() {
 #[tokio::test]
 async fn a_dropped_node_has_failed_and_a_leaving_one_has_left() {
     // With this suspicion time, a short stall of the machine does not make a node fail before it leaves.
-    let timing = Timing { suspicion: Duration::from_secs(3), ..Timing::DEV };
+    let timing = GossipTiming { suspicion: Duration::from_secs(3), ..GossipTiming::DEV };
     let patient = |node, seeds: &[&Membership]| Config { timing, ..config(node, 1, seeds) };
     let (a, mut events) = Membership::start(patient(1, &[])).unwrap();
     let (b, _) = Membership::start(patient(2, &[&a])).unwrap();
@@ -111,21 +111,21 @@ async fn a_dropped_node_has_failed_and_a_leaving_one_has_left() {
 
     c.leave(Duration::from_secs(5)).await;
     let first = until(&mut events, |event| match event {
-        Event::Left(member) | Event::Failed(member) if member.node == NodeId(3) => Some(event.clone()),
+        ViewEvent::Left(member) | ViewEvent::Failed(member) if member.node == NodeId(3) => Some(event.clone()),
         _ => None,
     })
     .await;
-    assert!(matches!(first, Event::Left(_)), "{first:?}");
+    assert!(matches!(first, ViewEvent::Left(_)), "{first:?}");
     while last_words.next().await.is_some() {}
 
     drop(b);
     until(&mut events, |event| match event {
-        Event::Failed(member) if member.node == NodeId(2) => Some(()),
-        Event::Left(member) if member.node == NodeId(2) => panic!("it said no farewell"),
+        ViewEvent::Failed(member) if member.node == NodeId(2) => Some(()),
+        ViewEvent::Left(member) if member.node == NodeId(2) => panic!("it said no farewell"),
         _ => None,
     })
     .await;
-    until(&mut events, |event| matches!(event, Event::Isolated).then_some(())).await;
+    until(&mut events, |event| matches!(event, ViewEvent::Isolated).then_some(())).await;
 }
 
 #[tokio::test]
@@ -136,7 +136,7 @@ async fn a_restart_is_told_with_both_incarnations() {
     drop(b);
     let (_b, _) = Membership::start(config(2, 6, &[&a])).unwrap();
     let old = until(&mut events, |event| match event {
-        Event::Restarted { old, new } if new.node == NodeId(2) && new.incarnation == Incarnation(6) => Some(*old),
+        ViewEvent::Restarted { old, new } if new.node == NodeId(2) && new.incarnation == Incarnation(6) => Some(*old),
         _ => None,
     })
     .await;
@@ -151,14 +151,14 @@ async fn tags_and_the_master_reach_everybody_and_late_joiners_too() {
     joined(&mut events_b, 1).await;
     b.set_tags(BTreeMap::from([("slots".into(), "4".into())])).unwrap();
     until(&mut events_a, |event| match event {
-        Event::TagsChanged(member) if member.tags.contains_key("slots") => Some(()),
+        ViewEvent::TagsChanged(member) if member.tags.contains_key("slots") => Some(()),
         _ => None,
     })
     .await;
     a.announce_master(Epoch(3), NodeId(1));
     a.announce_master(Epoch(2), NodeId(2));
     let master = until(&mut events_b, |event| match event {
-        Event::Master { epoch, node } => Some((*epoch, *node)),
+        ViewEvent::Master { epoch, node } => Some((*epoch, *node)),
         _ => None,
     })
     .await;
@@ -231,7 +231,7 @@ async fn a_later_run_elsewhere_is_heard_when_the_earlier_one_is_gone() {
     let run = |view: &View| view.members.get(&NodeId(2)).map(|member| (member.incarnation, member.state));
     holds(|| run(&a.members()) == Some((Incarnation(1), MemberState::Alive))).await;
     let (new, _) = Membership::start(config(2, 2, &[&a, &old])).unwrap();
-    until(&mut events, |event| matches!(event, Event::DuplicateNode(NodeId(2))).then_some(())).await;
+    until(&mut events, |event| matches!(event, ViewEvent::DuplicateNode(NodeId(2))).then_some(())).await;
     assert_eq!(run(&a.members()), Some((Incarnation(1), MemberState::Alive)), "the earlier run stays");
     assert!(new.members().members.is_empty(), "nobody answers a copy");
     drop((old, events));

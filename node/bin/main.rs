@@ -18,7 +18,7 @@ use cli::access::{context_verb, secret};
 use cli::cluster::roster;
 use cli::coordination::{fence, guardian, sentinel};
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cli::shell::output::Output;
 use cli::shell::words;
 use cli::tasks::{steps, task_verb};
@@ -96,7 +96,7 @@ fn main() -> ExitCode {
     if is_timeout_mistaken {
         output.warning(timeouts::WARNING);
     }
-    let frame = Frame { output, timeout, nodes, is_stale: stale, is_last_literal, credentials };
+    let frame = CommandFrame { output, timeout, nodes, is_stale: stale, is_last_literal, credentials };
     let settings = match settings {
         Ok(settings) => settings,
         Err(diagnostic) => return exit_code(Err(diagnostic), &frame),
@@ -127,7 +127,7 @@ fn main() -> ExitCode {
 }
 
 /// Returns the exit code of a verb. Prints the error if the verb returned one.
-fn exit_code(result: Result<Exit, Diagnostic>, frame: &Frame) -> ExitCode {
+fn exit_code(result: Result<Exit, Diagnostic>, frame: &CommandFrame) -> ExitCode {
     match result {
         Ok(exit) => {
             if frame.is_stale {
@@ -144,7 +144,7 @@ fn exit_code(result: Result<Exit, Diagnostic>, frame: &Frame) -> ExitCode {
 }
 
 /// Runs `tenure step`. Its error is one line, because the last line on stderr becomes the error of the task.
-async fn step(args: steps::script::Args, frame: &Frame) -> Exit {
+async fn step(args: steps::script::Args, frame: &CommandFrame) -> Exit {
     args.start(frame).await.unwrap_or_else(|diagnostic| {
         let diagnostic = usage::with_upgrade_hint(diagnostic);
         frame.output.error_in_one_line(&diagnostic);
@@ -152,7 +152,7 @@ async fn step(args: steps::script::Args, frame: &Frame) -> Exit {
     })
 }
 
-async fn run(verb: Verb, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn run(verb: Verb, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Bench(args) => args.start(frame).await,
         Verb::Demo(args) => args.start(frame).await,

@@ -24,7 +24,7 @@ pub struct Effects {
     /// Work on snapshot images. The store does it in this order, after the batches that it was given before.
     pub images: Vec<image::ImageWork>,
     /// 2. Messages to send, each when its `after` is durable.
-    pub send: Vec<Outgoing>,
+    pub send: Vec<OutgoingMessage>,
     /// 3. Inputs for other state machines of the same node. Each of them is an actor of its own, so they arrive with a
     ///    delay.
     pub local: Vec<LocalInput>,
@@ -34,7 +34,7 @@ pub struct Effects {
 
 /// A message to a node.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Outgoing {
+pub struct OutgoingMessage {
     /// The receiver. If it is this node itself, the message is delivered in the same way, but without a link.
     pub to: NodeId,
     /// The message.
@@ -77,7 +77,7 @@ pub enum Event {
     /// This node's lease as the master, as the application may see it. `None` means that the lease has ended.
     Authority(Option<MasterAuthority>),
     /// Start this task attempt.
-    Start(worker::Run),
+    Start(worker::RunOrder),
     /// Stop this task attempt, because it may no longer run.
     Abort {
         /// The attempt.
@@ -168,7 +168,7 @@ impl Effects {
 
     /// Adds a message that need not wait for the disk.
     pub fn send(&mut self, to: NodeId, body: impl Into<Body>) {
-        self.send.push(Outgoing { to, body: body.into(), after: None });
+        self.send.push(OutgoingMessage { to, body: body.into(), after: None });
     }
 
     /// Adds one line for the log.

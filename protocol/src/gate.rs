@@ -14,7 +14,7 @@
 use std::collections::VecDeque;
 
 use crate::consensus::{AppendVerdict, Message};
-use crate::effects::Outgoing;
+use crate::effects::OutgoingMessage;
 use crate::message::Body;
 use crate::mutants::{Bug, is_on};
 
@@ -22,13 +22,13 @@ use crate::mutants::{Bug, is_on};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DiskGate {
     durable: u64,
-    held: VecDeque<Outgoing>,
+    held: VecDeque<OutgoingMessage>,
 }
 
 impl DiskGate {
     /// Returns `outgoing` if it may be sent now. Otherwise keeps it.
     #[inline]
-    pub fn pass(&mut self, outgoing: Outgoing) -> Option<Outgoing> {
+    pub fn pass(&mut self, outgoing: OutgoingMessage) -> Option<OutgoingMessage> {
         if outgoing.after.is_none_or(|seq| seq <= self.durable) || is_on(Bug::GateStandsOpen) {
             return Some(outgoing);
         }
@@ -36,15 +36,15 @@ impl DiskGate {
         None
     }
 
-    fn hold(&mut self, outgoing: Outgoing) {
+    fn hold(&mut self, outgoing: OutgoingMessage) {
         self.held.retain(|held| !is_superseded_by(held, &outgoing));
         self.held.push_back(outgoing);
     }
 
     /// Notes that all batches up to `seq` are durable, and returns the messages that waited for them.
-    pub fn open(&mut self, seq: u64) -> Vec<Outgoing> {
+    pub fn open(&mut self, seq: u64) -> Vec<OutgoingMessage> {
         self.durable = self.durable.max(seq);
-        let may_leave = |outgoing: &Outgoing| outgoing.after.is_none_or(|after| after <= self.durable);
+        let may_leave = |outgoing: &OutgoingMessage| outgoing.after.is_none_or(|after| after <= self.durable);
         let (free, held) = self.held.drain(..).partition(may_leave);
         self.held = held;
         Vec::from(free)
@@ -53,7 +53,7 @@ impl DiskGate {
 
 /// Returns true if the acknowledgement `later` makes `earlier` superfluous. Both wait for the same batch, so they would
 /// leave at the same moment.
-fn is_superseded_by(earlier: &Outgoing, later: &Outgoing) -> bool {
+fn is_superseded_by(earlier: &OutgoingMessage, later: &OutgoingMessage) -> bool {
     let (Body::Consensus(Message::AppendReply(old)), Body::Consensus(Message::AppendReply(new))) =
         (&earlier.body, &later.body)
     else {
@@ -74,9 +74,9 @@ mod tests {
     use crate::consensus::AppendReply;
     use crate::types::{Epoch, Index, Nanos, NodeId};
 
-    fn outgoing(epoch: u64, after: Option<u64>) -> Outgoing {
+    fn outgoing(epoch: u64, after: Option<u64>) -> OutgoingMessage {
         let message = Message::VoteReply { epoch: Epoch(epoch), granted: true };
-        Outgoing { to: NodeId(1), body: message.into(), after }
+        OutgoingMessage { to: NodeId(1), body: message.into(), after }
     }
 
     #[test]
@@ -91,10 +91,10 @@ mod tests {
         assert_eq!(gate.open(9), [outgoing(2, Some(4))]);
     }
 
-    fn reply(verdict: AppendVerdict, sent: u64, after: u64) -> Outgoing {
+    fn reply(verdict: AppendVerdict, sent: u64, after: u64) -> OutgoingMessage {
         let promise = std::time::Duration::ZERO;
         let reply = AppendReply { epoch: Epoch(1), verdict, sent: Nanos(sent), promise, is_eager: false };
-        Outgoing { to: NodeId(1), body: Message::AppendReply(reply).into(), after: Some(after) }
+        OutgoingMessage { to: NodeId(1), body: Message::AppendReply(reply).into(), after: Some(after) }
     }
 
     #[test]

@@ -30,7 +30,7 @@ pub mod route;
 pub mod sharding;
 pub mod worker;
 
-pub use effects::{Effects, Event, LocalInput, Outgoing};
+pub use effects::{Effects, Event, LocalInput, OutgoingMessage};
 pub use profile::Profile;
 pub use state;
 #[cfg(test)]

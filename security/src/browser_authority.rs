@@ -19,12 +19,12 @@ use crate::authority::{CertificateAuthority, Certified, authority_params, end_pa
 
 /// An authority whose certificates browsers accept.
 pub(crate) struct BrowserAuthority {
-    key: Key,
+    key: BrowserAuthorityKey,
     params: CertificateParams,
 }
 
 /// A key pair, wrapped so that it can implement the traits of rcgen, the library that writes the certificates.
-struct Key(EcdsaKeyPair);
+struct BrowserAuthorityKey(EcdsaKeyPair);
 
 impl BrowserAuthority {
     /// Creates the authority whose private key is derived from `seed`. `id` is a part of its name.
@@ -37,7 +37,10 @@ impl BrowserAuthority {
         document[BEFORE_KEY.len() + seed.len() - 1] |= 1;
         let key = EcdsaKeyPair::from_private_key_der(&ECDSA_P256_SHA256_ASN1_SIGNING, &document);
         // The `1` allows one intermediate authority below this one, which `endorse` needs.
-        Self { key: Key(key.expect("the number is in range")), params: authority_params(&format!("{id} https"), 1) }
+        Self {
+            key: BrowserAuthorityKey(key.expect("the number is in range")),
+            params: authority_params(&format!("{id} https"), 1),
+        }
     }
 
     /// Returns a certificate with the name and the public key of the authority.
@@ -55,7 +58,9 @@ impl BrowserAuthority {
 
     /// Issues a certificate for an HTTPS server, like [`CertificateAuthority::issue_server`].
     pub(crate) fn issue_server(&self, names: &[String], from: u64, until: u64) -> Result<Certified, Error> {
-        let key = Key(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(|_| Error::RingUnspecified)?);
+        let key = BrowserAuthorityKey(
+            EcdsaKeyPair::generate(&ECDSA_P256_SHA256_ASN1_SIGNING).map_err(|_| Error::RingUnspecified)?,
+        );
         let certificate = self.sign(end_params(server_names(names), from, until), &key)?;
         let document = key.0.to_pkcs8v1().map_err(|_| Error::RingUnspecified)?;
         let key = PrivatePkcs8KeyDer::from(document.as_ref().to_vec());
@@ -71,7 +76,7 @@ impl BrowserAuthority {
     }
 }
 
-impl PublicKeyData for Key {
+impl PublicKeyData for BrowserAuthorityKey {
     fn der_bytes(&self) -> &[u8] {
         self.0.public_key().as_ref()
     }
@@ -81,7 +86,7 @@ impl PublicKeyData for Key {
     }
 }
 
-impl SigningKey for Key {
+impl SigningKey for BrowserAuthorityKey {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, Error> {
         let signature = self.0.sign(&SystemRandom::new(), message).map_err(|_| Error::RingUnspecified)?;
         Ok(signature.as_ref().to_vec())

@@ -54,11 +54,11 @@ pub struct HttpsServer {
     keyring: Arc<Keyring>,
     names: Vec<String>,
     /// The certificate in use. It is replaced when it is old or the keys have changed.
-    issued: Mutex<Option<Issued>>,
+    issued: Mutex<Option<IssuedAcceptor>>,
 }
 
 /// An acceptor with the current certificates, and the keys from which it was made.
-struct Issued {
+struct IssuedAcceptor {
     keys: Arc<KeySet>,
     /// The time at which it was issued, in seconds since 1970.
     at: u64,
@@ -137,7 +137,7 @@ impl HttpsServer {
             (None, _) => return Err(io::Error::other("this process has no certificate")),
         };
         let acceptor = TlsAcceptor::from(Arc::new(server(certificates).map_err(io::Error::other)?));
-        *issued = Some(Issued { keys, at: now, acceptor: acceptor.clone() });
+        *issued = Some(IssuedAcceptor { keys, at: now, acceptor: acceptor.clone() });
         Ok(acceptor)
     }
 }

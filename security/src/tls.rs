@@ -48,7 +48,7 @@ pub struct Tls {
     name: CertificateName,
     clock: UnixClock,
     /// The certificate in use. It is replaced when it is old or the keys have changed.
-    issued: Mutex<Option<Arc<Issued>>>,
+    issued: Mutex<Option<Arc<IssuedTlsSettings>>>,
 }
 
 /// An encrypted stream, after the handshake.
@@ -62,7 +62,7 @@ pub struct Stream<S> {
 }
 
 /// A certificate with the settings that contain it.
-struct Issued {
+struct IssuedTlsSettings {
     keys: Arc<KeySet>,
     /// The time at which it was issued, in seconds since 1970.
     at: u64,
@@ -153,7 +153,7 @@ impl Tls {
     }
 
     /// Returns the current certificate. Issues a new one if that is necessary.
-    fn issued(&self) -> io::Result<Arc<Issued>> {
+    fn issued(&self) -> io::Result<Arc<IssuedTlsSettings>> {
         let (keys, now) = (self.keyring.keys(), (self.clock.0)());
         let mut issued = self.issued.lock();
         if let Some(issued) = &*issued
@@ -163,7 +163,7 @@ impl Tls {
         {
             return Ok(issued.clone());
         }
-        let new = Arc::new(Issued::new(keys, &self.name, now, self.clock)?);
+        let new = Arc::new(IssuedTlsSettings::new(keys, &self.name, now, self.clock)?);
         *issued = Some(new.clone());
         Ok(new)
     }
@@ -223,7 +223,7 @@ impl<S> Stream<S> {
     }
 }
 
-impl Issued {
+impl IssuedTlsSettings {
     fn new(keys: Arc<KeySet>, name: &CertificateName, now: u64, clock: UnixClock) -> io::Result<Self> {
         let (configs, newcomers) = match (&keys.given, &keys.first().authority) {
             (None, Some(authority)) => {

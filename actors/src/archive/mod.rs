@@ -24,10 +24,10 @@ use crate::outbound::Outbound;
 
 /// A handle to the archive's thread. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct ArchiveHandle(Arc<Shared>);
+pub struct ArchiveHandle(Arc<SharedWorkQueue>);
 
 #[derive(Default)]
-struct Shared {
+struct SharedWorkQueue {
     inbox: Mutex<WorkQueue>,
     has_work: Condvar,
 }

@@ -33,12 +33,12 @@ pub(super) struct Envelope {
     /// The receiver's number for the link.
     pub link: u64,
     /// The content.
-    pub body: Body,
+    pub body: EnvelopeBody,
 }
 
 /// The content of an envelope.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Body {
+pub(super) enum EnvelopeBody {
     /// A whole message. If it is lost, the state machines send what matters again.
     Whole { class: MessageClass, bytes: Bytes },
     /// A piece of a longer message, in order. The first piece contains the length of the whole message.
@@ -52,17 +52,17 @@ pub(super) enum Body {
     /// Several whole messages of the data class, in order. Each needs credit of its own. Only a peer that has said that
     /// it reads this variant gets it (`Wire::takes_bundles`).
     Bundle(Vec<Bytes>),
-    /// Like [`Body::Credit`], for the application class. Only a peer that has sent messages of that class gets it.
+    /// Like [`EnvelopeBody::Credit`], for the application class. Only a peer that has sent messages of that class gets it.
     ApplicationCredit(Total),
 }
 
 impl Envelope {
     pub(super) fn encode(&self) -> Vec<u8> {
         let content = match &self.body {
-            Body::Whole { bytes, .. } | Body::Piece { bytes, .. } => bytes.len(),
+            EnvelopeBody::Whole { bytes, .. } | EnvelopeBody::Piece { bytes, .. } => bytes.len(),
             // The length of a message takes up to three bytes.
-            Body::Bundle(messages) => messages.iter().map(|bytes| bytes.len() + 3).sum(),
-            Body::Credit(_) | Body::ApplicationCredit(_) | Body::Bye => 0,
+            EnvelopeBody::Bundle(messages) => messages.iter().map(|bytes| bytes.len() + 3).sum(),
+            EnvelopeBody::Credit(_) | EnvelopeBody::ApplicationCredit(_) | EnvelopeBody::Bye => 0,
         };
         let mut frame = Vec::with_capacity(content + MAX_ENVELOPE - MAX_PIECE);
         wire::encode_into(self, &mut frame, MAX_ENVELOPE).expect("a piece and its header fit into an envelope");
@@ -87,7 +87,7 @@ pub(super) const MAX_PIECE: usize = MAX_ENVELOPE - 256;
 mod tests {
     use super::*;
 
-    fn envelope(body: Body) -> Envelope {
+    fn envelope(body: EnvelopeBody) -> Envelope {
         Envelope {
             version: VERSION,
             cluster: ClusterId(u128::MAX),
@@ -103,13 +103,14 @@ mod tests {
     #[test]
     fn the_longest_piece_and_the_longest_header_fit() {
         let bytes = Bytes::from(vec![7; MAX_PIECE]);
-        let longest = envelope(Body::Piece { class: MessageClass::Bulk, total: Some(u32::MAX), is_last: true, bytes });
+        let longest =
+            envelope(EnvelopeBody::Piece { class: MessageClass::Bulk, total: Some(u32::MAX), is_last: true, bytes });
         assert_eq!(Envelope::decode(&longest.encode()), Ok(longest));
     }
 
     #[test]
     fn the_layout_is_what_it_was() {
-        let mut small = envelope(Body::Whole { class: MessageClass::Data, bytes: Bytes::from_static(b"hi") });
+        let mut small = envelope(EnvelopeBody::Whole { class: MessageClass::Data, bytes: Bytes::from_static(b"hi") });
         small.cluster = ClusterId(1);
         small.from = NodeId(2);
         small.from_incarnation = Incarnation(3);
@@ -121,7 +122,7 @@ mod tests {
 
     #[test]
     fn any_damage_is_an_error_and_never_a_panic() {
-        let good = envelope(Body::Credit([Total { messages: 1, bytes: 2 }; 3])).encode();
+        let good = envelope(EnvelopeBody::Credit([Total { messages: 1, bytes: 2 }; 3])).encode();
         for cut in 0..good.len() {
             assert!(Envelope::decode(&good[..cut]).is_err());
             let mut bad = good.clone();

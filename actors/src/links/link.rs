@@ -27,7 +27,7 @@ use tokio::sync::Notify;
 use tokio::sync::mpsc::UnboundedSender;
 
 use super::counts::{DropCounters, Dropped};
-use super::envelope::{Body, Envelope, MAX_PIECE, VERSION};
+use super::envelope::{Envelope, EnvelopeBody, MAX_PIECE, VERSION};
 use super::inbox::InboxItem;
 use super::window::{ReceiveWindow, SendWindow, Total, cost, limit};
 use super::{Closed, LinkEvent, MessageClass, Peer, SendError};
@@ -39,7 +39,7 @@ pub const MAX_CONTROL: usize = MAX_PIECE;
 pub(super) trait Wire: Send + Sync {
     /// Returns true if frames can be sent.
     fn is_ready(&self) -> bool;
-    /// Returns true if the peer reads [`Body::Bundle`]. Peers of earlier releases do not.
+    /// Returns true if the peer reads [`EnvelopeBody::Bundle`]. Peers of earlier releases do not.
     fn takes_bundles(&self) -> bool;
     /// Returns true if the peer reads [`MessageClass::Application`]. Peers of earlier releases do not.
     fn takes_application(&self) -> bool;
@@ -86,10 +86,10 @@ pub(super) struct Link {
     frames: AtomicU64,
     /// Notified of each message that is not of the control class, in either direction.
     activity: Notify,
-    state: Mutex<State>,
+    state: Mutex<LinkState>,
 }
 
-struct State {
+struct LinkState {
     phase: LinkPhase,
     /// The reason why the link ended, if it was up before.
     ended_by: Option<Closed>,
@@ -148,7 +148,7 @@ impl Link {
         wire: Box<dyn Wire>,
     ) -> Arc<Self> {
         let classes = [MessageClass::Control, MessageClass::Data, MessageClass::Bulk, MessageClass::Application];
-        let state = State {
+        let state = LinkState {
             phase: LinkPhase::Reserved,
             ended_by: None,
             stalled_at: None,
@@ -197,11 +197,11 @@ impl Link {
             return Err(outgoing.busy());
         }
         if first == body.len() {
-            self.put(Body::Whole { class, bytes: body });
+            self.put(EnvelopeBody::Whole { class, bytes: body });
             return Ok(());
         }
         let total = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
-        self.put(Body::Piece { class, total: Some(total), is_last: false, bytes: body.slice(..first) });
+        self.put(EnvelopeBody::Piece { class, total: Some(total), is_last: false, bytes: body.slice(..first) });
         outgoing.rest = body.slice(first..);
         self.send_waiting_pieces(outgoing);
         Ok(())
@@ -214,7 +214,9 @@ impl Link {
             return self.send(class, body).map(|()| false);
         }
         let mut state = self.state.lock();
-        let State { phase: LinkPhase::Up, outgoing, bundle, .. } = &mut *state else { return Err(SendError::NoLink) };
+        let LinkState { phase: LinkPhase::Up, outgoing, bundle, .. } = &mut *state else {
+            return Err(SendError::NoLink);
+        };
         let outgoing = &mut outgoing[class as usize];
         if !outgoing.take(body.len()) {
             return Err(outgoing.busy());
@@ -234,7 +236,7 @@ impl Link {
 
     /// Handles the content of an envelope from the peer. On an error the peer broke the rules, and the link must be
     /// closed.
-    pub(super) fn receive(self: &Arc<Self>, body: Body) -> Result<EnvelopeMeaning, Closed> {
+    pub(super) fn receive(self: &Arc<Self>, body: EnvelopeBody) -> Result<EnvelopeMeaning, Closed> {
         let mut state = self.state.lock();
         // The peer may see the link ready earlier than this side.
         self.report_up_locked(&mut state);
@@ -244,22 +246,22 @@ impl Link {
         }
         self.note_activity(&body);
         match body {
-            Body::Whole { class, bytes } => self.receive_whole(&mut state.incoming[class as usize], bytes)?,
-            Body::Piece { class, total, is_last, bytes } => {
+            EnvelopeBody::Whole { class, bytes } => self.receive_whole(&mut state.incoming[class as usize], bytes)?,
+            EnvelopeBody::Piece { class, total, is_last, bytes } => {
                 let incoming = &mut state.incoming[class as usize];
                 if self.receive_piece(incoming, total, is_last, &bytes)? {
                     self.announce(&mut state, class);
                 }
             }
-            Body::Bundle(messages) => {
+            EnvelopeBody::Bundle(messages) => {
                 let incoming = &mut state.incoming[MessageClass::Data as usize];
                 messages.into_iter().try_for_each(|bytes| self.receive_whole(incoming, bytes))?;
             }
-            Body::Credit(totals) => self.receive_credit(&mut state.outgoing, &totals),
-            Body::ApplicationCredit(total) => {
+            EnvelopeBody::Credit(totals) => self.receive_credit(&mut state.outgoing, &totals),
+            EnvelopeBody::ApplicationCredit(total) => {
                 self.receive_credit(&mut state.outgoing[MessageClass::Application as usize..], &[total]);
             }
-            Body::Bye => return Ok(EnvelopeMeaning::Goodbye),
+            EnvelopeBody::Bye => return Ok(EnvelopeMeaning::Goodbye),
         }
         Ok(EnvelopeMeaning::Something)
     }
@@ -303,7 +305,7 @@ impl Link {
             return false;
         }
         self.put_bundle(&mut state.bundle);
-        self.put(Body::Bye);
+        self.put(EnvelopeBody::Bye);
         state.phase = LinkPhase::Leaving;
         true
     }
@@ -373,7 +375,7 @@ impl Link {
         stalled_at.is_some() && stalled_at == self.first_unacknowledged()
     }
 
-    fn report_up_locked(&self, state: &mut State) {
+    fn report_up_locked(&self, state: &mut LinkState) {
         if state.phase == LinkPhase::Reserved && self.wire.is_ready() {
             state.phase = LinkPhase::Up;
             self.report(LinkEvent::Up(self.peer));
@@ -440,16 +442,16 @@ impl Link {
             }
             let bytes = outgoing.rest.split_to(length);
             let is_last = outgoing.rest.is_empty();
-            self.put(Body::Piece { class: outgoing.class, total: None, is_last, bytes });
+            self.put(EnvelopeBody::Piece { class: outgoing.class, total: None, is_last, bytes });
         }
     }
 
     /// Sends the credit of a class. The cluster's own three classes share one frame.
-    fn announce(&self, state: &mut State, class: MessageClass) {
+    fn announce(&self, state: &mut LinkState, class: MessageClass) {
         let mut credit = |class: MessageClass| state.incoming[class as usize].window.announce();
         self.put(match class {
-            MessageClass::Application => Body::ApplicationCredit(credit(class)),
-            _ => Body::Credit([MessageClass::Control, MessageClass::Data, MessageClass::Bulk].map(credit)),
+            MessageClass::Application => EnvelopeBody::ApplicationCredit(credit(class)),
+            _ => EnvelopeBody::Credit([MessageClass::Control, MessageClass::Data, MessageClass::Bulk].map(credit)),
         });
     }
 
@@ -460,12 +462,12 @@ impl Link {
     fn put_bundle(&self, bundle: &mut MessageBundle) {
         let MessageBundle { messages, .. } = mem::take(bundle);
         if !messages.is_empty() {
-            self.put(Body::Bundle(messages));
+            self.put(EnvelopeBody::Bundle(messages));
         }
     }
 
     /// Sends an envelope. The caller holds the lock, so frames are sent in the order in which they took credit.
-    fn put(&self, body: Body) {
+    fn put(&self, body: EnvelopeBody) {
         self.frames.fetch_add(1, Ordering::Relaxed);
         self.note_activity(&body);
         let envelope = Envelope {
@@ -481,11 +483,14 @@ impl Link {
         self.wire.put(envelope.encode());
     }
 
-    fn note_activity(&self, body: &Body) {
+    fn note_activity(&self, body: &EnvelopeBody) {
         match body {
-            Body::Whole { class, .. } | Body::Piece { class, .. } if *class == MessageClass::Control => {}
-            Body::Whole { .. } | Body::Piece { .. } | Body::Bundle(_) => self.activity.notify_one(),
-            Body::Credit(_) | Body::ApplicationCredit(_) | Body::Bye => {}
+            EnvelopeBody::Whole { class, .. } | EnvelopeBody::Piece { class, .. }
+                if *class == MessageClass::Control => {}
+            EnvelopeBody::Whole { .. } | EnvelopeBody::Piece { .. } | EnvelopeBody::Bundle(_) => {
+                self.activity.notify_one()
+            }
+            EnvelopeBody::Credit(_) | EnvelopeBody::ApplicationCredit(_) | EnvelopeBody::Bye => {}
         }
     }
 

@@ -109,7 +109,7 @@ pub trait Links: Send + Sync + 'static {
     }
 
     /// Returns the handle for exchanging task logs, outputs and files with other nodes. Links in memory have none.
-    fn output(&self) -> Option<cluster::Output> {
+    fn output(&self) -> Option<cluster::FileExchange> {
         None
     }
 

@@ -284,7 +284,7 @@ mod tests {
     use rand::{RngExt, SeedableRng, rngs::SmallRng};
 
     use super::*;
-    use crate::links::envelope::{Body, MAX_PIECE};
+    use crate::links::envelope::{EnvelopeBody, MAX_PIECE};
     use crate::links::tests::identity;
     use crate::links::window::{cost, limit};
 
@@ -292,7 +292,7 @@ mod tests {
     #[derive(Clone, Default)]
     struct Tape {
         is_old_peer: bool,
-        sent: Arc<Mutex<Vec<Body>>>,
+        sent: Arc<Mutex<Vec<EnvelopeBody>>>,
     }
 
     impl Wire for Tape {
@@ -341,7 +341,7 @@ mod tests {
             to: NodeId(1),
             to_incarnation: Incarnation(1),
             link: 77,
-            body: Body::Whole { class: MessageClass::Data, bytes: Bytes::from_static(b"hi") },
+            body: EnvelopeBody::Whole { class: MessageClass::Data, bytes: Bytes::from_static(b"hi") },
         };
         (table, inbox, envelope)
     }
@@ -384,8 +384,9 @@ mod tests {
 
     #[test]
     fn gathered_messages_share_a_frame_and_none_is_overtaken() {
-        let whole = |class, text: &'static str| Body::Whole { class, bytes: text.into() };
-        let bundle = |texts: &[&'static str]| Body::Bundle(texts.iter().map(|text| Bytes::from(*text)).collect());
+        let whole = |class, text: &'static str| EnvelopeBody::Whole { class, bytes: text.into() };
+        let bundle =
+            |texts: &[&'static str]| EnvelopeBody::Bundle(texts.iter().map(|text| Bytes::from(*text)).collect());
         let sent = [
             (MessageClass::Data, "a"),
             (MessageClass::Data, "b"),
@@ -413,7 +414,7 @@ mod tests {
         for class in [MessageClass::Control, MessageClass::Data, MessageClass::Bulk] {
             assert_eq!(table.send(NodeId(2), class, message.clone()), Ok(()));
         }
-        let credit = Body::ApplicationCredit(crate::links::window::Total { messages: 1, bytes: cost(1000) });
+        let credit = EnvelopeBody::ApplicationCredit(crate::links::window::Total { messages: 1, bytes: cost(1000) });
         table.receive(&Envelope { body: credit, ..good }.encode());
         assert_eq!(table.send(NodeId(2), MessageClass::Application, message.clone()), Ok(()));
 
@@ -434,7 +435,7 @@ mod tests {
                 receiver.receive(&Envelope { body, ..good.clone() }.encode());
             }
             assert_eq!(inbox.len(), accepted);
-            receiver.receive(&Envelope { body: Body::Bundle(vec![message]), ..good }.encode());
+            receiver.receive(&Envelope { body: EnvelopeBody::Bundle(vec![message]), ..good }.encode());
             assert_eq!(down(&mut inbox), Some(Closed::Violation));
         }
     }
@@ -444,7 +445,7 @@ mod tests {
         let (table, mut inbox, good) = linked();
         let bytes = Bytes::from(vec![0; MAX_PIECE]);
         for _ in 0..9 {
-            let body = Body::Whole { class: MessageClass::Bulk, bytes: bytes.clone() };
+            let body = EnvelopeBody::Whole { class: MessageClass::Bulk, bytes: bytes.clone() };
             table.receive(&Envelope { body, ..good.clone() }.encode());
         }
         assert_eq!(down(&mut inbox), Some(Closed::Violation));
@@ -452,9 +453,13 @@ mod tests {
 
     #[test]
     fn pieces_that_do_not_fit_together_cut_the_link() {
-        let piece =
-            |class, total, is_last, length| Body::Piece { class, total, is_last, bytes: Bytes::from(vec![0; length]) };
-        let whole = Body::Whole { class: MessageClass::Data, bytes: Bytes::new() };
+        let piece = |class, total, is_last, length| EnvelopeBody::Piece {
+            class,
+            total,
+            is_last,
+            bytes: Bytes::from(vec![0; length]),
+        };
+        let whole = EnvelopeBody::Whole { class: MessageClass::Data, bytes: Bytes::new() };
         let cases = [
             vec![piece(MessageClass::Data, None, false, 10)],
             vec![piece(MessageClass::Data, Some(u32::MAX), false, 10)],

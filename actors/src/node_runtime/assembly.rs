@@ -24,7 +24,7 @@ use crate::join_names::JoinAddresses;
 use crate::links::cluster::JoinGate;
 use crate::links::{self, Inbox, Links, cluster};
 use crate::machine_driver::MachineDriver;
-use crate::mailbox::Mailbox;
+use crate::mailbox::MailboxSender;
 use crate::master::MasterActor;
 use crate::outbound::{LocalActors, Outbound};
 use crate::store::{
@@ -49,7 +49,7 @@ pub(super) struct RuntimeParts {
     pub(super) store: StoreHandle,
     pub(super) history: Option<HistoryHandle>,
     pub(super) archive: ArchiveHandle,
-    pub(super) election: Mailbox<election::Message>,
+    pub(super) election: MailboxSender<election::Message>,
     pub(super) connector: ActorRef<connector::Message>,
     pub(super) join_addresses: watch::Receiver<JoinAddresses>,
     pub(super) mastership: watch::Sender<KnownMaster>,
@@ -198,12 +198,13 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let driver = MachineDriver::new(replica, outbound.clone())?;
     let history_feed = history.as_ref().and_then(HistoryThread::feed);
     let election =
-        Mailbox::spawn(ElectionActor::new(driver, views.clone(), history_feed, archive.handle.clone()), parent()).await;
-    let master = Mailbox::spawn(MasterActor::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
+        MailboxSender::spawn(ElectionActor::new(driver, views.clone(), history_feed, archive.handle.clone()), parent())
+            .await;
+    let master = MailboxSender::spawn(MasterActor::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
     let duty = watch::Sender::new(Duty::default());
     let driver = MachineDriver::new(worker, outbound.clone())?;
     let worker = WorkerActor { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
-    let worker = Mailbox::spawn(worker, parent()).await;
+    let worker = MailboxSender::spawn(worker, parent()).await;
     let client = ClientHandle::spawn(MachineDriver::new(client, outbound.clone())?, parent()).await;
     outbound.connect(LocalActors {
         election: Some(election.clone()),

@@ -11,7 +11,7 @@ use ractor::ActorRef;
 use tokio::sync::{oneshot, watch};
 
 use crate::connector::{self, MemberUpdate};
-use crate::mailbox::Mailbox;
+use crate::mailbox::MailboxSender;
 use crate::outbound::Outbound;
 use crate::worker::Duty;
 use crate::{election, links};
@@ -54,7 +54,7 @@ impl Traces {
 /// Reads the status of a node.
 #[derive(Clone)]
 pub struct StatusReader {
-    pub(super) election: Mailbox<election::Message>,
+    pub(super) election: MailboxSender<election::Message>,
 }
 
 impl StatusReader {

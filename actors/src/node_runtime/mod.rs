@@ -101,7 +101,7 @@ impl NodeRuntime {
 
     /// Returns the handle for exchanging task logs, outputs and files with other nodes, if the transport has one.
     #[must_use]
-    pub fn output(&self) -> Option<cluster::Output> {
+    pub fn output(&self) -> Option<cluster::FileExchange> {
         self.parts.outbound.links().output()
     }
 

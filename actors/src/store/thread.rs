@@ -64,7 +64,7 @@ pub enum StoreEvent {
 /// snapshot that is not complete by then is dropped.
 #[derive(Debug)]
 pub struct StoreThread {
-    shared: Arc<Shared>,
+    shared: Arc<SharedJobQueue>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -75,11 +75,11 @@ impl StoreThread {
     ///
     /// The system cannot start a thread.
     pub fn start(store: Box<dyn LogStore>, on_event: Box<dyn Fn(StoreEvent) + Send>) -> io::Result<Self> {
-        let shared = Arc::new(Shared::default());
+        let shared = Arc::new(SharedJobQueue::default());
         let queue = Arc::clone(&shared);
         let thread = thread::Builder::new()
             .name(String::from("tenure-store"))
-            .spawn(move || Worker::new(store).run(&queue, &*on_event))?;
+            .spawn(move || StoreThreadState::new(store).run(&queue, &*on_event))?;
         Ok(Self { shared, thread: Some(thread) })
     }
 
@@ -107,7 +107,7 @@ impl Drop for StoreThread {
 /// A handle that queues work for a [`StoreThread`]. None of its functions waits.
 #[derive(Clone, Debug)]
 pub struct StoreHandle {
-    shared: Arc<Shared>,
+    shared: Arc<SharedJobQueue>,
 }
 
 impl StoreHandle {
@@ -234,14 +234,14 @@ impl Saving {
 
 /// The data that the thread shares with the handles.
 #[derive(Default)]
-struct Shared {
+struct SharedJobQueue {
     queue: Mutex<JobQueue>,
     wake: Condvar,
     is_full: AtomicBool,
     timer: CommitTimer,
 }
 
-impl Shared {
+impl SharedJobQueue {
     fn push(&self, job: StoreJob) {
         let mut queue = self.queue.lock();
         if queue.is_closed {
@@ -287,9 +287,9 @@ impl Shared {
     }
 }
 
-impl fmt::Debug for Shared {
+impl fmt::Debug for SharedJobQueue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Shared").field("queued", &self.queue.lock().jobs.len()).finish()
+        f.debug_struct("SharedJobQueue").field("queued", &self.queue.lock().jobs.len()).finish()
     }
 }
 
@@ -302,7 +302,7 @@ struct JobQueue {
 }
 
 /// The state of the thread.
-struct Worker {
+struct StoreThreadState {
     store: Box<dyn LogStore>,
     /// Snapshots to write. The first one may be written in part.
     saving: VecDeque<Saving>,
@@ -312,14 +312,14 @@ struct Worker {
     pause_until: Instant,
 }
 
-impl Worker {
+impl StoreThreadState {
     fn new(store: Box<dyn LogStore>) -> Self {
         // A store that was just opened may have unneeded data of the last process. The first commit reports that.
         Self { store, saving: VecDeque::new(), has_garbage: false, pause_until: Instant::now() }
     }
 
     /// Commits until the queue is closed or there is an error.
-    fn run(mut self, shared: &Shared, on_event: &dyn Fn(StoreEvent)) {
+    fn run(mut self, shared: &SharedJobQueue, on_event: &dyn Fn(StoreEvent)) {
         while let Some(JobQueue { jobs, bytes, .. }) = shared.take(self.background_due_at()) {
             let done = if bytes > QUEUE_BYTES_MAX {
                 Err(format!("{bytes} bytes wait for the disk, more than the {QUEUE_BYTES_MAX} allowed"))

@@ -17,10 +17,10 @@ use super::history_store::HistoryStore;
 
 /// The queue of the news and orders that the thread has not taken yet. Cheap to clone.
 #[derive(Clone, Default)]
-pub(crate) struct HistoryFeed(Arc<Shared>);
+pub(crate) struct HistoryFeed(Arc<SharedFeedBatch>);
 
 #[derive(Default)]
-struct Shared {
+struct SharedFeedBatch {
     batch: Mutex<FeedBatch>,
     is_urgent: Condvar,
     completion: OnceLock<PageCompleter>,

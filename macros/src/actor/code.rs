@@ -12,7 +12,7 @@ use syn::Ident;
 use syn::ext::IdentExt as _;
 use syn::spanned::Spanned as _;
 
-use super::method::{Argument, Method, MethodParameter, MethodVisibility};
+use super::method::{Argument, MethodParameter, MethodVisibility, ParsedMethod};
 use super::{ActorImpl, last_name};
 
 impl ActorImpl {
@@ -22,9 +22,11 @@ impl ActorImpl {
         let [handle, sender, answers] = ["Handle", "Sender", "Answers"].map(|part| format_ident!("{name}{part}"));
         let [of_handle, of_sender, of_answers] = ["for clients", "for actors and timers", "that take an answer"]
             .map(|rest| format!("The methods of `{name}` {rest}."));
-        let all = |code: fn(&Method) -> Option<TokenStream>| methods.iter().filter_map(code).collect::<TokenStream>();
-        let (calls, sends, awaits) = (all(Method::call), all(Method::send), all(Method::await_answer));
-        let declarations = methods.iter().map(Method::declarations);
+        let all =
+            |code: fn(&ParsedMethod) -> Option<TokenStream>| methods.iter().filter_map(code).collect::<TokenStream>();
+        let (calls, sends, awaits) =
+            (all(ParsedMethod::call), all(ParsedMethod::send), all(ParsedMethod::await_answer));
+        let declarations = methods.iter().map(ParsedMethod::declarations);
         quote! {
             #block
 
@@ -73,7 +75,7 @@ impl ActorImpl {
     /// Returns the implementation of `DurableActor`.
     fn durable(&self) -> TokenStream {
         let Self { block, settings, methods, .. } = self;
-        let (actor, arms) = (&block.self_ty, methods.iter().map(Method::arm));
+        let (actor, arms) = (&block.self_ty, methods.iter().map(ParsedMethod::arm));
         let public = methods.iter().filter(|it| matches!(it.reach, MethodVisibility::Public)).map(|method| {
             let (conditions, json_name) = (&method.conditions, method.json_name());
             quote! { #(#conditions)* #json_name }
@@ -100,7 +102,7 @@ impl ActorImpl {
     }
 }
 
-impl Method {
+impl ParsedMethod {
     /// Returns the struct of the arguments, and the check that a plain reply hides no `Result`.
     fn declarations(&self) -> TokenStream {
         let Self { conditions, returned, .. } = self;

@@ -10,7 +10,7 @@ use syn::{
 use super::last_name;
 
 /// A function that messages can reach.
-pub(super) struct Method {
+pub(super) struct ParsedMethod {
     pub(super) name: Ident,
     pub(super) reach: MethodVisibility,
     pub(super) is_async: bool,
@@ -44,7 +44,7 @@ pub(super) struct Argument {
     pub(super) serde: Vec<Attribute>,
 }
 
-impl Method {
+impl ParsedMethod {
     /// Removes the attributes of this macro from a function. Returns `None` if it is a helper.
     pub(super) fn take_from(function: &mut ImplItemFn) -> Result<Option<Self>> {
         let is_internal = !take(&mut function.attrs, "internal").is_empty();

@@ -17,7 +17,7 @@ mod tests;
 use proc_macro2::TokenStream;
 use syn::{Error, Ident, ImplItem, ItemImpl, Result, Type};
 
-use self::method::Method;
+use self::method::ParsedMethod;
 
 /// A parsed `impl` block.
 struct ActorImpl {
@@ -26,7 +26,7 @@ struct ActorImpl {
     block: ItemImpl,
     /// The items that belong to the trait.
     settings: Vec<ImplItem>,
-    methods: Vec<Method>,
+    methods: Vec<ParsedMethod>,
 }
 
 /// Returns the code that replaces `#[actor(options)]` and `item`.
@@ -56,7 +56,7 @@ impl ActorImpl {
         for item in &mut block.items {
             check_spelling(item, &settings)?;
             if let ImplItem::Fn(function) = item {
-                methods.extend(Method::take_from(function)?);
+                methods.extend(ParsedMethod::take_from(function)?);
             }
         }
         if methods.is_empty() {

@@ -14,23 +14,29 @@ use std::net::SocketAddr;
 
 use super::sync::ENTRIES_PER_ROUND;
 use super::table::{PARTS, checksum, part_of};
-use super::{Effects, Engine};
+use super::{Engine, GossipEffects};
 use crate::member::MemberState;
 use crate::packet::Message;
 
 impl Engine {
-    pub(super) fn send_digest(&mut self, to: SocketAddr, effects: &mut Effects) {
+    pub(super) fn send_digest(&mut self, to: SocketAddr, effects: &mut GossipEffects) {
         let sum = self.digest();
         self.send_message(to, &Message::Digest { sum }, effects);
     }
 
-    pub(super) fn on_digest(&mut self, from: SocketAddr, sum: u32, effects: &mut Effects) {
+    pub(super) fn on_digest(&mut self, from: SocketAddr, sum: u32, effects: &mut GossipEffects) {
         if sum != self.digest() {
             self.send_sums(from, true, effects);
         }
     }
 
-    pub(super) fn on_parts(&mut self, from: SocketAddr, theirs: &[u32], wants_reply: bool, effects: &mut Effects) {
+    pub(super) fn on_parts(
+        &mut self,
+        from: SocketAddr,
+        theirs: &[u32],
+        wants_reply: bool,
+        effects: &mut GossipEffects,
+    ) {
         if !theirs.len().is_power_of_two() || theirs.len() > PARTS {
             self.stats.malformed += 1;
             return;
@@ -44,7 +50,7 @@ impl Engine {
         }
     }
 
-    fn send_sums(&mut self, to: SocketAddr, wants_reply: bool, effects: &mut Effects) {
+    fn send_sums(&mut self, to: SocketAddr, wants_reply: bool, effects: &mut GossipEffects) {
         let sums = self.sums(self.peers.active().len().next_power_of_two().min(SUMS_MAX));
         self.send_message(to, &Message::Parts { sums, wants_reply }, effects);
     }

@@ -18,7 +18,7 @@ use crate::broadcasts::SharedBroadcasts;
 use crate::codec::{Codec, scan};
 use crate::identity::Identity;
 use crate::packet::MAX_BODY;
-use crate::timing::Timing;
+use crate::timing::GossipTiming;
 
 type Raw = Foca<Identity, Codec, SmallRng, Anything>;
 
@@ -41,7 +41,7 @@ fn name(node: u64) -> Identity {
 
 /// Returns foca as node 1, which knows node 2.
 fn raw() -> (Raw, FocaOutbox) {
-    let config = super::foca_config(&Timing::LAN);
+    let config = super::foca_config(&GossipTiming::LAN);
     let mut foca = Foca::with_custom_broadcast(name(1), config, SmallRng::seed_from_u64(1), Codec, Anything);
     let mut outbox = FocaOutbox::default();
     foca.apply_many([Member::alive(name(2))].into_iter(), true, &mut outbox).unwrap();
@@ -90,7 +90,7 @@ fn foca_keeps_an_item_for_ever_that_fits_no_packet() {
 fn foca_panics_when_packets_may_become_longer() {
     let (mut foca, mut outbox) = raw();
     let longer = NonZeroUsize::new(MAX_BODY * 2).unwrap();
-    foca.set_config(foca::Config { max_packet_size: longer, ..super::foca_config(&Timing::LAN) }).unwrap();
+    foca.set_config(foca::Config { max_packet_size: longer, ..super::foca_config(&GossipTiming::LAN) }).unwrap();
     let outcome = catch_unwind(AssertUnwindSafe(|| foca.gossip(&mut outbox)));
     assert!(outcome.is_err(), "D7 is fixed upstream");
 }
@@ -118,7 +118,7 @@ fn foca_comes_back_to_life_after_its_farewell() {
 fn foca_by_itself_sends_news_too_rarely_in_small_clusters() {
     let own = foca::Config::new_lan(std::num::NonZeroU32::new(3).unwrap());
     assert_eq!(own.max_transmissions.get(), 2);
-    let ours = super::foca_config(&Timing::LAN);
+    let ours = super::foca_config(&GossipTiming::LAN);
     assert!(ours.max_transmissions.get() >= 15);
     assert_eq!(ours.suspect_to_down_after, Duration::from_secs(1));
     let _: Foca<Identity, Codec, SmallRng, SharedBroadcasts> =

@@ -18,9 +18,9 @@ use protocol::{Nanos, NodeId};
 
 use super::neighbours::FocaMember;
 use super::table::Absence;
-use super::{Effects, Engine, Identity};
+use super::{Engine, GossipEffects, Identity};
 use crate::broadcasts::Item;
-use crate::member::Event;
+use crate::member::ViewEvent;
 use crate::packet::Message;
 
 impl Engine {
@@ -40,7 +40,7 @@ impl Engine {
 
     /// Returns true if a message of `sender` is handled. A forgotten member is told to renew its identity first,
     /// because a newer identity is not covered by any node's tombstone.
-    pub(super) fn admit_sender(&mut self, sender: Identity, from: SocketAddr, effects: &mut Effects) -> bool {
+    pub(super) fn admit_sender(&mut self, sender: Identity, from: SocketAddr, effects: &mut GossipEffects) -> bool {
         let tombstone = self.broadcasts.lock().tombstones.covering(&sender);
         // The tombstone of a later process may come from a copy of the data directory, and no renewal would exceed it.
         let tombstone = tombstone.filter(|tombstone| tombstone.incarnation == sender.incarnation);
@@ -57,7 +57,7 @@ impl Engine {
     }
 
     /// Tells all nodes that an operator has removed a member.
-    pub(super) fn on_remove(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
+    pub(super) fn on_remove(&mut self, now: Nanos, node: NodeId, effects: &mut GossipEffects) {
         let me = (node == self.me().node).then_some(*self.me());
         let Some(name) = self.peers.get(node).map(|peer| *peer.id).or(me) else { return };
         self.announce(&Item::Removed { name }, effects);
@@ -66,7 +66,7 @@ impl Engine {
     }
 
     /// Forgets the removed members that are absent.
-    pub(super) fn apply_removals(&mut self, effects: &mut Effects) {
+    pub(super) fn apply_removals(&mut self, effects: &mut GossipEffects) {
         let removals = std::mem::take(&mut self.broadcasts.lock().removals);
         for name in removals {
             // An active member stays until it is absent, and so does a later process. An unlisted node gets a
@@ -81,7 +81,7 @@ impl Engine {
 
     /// Forgets members that were absent for long, and further ones if there are too many. Also drops tags whose member
     /// has never been listed.
-    pub(super) fn forget_expired(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn forget_expired(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let timing = self.timing;
         for (absence, kept) in
             [(Absence::Left, timing.forget_left), (Absence::Down, timing.forget_down), (Absence::Holder, timing.forget)]
@@ -102,10 +102,10 @@ impl Engine {
         });
     }
 
-    fn forget(&mut self, node: NodeId, effects: &mut Effects) {
+    fn forget(&mut self, node: NodeId, effects: &mut GossipEffects) {
         let Some(peer) = self.peers.remove(node) else { return };
         self.broadcasts.lock().bury(&peer.id);
-        self.emit(Event::Forgotten(node), effects);
+        self.emit(ViewEvent::Forgotten(node), effects);
     }
 }
 

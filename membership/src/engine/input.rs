@@ -11,8 +11,8 @@ use protocol::{Epoch, Incarnation, NodeId};
 use crate::broadcasts::{self, Tagged};
 use crate::identity::Identity;
 use crate::interner::Interner;
-use crate::member::{Event, MAX_TAGS, Tags};
-use crate::timing::Timing;
+use crate::member::{MAX_TAGS, Tags, ViewEvent};
+use crate::timing::GossipTiming;
 
 /// The initial settings of an engine.
 #[derive(Clone, Debug)]
@@ -30,7 +30,7 @@ pub struct Setup {
     /// Gossip addresses of other nodes, to join the cluster.
     pub seeds: Vec<SocketAddr>,
     /// The timers.
-    pub timing: Timing,
+    pub timing: GossipTiming,
     /// The tags of this node.
     pub tags: CheckedTags,
     /// Allows sending to addresses outside loopback.
@@ -99,9 +99,9 @@ pub enum Input<'a> {
 
 /// The results of a step, which the caller carries out.
 #[derive(Debug, Default)]
-pub struct Effects {
+pub struct GossipEffects {
     /// Datagrams to send.
     pub sends: Vec<(SocketAddr, Vec<u8>)>,
     /// Events for the application, in order.
-    pub events: Vec<Event>,
+    pub events: Vec<ViewEvent>,
 }

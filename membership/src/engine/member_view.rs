@@ -14,7 +14,7 @@
 //!
 //! # Invariants
 //!
-//! * The events and the view agree (`Event::apply`).
+//! * The events and the view agree (`ViewEvent::apply`).
 //! * `Restarted` is reported only if the incarnation has grown. A renewed identity of the same process is no restart.
 //! * A member whose leave message has arrived is `Left`, even if it was declared down first.
 
@@ -27,9 +27,9 @@ use protocol::{Nanos, NodeId};
 use super::neighbours::FocaMember;
 use super::settings::sized_config;
 use super::table::MemberRecord;
-use super::{Effects, Engine, Identity, MAINTAIN_EVERY};
+use super::{Engine, GossipEffects, Identity, MAINTAIN_EVERY};
 use crate::interner::intern;
-use crate::member::{Event, Member, MemberState, View};
+use crate::member::{Member, MemberState, View, ViewEvent};
 use crate::packet::Message;
 
 impl Engine {
@@ -53,7 +53,7 @@ impl Engine {
     }
 
     /// Updates a view in place. `events` are all events since the view was last up to date.
-    pub(crate) fn update_view(&mut self, view: &mut Arc<View>, events: &[Event]) {
+    pub(crate) fn update_view(&mut self, view: &mut Arc<View>, events: &[ViewEvent]) {
         if !std::mem::take(&mut self.is_view_stale) {
             return;
         }
@@ -61,7 +61,7 @@ impl Engine {
         for event in events {
             event.apply(view);
             // These events lack the time of the change.
-            if let Event::Suspected(node) | Event::Refuted(node) = event {
+            if let ViewEvent::Suspected(node) | ViewEvent::Refuted(node) = event {
                 view.members.extend(self.member(*node).map(|member| (*node, member)));
             }
         }
@@ -86,7 +86,7 @@ impl Engine {
 
     /// Updates the view from foca's table and reports the changes. Returns true if a change should be spread
     /// immediately.
-    pub(super) fn refresh(&mut self, now: Nanos, effects: &mut Effects) -> bool {
+    pub(super) fn refresh(&mut self, now: Nanos, effects: &mut GossipEffects) -> bool {
         let me = self.me().node;
         let mut compared = std::mem::take(&mut self.compared);
         // A member that is down may have left since, or may be forgotten.
@@ -100,7 +100,7 @@ impl Engine {
         let mut is_urgent = false;
         for row in changed.iter().filter(|row| row.id().node != me) {
             if let Some(event) = self.update(row, now) {
-                is_urgent |= matches!(event, Event::Failed(_) | Event::Left(_));
+                is_urgent |= matches!(event, ViewEvent::Failed(_) | ViewEvent::Left(_));
                 self.emit(event, effects);
             }
         }
@@ -160,7 +160,7 @@ impl Engine {
 
     /// Does the work that is not urgent: forgets members that were absent for long, asks for missing tags, and
     /// publishes the round-trip times.
-    pub(super) fn maintain(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn maintain(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.maintain_at = now + self.timing.gossip * MAINTAIN_EVERY;
         self.sent_entries = 0;
         self.is_view_stale = true;
@@ -183,7 +183,7 @@ impl Engine {
     }
 
     /// Updates the view from one row of foca's table. Returns the event if there is one.
-    fn update(&mut self, row: &FocaMember, now: Nanos) -> Option<Event> {
+    fn update(&mut self, row: &FocaMember, now: Nanos) -> Option<ViewEvent> {
         let (id, generation) = (*row.id(), row.incarnation());
         let state = self.seen_as(&id, row.state());
         let old = self.peers.get(id.node);
@@ -242,7 +242,7 @@ impl Engine {
     }
 
     /// Reports new tags and a new master from the broadcasts.
-    fn emit_broadcast_changes(&mut self, now: Nanos, effects: &mut Effects) {
+    fn emit_broadcast_changes(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let (changed, master) = {
             let mut broadcasts = self.broadcasts.lock();
             let is_news = std::mem::take(&mut broadcasts.is_master_news);
@@ -258,17 +258,17 @@ impl Engine {
             if let Some(tags) = tags.filter(|tags| *tags != peer.tags) {
                 peer.tags = tags;
                 let member = peer.member();
-                self.emit(Event::TagsChanged(member), effects);
+                self.emit(ViewEvent::TagsChanged(member), effects);
             }
             self.store(peer);
         }
         if let Some((epoch, node)) = master {
-            self.emit(Event::Master { epoch, node }, effects);
+            self.emit(ViewEvent::Master { epoch, node }, effects);
         }
     }
 
     /// Asks a few members for tags that gossip should have brought by now.
-    fn ask_for_tags(&mut self, now: Nanos, effects: &mut Effects) {
+    fn ask_for_tags(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let missing: Vec<(NodeId, SocketAddr)> = self
             .neighbour_peers()
             .filter(|peer| now.since(peer.since) >= self.timing.gossip * 2)
@@ -283,29 +283,29 @@ impl Engine {
 }
 
 /// Returns the event for a member that was not listed before.
-fn first_event(member: Member) -> Event {
+fn first_event(member: Member) -> ViewEvent {
     match member.state {
-        MemberState::Alive | MemberState::Suspect => Event::Joined(member),
-        MemberState::Unreachable => Event::Failed(member),
-        MemberState::Left => Event::Left(member),
+        MemberState::Alive | MemberState::Suspect => ViewEvent::Joined(member),
+        MemberState::Unreachable => ViewEvent::Failed(member),
+        MemberState::Left => ViewEvent::Left(member),
     }
 }
 
 /// Returns the event for the change of a listed member, if the application must learn of it.
-fn next_event(old: &MemberRecord, member: Member) -> Option<Event> {
+fn next_event(old: &MemberRecord, member: Member) -> Option<ViewEvent> {
     use MemberState::{Alive, Left, Suspect, Unreachable};
     let is_restart = member.incarnation > old.id.incarnation;
     Some(match (old.state, member.state) {
-        (_, Alive | Suspect) if is_restart => Event::Restarted { old: old.id.incarnation, new: member },
-        (Left | Unreachable, Alive | Suspect) => Event::Rejoined(member),
-        (Alive, Suspect) => Event::Suspected(member.node),
-        (Suspect, Alive) => Event::Refuted(member.node),
-        (Alive | Suspect | Left, Unreachable) => Event::Failed(member),
-        (Alive | Suspect | Unreachable, Left) => Event::Left(member),
+        (_, Alive | Suspect) if is_restart => ViewEvent::Restarted { old: old.id.incarnation, new: member },
+        (Left | Unreachable, Alive | Suspect) => ViewEvent::Rejoined(member),
+        (Alive, Suspect) => ViewEvent::Suspected(member.node),
+        (Suspect, Alive) => ViewEvent::Refuted(member.node),
+        (Alive | Suspect | Left, Unreachable) => ViewEvent::Failed(member),
+        (Alive | Suspect | Unreachable, Left) => ViewEvent::Left(member),
         // A later process has ended before this node saw it active. The application must learn its incarnation.
-        (Unreachable, Unreachable) if is_restart => Event::Failed(member),
-        (Left, Left) if is_restart => Event::Left(member),
-        (Alive, Alive) if (member.addr, member.link) != (old.id.addr, old.id.link) => Event::Rejoined(member),
+        (Unreachable, Unreachable) if is_restart => ViewEvent::Failed(member),
+        (Left, Left) if is_restart => ViewEvent::Left(member),
+        (Alive, Alive) if (member.addr, member.link) != (old.id.addr, old.id.link) => ViewEvent::Rejoined(member),
         (Alive, Alive) | (Suspect, Suspect) | (Unreachable, Unreachable) | (Left, Left) => return None,
     })
 }

@@ -58,11 +58,11 @@ use crate::broadcasts::{self, Item, SharedBroadcasts};
 use crate::codec::{self, Codec};
 use crate::identity::Identity;
 use crate::interner::Interner;
-use crate::member::{Event, Tags, View};
+use crate::member::{Tags, View, ViewEvent};
 use crate::packet::{self, DropReason, Message, OpenedDatagram};
-use crate::stats::Stats;
-use crate::timing::Timing;
-pub use input::{CheckedTags, Effects, Input, InternPool, Setup, TagsTooLong};
+use crate::stats::GossipStats;
+use crate::timing::GossipTiming;
+pub use input::{CheckedTags, GossipEffects, Input, InternPool, Setup, TagsTooLong};
 use outbox::FocaOutbox;
 use settings::foca_config;
 use table::{MemberRecord, MemberTable};
@@ -97,7 +97,7 @@ pub struct Engine {
     /// The hash of the cluster's name, which every datagram carries.
     cluster: u64,
     seeds: Vec<SocketAddr>,
-    timing: Timing,
+    timing: GossipTiming,
     is_insecure: bool,
     rng: SmallRng,
 
@@ -139,7 +139,7 @@ pub struct Engine {
     /// The version of the view, which is the number of events so far.
     version: u64,
     is_view_stale: bool,
-    stats: Stats,
+    stats: GossipStats,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -204,9 +204,9 @@ impl Engine {
             relayed_probes: 0,
             version: 0,
             is_view_stale: false,
-            stats: Stats::default(),
+            stats: GossipStats::default(),
         };
-        engine.publish_tags(tags, &mut Effects::default());
+        engine.publish_tags(tags, &mut GossipEffects::default());
         engine
     }
 
@@ -225,7 +225,7 @@ impl Engine {
     }
 
     /// Handles one input and adds the results to `effects`.
-    pub fn step(&mut self, now: Nanos, input: Input<'_>, effects: &mut Effects) {
+    pub fn step(&mut self, now: Nanos, input: Input<'_>, effects: &mut GossipEffects) {
         match (self.phase, input) {
             (EnginePhase::Gone, _) => {}
             (EnginePhase::Leaving { left, at }, Input::Time) if at <= now => {
@@ -269,12 +269,12 @@ impl Engine {
 
     /// Returns the counters since the start.
     #[must_use]
-    pub fn stats(&self) -> Stats {
+    pub fn stats(&self) -> GossipStats {
         let noise = self.broadcasts.lock().malformed;
-        Stats { malformed: self.stats.malformed + noise, ..self.stats }
+        GossipStats { malformed: self.stats.malformed + noise, ..self.stats }
     }
 
-    fn on_datagram(&mut self, now: Nanos, from: SocketAddr, bytes: &[u8], effects: &mut Effects) {
+    fn on_datagram(&mut self, now: Nanos, from: SocketAddr, bytes: &[u8], effects: &mut GossipEffects) {
         self.stats.received += 1;
         self.stats.received_bytes += bytes.len() as u64;
         match packet::open(self.cluster, bytes) {
@@ -285,7 +285,7 @@ impl Engine {
         }
     }
 
-    fn on_gossip(&mut self, now: Nanos, from: SocketAddr, packet: &[u8], effects: &mut Effects) {
+    fn on_gossip(&mut self, now: Nanos, from: SocketAddr, packet: &[u8], effects: &mut GossipEffects) {
         let Ok((header, mut rows)) = codec::scan(packet) else {
             self.stats.malformed += 1;
             return;
@@ -342,7 +342,7 @@ impl Engine {
         }
     }
 
-    fn on_message(&mut self, now: Nanos, from: SocketAddr, message: Message, effects: &mut Effects) {
+    fn on_message(&mut self, now: Nanos, from: SocketAddr, message: Message, effects: &mut GossipEffects) {
         match message {
             Message::Sync(sync) => self.on_sync(now, from, &sync, effects),
             Message::SeenDown { name } => self.on_seen_down(now, from, name, effects),
@@ -353,7 +353,7 @@ impl Engine {
         }
     }
 
-    fn on_time(&mut self, now: Nanos, effects: &mut Effects) {
+    fn on_time(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.compensate_stall(now);
         while let Some(due) = self.timers.pop(now) {
             match due {
@@ -380,19 +380,19 @@ impl Engine {
         }
     }
 
-    fn on_tags(&mut self, now: Nanos, tags: CheckedTags, effects: &mut Effects) {
+    fn on_tags(&mut self, now: Nanos, tags: CheckedTags, effects: &mut GossipEffects) {
         if tags == self.tags {
             return;
         }
         self.publish_tags(tags, effects);
         self.process_foca_changes(now, effects);
         let me = self.myself();
-        self.emit(Event::TagsChanged(me), effects);
+        self.emit(ViewEvent::TagsChanged(me), effects);
         self.gossip_now(now, effects);
     }
 
     /// Replaces the seeds. A node that has not joined contacts the new ones immediately.
-    fn on_seeds(&mut self, now: Nanos, seeds: Vec<SocketAddr>, effects: &mut Effects) {
+    fn on_seeds(&mut self, now: Nanos, seeds: Vec<SocketAddr>, effects: &mut GossipEffects) {
         self.seeds = checked(seeds, self.me().addr);
         let at_seeds = self.peers.all().filter(|peer| peer.is_active() && self.seeds.contains(&peer.id.addr));
         self.seed_members = at_seeds.map(|peer| (peer.id.addr, peer.id.node)).collect();
@@ -401,14 +401,14 @@ impl Engine {
         }
     }
 
-    fn on_master(&mut self, now: Nanos, epoch: Epoch, node: NodeId, effects: &mut Effects) {
+    fn on_master(&mut self, now: Nanos, epoch: Epoch, node: NodeId, effects: &mut GossipEffects) {
         self.add_item(&Item::Master { epoch, node });
         self.process_foca_changes(now, effects);
         self.gossip_now(now, effects);
     }
 
     /// Passes an expired timer to foca. When foca begins an indirect probe, a relay is asked, too.
-    fn pass_on(&mut self, now: Nanos, timer: Timer<Identity>, effects: &mut Effects) {
+    fn pass_on(&mut self, now: Nanos, timer: Timer<Identity>, effects: &mut GossipEffects) {
         if let Timer::SendIndirectProbe { probed_id, .. } = &timer {
             self.relay_probe(*probed_id, effects);
         }
@@ -418,7 +418,7 @@ impl Engine {
     }
 
     /// Sends news immediately instead of in the next round of gossip.
-    fn gossip_now(&mut self, now: Nanos, effects: &mut Effects) {
+    fn gossip_now(&mut self, now: Nanos, effects: &mut GossipEffects) {
         for _ in 0..2 {
             let outcome = self.foca.gossip(&mut self.outbox);
             self.count(outcome);
@@ -427,7 +427,7 @@ impl Engine {
     }
 
     /// Updates the view after a call into foca, and carries out what foca asked for.
-    fn process_foca_changes(&mut self, now: Nanos, effects: &mut Effects) {
+    fn process_foca_changes(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.apply_leave_messages();
         // The view is updated first. So a member is in the view before it is marked as heard, and the last member fails
         // before the application is told that none is left.
@@ -446,7 +446,7 @@ impl Engine {
     }
 
     /// Sets the timers, handles the notifications and sends the packets that foca asked for.
-    fn flush(&mut self, now: Nanos, effects: &mut Effects) {
+    fn flush(&mut self, now: Nanos, effects: &mut GossipEffects) {
         for (timer, after) in std::mem::take(&mut self.outbox.timers) {
             if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
                 self.accuse(now, *member_id, *incarnation);
@@ -465,7 +465,7 @@ impl Engine {
         }
     }
 
-    fn on_note(&mut self, now: Nanos, note: OwnedNotification<Identity>, effects: &mut Effects) {
+    fn on_note(&mut self, now: Nanos, note: OwnedNotification<Identity>, effects: &mut GossipEffects) {
         match note {
             OwnedNotification::Active => self.on_joined(now, effects),
             // foca is also idle for a moment if all neighbours fail together.
@@ -491,7 +491,7 @@ impl Engine {
         }
     }
 
-    fn publish_tags(&mut self, tags: CheckedTags, effects: &mut Effects) {
+    fn publish_tags(&mut self, tags: CheckedTags, effects: &mut GossipEffects) {
         let me = *self.me();
         self.tags_version += 1;
         let (version, encoded) = (self.tags_version, tags.encoded.clone());
@@ -501,7 +501,7 @@ impl Engine {
 
     /// Gossips an item of this node, and sends it to a relay, which the gossip of a confined node (see `relay`) may
     /// miss.
-    fn announce(&mut self, item: &Item, effects: &mut Effects) {
+    fn announce(&mut self, item: &Item, effects: &mut GossipEffects) {
         self.add_item(item);
         if let (Some(relay), Ok(bytes)) = (self.choose_relay(self.me().node), broadcasts::item(item)) {
             self.send_message(relay.addr, &Message::Items { items: vec![bytes] }, effects);
@@ -526,7 +526,7 @@ impl Engine {
         self.count(outcome);
     }
 
-    fn send_message(&mut self, to: SocketAddr, message: &Message, effects: &mut Effects) {
+    fn send_message(&mut self, to: SocketAddr, message: &Message, effects: &mut GossipEffects) {
         match packet::wrap_message(self.cluster, message) {
             Ok(datagram) => self.send(to, datagram, effects),
             Err(_) => self.stats.errors += 1,
@@ -535,7 +535,7 @@ impl Engine {
 
     /// Sends a datagram. Addresses outside loopback are refused without `insecure`: they come from other nodes, and
     /// without encryption an attacker could make this node send to any address.
-    fn send(&mut self, to: SocketAddr, datagram: Vec<u8>, effects: &mut Effects) {
+    fn send(&mut self, to: SocketAddr, datagram: Vec<u8>, effects: &mut GossipEffects) {
         if !self.is_insecure && !to.ip().is_loopback() {
             self.stats.refused += 1;
             return;
@@ -545,7 +545,7 @@ impl Engine {
         effects.sends.push((to, datagram));
     }
 
-    fn emit(&mut self, event: Event, effects: &mut Effects) {
+    fn emit(&mut self, event: ViewEvent, effects: &mut GossipEffects) {
         self.version += 1;
         self.is_view_stale = true;
         effects.events.push(event);

@@ -12,7 +12,7 @@ use rand::seq::IndexedRandom;
 
 use super::neighbours::FocaMember;
 use super::table::MemberRecord;
-use super::{Effects, Engine, Identity};
+use super::{Engine, GossipEffects, Identity};
 use crate::member::{LOG_TAG, VOTER};
 use crate::{codec, packet};
 
@@ -36,7 +36,7 @@ impl Engine {
     }
 
     /// Asks a relay to probe `target` if the direct probe is still without a response.
-    pub(super) fn relay_probe(&mut self, target: Identity, effects: &mut Effects) {
+    pub(super) fn relay_probe(&mut self, target: Identity, effects: &mut GossipEffects) {
         let Some((_, probe_number, _)) = self.ping.filter(|(pinged, ..)| *pinged == target) else { return };
         // A member that this node already suspects is probed through the relays by `recheck`.
         if self.is_present(&target)
@@ -75,7 +75,7 @@ impl Engine {
         dst: Identity,
         message: Message<Identity>,
         rows: &[FocaMember],
-        effects: &mut Effects,
+        effects: &mut GossipEffects,
     ) {
         let header = Header { src: *self.me(), src_incarnation: self.generation, dst, message };
         match codec::compose(&header, rows) {

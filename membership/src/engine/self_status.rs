@@ -19,14 +19,14 @@ use protocol::Nanos;
 use protocol::sorting::CollectTree as _;
 
 use super::table::MemberRecord;
-use super::{Effects, Engine, EnginePhase};
+use super::{Engine, EnginePhase, GossipEffects};
 use crate::broadcasts::{self, Item};
 use crate::identity::Identity;
-use crate::member::{Event, MemberState};
+use crate::member::{MemberState, ViewEvent};
 use crate::packet::Message;
 
 impl Engine {
-    pub(super) fn on_joined(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn on_joined(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.is_joined = true;
         self.rejoin_at = Nanos::NEVER;
         // Nodes that start together know little of each other. So the first comparison is soon, and the pauses then
@@ -35,26 +35,26 @@ impl Engine {
         self.sync_at = now + self.jitter(self.timing.gossip * 2);
         if !self.is_connected {
             self.is_connected = true;
-            self.emit(Event::Connected, effects);
+            self.emit(ViewEvent::Connected, effects);
         }
     }
 
-    pub(super) fn on_alone(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn on_alone(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.is_joined = false;
         self.sync_at = Nanos::NEVER;
         self.rejoin_at = now;
         if self.is_connected {
             self.is_connected = false;
-            self.emit(Event::Isolated, effects);
+            self.emit(ViewEvent::Isolated, effects);
         }
     }
 
-    pub(super) fn on_renewed(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn on_renewed(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.stats.renewals += 1;
         self.is_joined = false;
         self.generation = 0;
         self.rejoin_at = now;
-        self.emit(Event::SelfDeclaredDown, effects);
+        self.emit(ViewEvent::SelfDeclaredDown, effects);
         // This node may have missed that members have left. Let a relay correct its table before new nodes copy it,
         // because these have no tombstones.
         if let Some(relay) = self.choose_relay(self.me().node) {
@@ -62,7 +62,7 @@ impl Engine {
         }
     }
 
-    pub(super) fn on_leave(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn on_leave(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let me = *self.me();
         self.timers.clear();
         self.add_item(&Item::Leave { node: me.node, incarnation: me.incarnation });
@@ -75,7 +75,7 @@ impl Engine {
     /// Sends the leave message directly to the relays and the neighbours. Gossip carries it to the others.
     ///
     /// `left` is the number of times that it is still to be sent, including this one.
-    pub(super) fn send_leave_message(&mut self, now: Nanos, left: u32, effects: &mut Effects) {
+    pub(super) fn send_leave_message(&mut self, now: Nanos, left: u32, effects: &mut GossipEffects) {
         let mut recipients: BTreeSet<SocketAddr> = self.neighbour_peers().map(|peer| peer.id.addr).collect_tree();
         recipients.extend(self.relays().iter().map(|relay| relay.addr));
         if left == 0 || recipients.is_empty() {
@@ -97,7 +97,7 @@ impl Engine {
     /// Handles a message that shows another process with this node's identity. One such message may be a stray packet;
     /// three within ten seconds are reported. Gossip cannot tell which of the two processes runs on the copy of the
     /// data directory. Only the links show that: no other node has a link with the copy.
-    pub(super) fn on_duplicate(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn on_duplicate(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.duplicate_sightings.push_back(now);
         self.duplicate_sightings.retain(|at| now.since(*at) <= DUPLICATE_WINDOW);
         if self.duplicate_sightings.len() < DUPLICATE_SIGHTINGS {
@@ -106,7 +106,7 @@ impl Engine {
         self.duplicate_sightings.clear();
         self.has_reported_duplicate = true;
         let node = self.me().node;
-        self.emit(Event::DuplicateNode(node), effects);
+        self.emit(ViewEvent::DuplicateNode(node), effects);
     }
 
     /// Returns true for an identity of this node that is greater than the present one. It belongs to a later process of

@@ -6,10 +6,10 @@ use std::time::Duration;
 use foca::PeriodicParams;
 
 use crate::packet::MAX_BODY;
-use crate::timing::Timing;
+use crate::timing::GossipTiming;
 
 /// Returns foca's settings for these timers. The packet size never changes, because foca cannot take a larger one.
-pub(super) fn foca_config(timing: &Timing) -> foca::Config {
+pub(super) fn foca_config(timing: &GossipTiming) -> foca::Config {
     let fanout = NonZeroUsize::new(timing.fanout).unwrap_or(NonZeroUsize::MIN);
     foca::Config {
         probe_period: timing.probe_period,
@@ -30,7 +30,7 @@ pub(super) fn foca_config(timing: &Timing) -> foca::Config {
 }
 
 /// Returns foca's settings for a node with `others` active members. From 256 on, each doubling adds a transmission.
-pub(super) fn sized_config(timing: &Timing, others: usize) -> foca::Config {
+pub(super) fn sized_config(timing: &GossipTiming, others: usize) -> foca::Config {
     let config = foca_config(timing);
     let more = u8::try_from((others / 128).max(1).ilog2()).unwrap_or(u8::MAX);
     foca::Config { max_transmissions: config.max_transmissions.saturating_add(more), ..config }

@@ -23,7 +23,7 @@ use protocol::Nanos;
 
 use super::table::MemberRecord;
 use super::timers::DueTimer;
-use super::{Effects, Engine, Identity};
+use super::{Engine, GossipEffects, Identity};
 use crate::member::MemberState;
 use crate::packet::Message;
 
@@ -40,7 +40,7 @@ impl Engine {
     }
 
     /// Probes a suspected member with packets that carry the suspicion.
-    pub(super) fn recheck(&mut self, now: Nanos, name: Identity, left: u32, effects: &mut Effects) {
+    pub(super) fn recheck(&mut self, now: Nanos, name: Identity, left: u32, effects: &mut GossipEffects) {
         let accused = self.peers.get(name.node).filter(|peer| *peer.id == name && self.accused.contains(&name.node));
         let Some(row) = accused.map(MemberRecord::row) else { return };
         let rows = [row];
@@ -71,7 +71,13 @@ impl Engine {
 
     /// Handles the end of the time in which a suspected member can refute. `held` is the number of times that this end
     /// was already delayed because of the contact rule.
-    pub(super) fn on_suspicion_over(&mut self, now: Nanos, timer: Timer<Identity>, held: u32, effects: &mut Effects) {
+    pub(super) fn on_suspicion_over(
+        &mut self,
+        now: Nanos,
+        timer: Timer<Identity>,
+        held: u32,
+        effects: &mut GossipEffects,
+    ) {
         let Timer::ChangeSuspectToDown { member_id: suspect, incarnation, .. } = &timer else {
             return self.pass_on(now, timer, effects);
         };
@@ -90,7 +96,7 @@ impl Engine {
     /// Handles a report that `name` is down, although the member is active here. The member is told, so that it renews
     /// its identity before the news about the old one can spread. A dead member does not answer, and is then declared
     /// down here too.
-    pub(super) fn doubt(&mut self, now: Nanos, name: Identity, effects: &mut Effects) {
+    pub(super) fn doubt(&mut self, now: Nanos, name: Identity, effects: &mut GossipEffects) {
         if !self.is_present(&name) || self.doubted.contains_key(&name.node) {
             return;
         }
@@ -101,7 +107,7 @@ impl Engine {
 
     /// Checks a member that was told that its identity is down. By now it should have renewed the identity or be
     /// silent.
-    pub(super) fn on_doubt_over(&mut self, now: Nanos, name: Identity, tries: u32, effects: &mut Effects) {
+    pub(super) fn on_doubt_over(&mut self, now: Nanos, name: Identity, tries: u32, effects: &mut GossipEffects) {
         let Some(&was_heard) = self.doubted.get(&name.node).filter(|_| self.is_present(&name)) else { return };
         if was_heard && tries >= DOUBT_TRIES {
             // The member is alive but did not get the message. The next push-pull repeats the report.

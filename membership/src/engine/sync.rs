@@ -28,14 +28,14 @@ use protocol::{Nanos, NodeId};
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 
 use super::table::{Absence, MemberRecord, PARTS};
-use super::{Effects, Engine, Identity};
+use super::{Engine, GossipEffects, Identity};
 use crate::broadcasts::{self, Item, TAGS_BACKLOG};
 use crate::member::MemberState;
 use crate::packet::{Entry, EntryState, MAX_BODY, Message, Sync};
 
 impl Engine {
     /// Contacts seeds and known members as long as the node has not joined.
-    pub(super) fn rejoin(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn rejoin(&mut self, now: Nanos, effects: &mut GossipEffects) {
         if self.is_joined {
             self.rejoin_at = Nanos::NEVER;
             return;
@@ -53,7 +53,7 @@ impl Engine {
     }
 
     /// Compares member tables with a random active member.
-    pub(super) fn sync_with_active(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn sync_with_active(&mut self, now: Nanos, effects: &mut GossipEffects) {
         // A confined node gets most news in this way.
         let longest = if self.is_confined() { self.timing.sync } else { self.timing.sync * self.scale() };
         self.sync_gap = (self.sync_gap * 2).min(longest);
@@ -69,7 +69,7 @@ impl Engine {
     }
 
     /// Contacts one absent node: a member that is down, or a seed address without an active member.
-    pub(super) fn sync_with_absent(&mut self, now: Nanos, effects: &mut Effects) {
+    pub(super) fn sync_with_absent(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.sync_down_at = now + self.jitter(self.timing.sync_down);
         let mut targets = self.unreachable();
         targets.extend(self.seeds.iter().copied().filter(|seed| self.member_at(*seed).is_none()));
@@ -98,7 +98,7 @@ impl Engine {
     }
 
     /// Merges the member table of another node into this one, and responds.
-    pub(super) fn on_sync(&mut self, now: Nanos, from: SocketAddr, sync: &Sync, effects: &mut Effects) {
+    pub(super) fn on_sync(&mut self, now: Nanos, from: SocketAddr, sync: &Sync, effects: &mut GossipEffects) {
         let sender = sync.from;
         if sender.node == self.me().node {
             if self.is_duplicate_identity(&sender) {
@@ -127,7 +127,7 @@ impl Engine {
     }
 
     /// Renews this node's identity because another node considers it down, and sends the new one to that node.
-    pub(super) fn on_seen_down(&mut self, now: Nanos, from: SocketAddr, name: Identity, effects: &mut Effects) {
+    pub(super) fn on_seen_down(&mut self, now: Nanos, from: SocketAddr, name: Identity, effects: &mut GossipEffects) {
         if name != *self.me() {
             return;
         }
@@ -138,7 +138,7 @@ impl Engine {
     }
 
     /// Sends the tags that another node asked for, as far as they are known here.
-    pub(super) fn on_want_tags(&mut self, nodes: &[NodeId], to: SocketAddr, effects: &mut Effects) {
+    pub(super) fn on_want_tags(&mut self, nodes: &[NodeId], to: SocketAddr, effects: &mut GossipEffects) {
         let items: Vec<Bytes> = {
             let broadcasts = self.broadcasts.lock();
             nodes.iter().take(WANTED_MAX).filter_map(|node| broadcasts.tags_item(*node)).collect()
@@ -157,7 +157,7 @@ impl Engine {
     }
 
     /// Handles items that were sent directly instead of by gossip.
-    pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut Effects) {
+    pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut GossipEffects) {
         // A message with several items is the response to a request for tags. Such tags are not news, and a large
         // cluster has too many to gossip. Reporting the queue as at min_backlog `TAGS_BACKLOG` long keeps them out of
         // it.
@@ -169,7 +169,7 @@ impl Engine {
     }
 
     /// Handles the entry about this node: refutes a suspicion, and renews the identity if it is down.
-    fn apply_own_entry(&mut self, now: Nanos, entries: &[Entry], effects: &mut Effects) {
+    fn apply_own_entry(&mut self, now: Nanos, entries: &[Entry], effects: &mut GossipEffects) {
         let me = *self.me();
         let Some(own) = entries.iter().find(|entry| entry.id.node == me.node) else { return };
         if self.is_duplicate_identity(&own.id) {
@@ -182,7 +182,7 @@ impl Engine {
         }
     }
 
-    fn merge(&mut self, now: Nanos, sync: &Sync, effects: &mut Effects) {
+    fn merge(&mut self, now: Nanos, sync: &Sync, effects: &mut GossipEffects) {
         let me = self.me().node;
         self.load(sync.from.node);
         self.apply([foca::Member::new(sync.from, sync.generation, State::Alive)], !self.is_congested());
@@ -219,7 +219,7 @@ impl Engine {
     }
 
     /// Reports the members that another node lists as active, and that are absent or forgotten here.
-    fn correct(&mut self, entries: &[Entry], to: SocketAddr, effects: &mut Effects) {
+    fn correct(&mut self, entries: &[Entry], to: SocketAddr, effects: &mut GossipEffects) {
         let absent: Vec<Entry> =
             entries.iter().filter(|entry| is_active(entry)).filter_map(|entry| self.correction(entry)).collect();
         if !absent.is_empty() {
@@ -236,7 +236,7 @@ impl Engine {
         Some(Entry { state: if has_left { EntryState::Left } else { EntryState::Down }, tags_version: 0, ..*entry })
     }
 
-    fn ask_for_newer_tags(&mut self, sync: &Sync, from: SocketAddr, effects: &mut Effects) {
+    fn ask_for_newer_tags(&mut self, sync: &Sync, from: SocketAddr, effects: &mut GossipEffects) {
         let nodes: Vec<NodeId> = {
             let broadcasts = self.broadcasts.lock();
             let is_newer = |entry: &&Entry| {
@@ -251,13 +251,13 @@ impl Engine {
     }
 
     /// Asks a node for its table, and sends this node's table if it is short.
-    fn greet(&mut self, to: SocketAddr, effects: &mut Effects) {
+    fn greet(&mut self, to: SocketAddr, effects: &mut GossipEffects) {
         let entries = if self.is_table_short() { self.all_entries() } else { Vec::new() };
         self.send_entries(to, entries, true, effects);
     }
 
     /// Sends the table to `node`, which has sent `theirs`. The members with the log come first, with their tags.
-    fn answer(&mut self, node: NodeId, to: SocketAddr, theirs: &[Entry], effects: &mut Effects) {
+    fn answer(&mut self, node: NodeId, to: SocketAddr, theirs: &[Entry], effects: &mut GossipEffects) {
         // Only a node that saw a member active introduces it. Otherwise newcomers would pass a dead one on forever.
         let mut holders: Vec<&MemberRecord> =
             self.peers.holders().filter(|peer| peer.was_active && peer.id.node != node).collect();
@@ -282,7 +282,7 @@ impl Engine {
         mut entries: Vec<Entry>,
         mut parts: Vec<usize>,
         per_round: usize,
-        effects: &mut Effects,
+        effects: &mut GossipEffects,
     ) {
         parts.shuffle(&mut self.rng);
         let limit = per_round.saturating_sub(self.sent_entries).max(SHORT_TABLE);
@@ -299,7 +299,7 @@ impl Engine {
     }
 
     /// Sends entries in one or more datagrams. Only the last one asks for a response.
-    fn send_entries(&mut self, to: SocketAddr, entries: Vec<Entry>, wants_reply: bool, effects: &mut Effects) {
+    fn send_entries(&mut self, to: SocketAddr, entries: Vec<Entry>, wants_reply: bool, effects: &mut GossipEffects) {
         let mut chunks = self.chunks(entries);
         let last = chunks.pop().expect("there is always a first datagram");
         for chunk in chunks {

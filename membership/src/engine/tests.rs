@@ -24,7 +24,7 @@ fn engine(seed: u64) -> Engine {
         addr,
         link: addr,
         seeds: vec![SocketAddr::from(([127, 0, 0, 1], 9))],
-        timing: Timing::LAN,
+        timing: GossipTiming::LAN,
         tags: Tags::new().try_into().unwrap(),
         insecure: false,
         seed,
@@ -112,7 +112,7 @@ fn no_sequence_of_datagrams_breaks_the_engine() {
         let mut now = Nanos(0);
         for _ in 0..200 {
             now = now + Duration::from_millis(rng.random_range(0..200));
-            let mut effects = Effects::default();
+            let mut effects = GossipEffects::default();
             let from = SocketAddr::from(([127, 0, 0, 1], 5));
             let datagram = drawn_datagram(&mut rng, *engine.me());
             let input = match rng.random_range(0..3u8) {
@@ -146,7 +146,7 @@ fn the_checksums_of_all_parts_fit_a_datagram() {
 
 #[test]
 fn a_full_packet_of_an_earlier_release_is_passed_on_in_smaller_ones() {
-    let (mut engine, mut effects) = (engine(1), Effects::default());
+    let (mut engine, mut effects) = (engine(1), GossipEffects::default());
     let addr = SocketAddr::from(([127, 0, 0, 1], 5));
     let name = |node| Identity { node: NodeId(node), incarnation: Incarnation(1), bump: 0, addr, link: addr };
     let header = foca::Header { src: name(2), src_incarnation: 0, dst: *engine.me(), message: foca::Message::Ping(1) };
@@ -188,7 +188,7 @@ fn check(before: &View, after: &View, replayed: &View) {
 #[test]
 fn a_table_that_is_full_takes_nobody_in() {
     let mut engine = engine(1);
-    let mut effects = Effects::default();
+    let mut effects = GossipEffects::default();
     let addr = SocketAddr::from(([127, 0, 0, 1], 5));
     let name = |node| Identity { node: NodeId(node), incarnation: Incarnation(1), bump: 0, addr, link: addr };
     let cluster = packet::cluster_hash(CLUSTER);

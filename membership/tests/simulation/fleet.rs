@@ -2,19 +2,19 @@
 
 use std::time::Duration;
 
-use membership::{Event, LOG_TAG, MemberState, Timing};
+use membership::{GossipTiming, LOG_TAG, MemberState, ViewEvent};
 use rand::RngExt;
 
 use crate::world::{World, id};
 use crate::{SECOND, count};
 
 /// Timers with which a test need not simulate an hour.
-const FORGETFUL: Timing =
-    Timing { forget_left: Duration::from_secs(5), forget_down: Duration::from_secs(20), ..Timing::LAN };
+const FORGETFUL: GossipTiming =
+    GossipTiming { forget_left: Duration::from_secs(5), forget_down: Duration::from_secs(20), ..GossipTiming::LAN };
 
 #[test]
 fn a_cluster_rests_after_1150_departures() {
-    let mut world = settled(Timing::LAN, 10);
+    let mut world = settled(GossipTiming::LAN, 10);
     let before = idle_bytes(&mut world);
     for _ in 0..230 {
         let workers: Vec<usize> = (0..5).map(|_| world.add()).collect();
@@ -46,14 +46,14 @@ fn absent_workers_are_forgotten_and_a_frozen_node_does_not_bring_them_back() {
     world.history.clear();
     world.nodes[7].side = 0;
     meet(&mut world);
-    assert_eq!(count(&world, |event| matches!(event, Event::Joined(member) if member.node != id(7))), 0);
+    assert_eq!(count(&world, |event| matches!(event, ViewEvent::Joined(member) if member.node != id(7))), 0);
     assert_eq!((world.state(0, 3), world.state(0, 4)), (None, None));
     assert_eq!(world.state(0, 2), Some(MemberState::Unreachable), "a voter stays listed");
 }
 
 #[test]
 fn a_removed_member_is_forgotten_as_soon_as_it_is_absent() {
-    let mut world = settled(Timing::LAN, 6);
+    let mut world = settled(GossipTiming::LAN, 6);
     world.crash(2);
     meet(&mut world);
     world.remove(0, 2);
@@ -79,8 +79,8 @@ fn a_partition_heals_after_the_sides_have_forgotten_each_other() {
 
 #[test]
 fn a_large_cluster_idles_like_a_small_one_and_notices_changes() {
-    let small = idle_bytes(&mut settled(Timing::LAN, 10)) / 10;
-    let mut world = settled(Timing::LAN, 80);
+    let small = idle_bytes(&mut settled(GossipTiming::LAN, 10)) / 10;
+    let mut world = settled(GossipTiming::LAN, 80);
     let large = idle_bytes(&mut world) / 80;
     assert!(large * 10 <= small * 13, "{small} bytes for each of 10 nodes, and {large} for each of 80");
 
@@ -90,12 +90,12 @@ fn a_large_cluster_idles_like_a_small_one_and_notices_changes() {
 
     (3..30).for_each(|worker| world.crash(worker));
     meet(&mut world);
-    assert_eq!(count(&world, |event| matches!(event, Event::Failed(m) if !(id(3)..id(30)).contains(&m.node))), 0);
+    assert_eq!(count(&world, |event| matches!(event, ViewEvent::Failed(m) if !(id(3)..id(30)).contains(&m.node))), 0);
 }
 
 #[test]
 fn nodes_that_start_on_an_overloaded_machine_declare_no_member_down() {
-    let mut world = started(Timing::LAN, 64);
+    let mut world = started(GossipTiming::LAN, 64);
     world.loss = 0.05;
     world.run(SECOND / 10);
     for _ in 0..150 {
@@ -109,16 +109,16 @@ fn nodes_that_start_on_an_overloaded_machine_declare_no_member_down() {
     }
     world.loss = 0.0;
     meet(&mut world);
-    assert_eq!(count(&world, |event| matches!(event, Event::Failed(_))), 0);
+    assert_eq!(count(&world, |event| matches!(event, ViewEvent::Failed(_))), 0);
 }
 
 #[test]
 fn workers_that_reach_only_the_voters_stay_alive() {
     for size in [10, 40] {
-        let mut world = started(Timing::LAN, size);
+        let mut world = started(GossipTiming::LAN, size);
         world.has_firewall = true;
         meet(&mut world);
-        let suspicions = |world: &World| count(world, |event| matches!(event, Event::Suspected(_)));
+        let suspicions = |world: &World| count(world, |event| matches!(event, ViewEvent::Suspected(_)));
         let at_start = suspicions(&world);
         world.run(15 * SECOND);
         assert_eq!(suspicions(&world), at_start, "{size} nodes");
@@ -128,12 +128,12 @@ fn workers_that_reach_only_the_voters_stay_alive() {
         world.crash(2);
         world.crash(5);
         meet(&mut world);
-        let is_false = |event: &Event| matches!(event, Event::Failed(m) if m.node != id(2) && m.node != id(5));
+        let is_false = |event: &ViewEvent| matches!(event, ViewEvent::Failed(m) if m.node != id(2) && m.node != id(5));
         assert_eq!(count(&world, is_false), 0, "{size} nodes");
     }
 }
 
-fn started(timing: Timing, size: usize) -> World {
+fn started(timing: GossipTiming, size: usize) -> World {
     let mut world = World::new(1, timing);
     world.voters = 3;
     for _ in 0..size {
@@ -142,7 +142,7 @@ fn started(timing: Timing, size: usize) -> World {
     world
 }
 
-fn settled(timing: Timing, size: usize) -> World {
+fn settled(timing: GossipTiming, size: usize) -> World {
     let mut world = started(timing, size);
     meet(&mut world);
     world.run(15 * SECOND);

@@ -16,7 +16,7 @@ mod world;
 
 use std::time::Duration;
 
-use membership::{Event, MemberState, Timing};
+use membership::{GossipTiming, MemberState, ViewEvent};
 use protocol::Nanos;
 use rand::RngExt;
 use world::{World, id};
@@ -27,7 +27,7 @@ const SECOND: Duration = Duration::from_secs(1);
 #[test]
 fn everybody_who_starts_together_meets() {
     for seed in 0..3 {
-        let mut world = World::new(seed, Timing::LAN);
+        let mut world = World::new(seed, GossipTiming::LAN);
         for _ in 0..16 {
             world.add();
         }
@@ -41,7 +41,7 @@ fn everybody_who_starts_together_meets() {
 #[test]
 fn everybody_knows_of_a_crash_in_time() {
     for seed in 0..40 {
-        let mut world = World::settled(seed, Timing::LAN, 5);
+        let mut world = World::settled(seed, GossipTiming::LAN, 5);
         world.loss = 0.01;
         let victim = world.rng.random_range(0..5);
         world.crash(victim);
@@ -49,7 +49,10 @@ fn everybody_knows_of_a_crash_in_time() {
             (0..5).filter(|at| *at != victim).all(|at| world.state(at, victim) == Some(MemberState::Unreachable))
         };
         world.run_until(3 * SECOND, "all know of the crash", knows);
-        assert!(count(&world, |event| matches!(event, Event::Failed(m) if m.node != id(victim))) == 0, "seed {seed}");
+        assert!(
+            count(&world, |event| matches!(event, ViewEvent::Failed(m) if m.node != id(victim))) == 0,
+            "seed {seed}"
+        );
     }
 }
 
@@ -57,7 +60,7 @@ fn everybody_knows_of_a_crash_in_time() {
 #[test]
 fn a_short_stall_and_lost_packets_fail_nobody() {
     for seed in 0..10 {
-        let mut world = World::settled(seed, Timing::LAN, 5);
+        let mut world = World::settled(seed, GossipTiming::LAN, 5);
         world.loss = [0.0, 0.05, 0.25][seed as usize % 3];
         for _ in 0..10 {
             let index = world.rng.random_range(0..5);
@@ -65,8 +68,8 @@ fn a_short_stall_and_lost_packets_fail_nobody() {
             world.stall(index, Duration::from_millis(span));
             world.run(2 * SECOND);
         }
-        assert_eq!(count(&world, |event| matches!(event, Event::Failed(_))), 0, "seed {seed}");
-        assert_eq!(count(&world, |event| matches!(event, Event::SelfDeclaredDown)), 0, "seed {seed}");
+        assert_eq!(count(&world, |event| matches!(event, ViewEvent::Failed(_))), 0, "seed {seed}");
+        assert_eq!(count(&world, |event| matches!(event, ViewEvent::SelfDeclaredDown)), 0, "seed {seed}");
     }
 }
 
@@ -75,10 +78,10 @@ fn a_short_stall_and_lost_packets_fail_nobody() {
 #[test]
 fn a_deaf_node_declares_nobody_down() {
     for (seed, size) in [(0, 3), (1, 3), (2, 5), (3, 5), (4, 5), (5, 8)] {
-        let mut world = World::settled(seed, Timing::LAN, size);
+        let mut world = World::settled(seed, GossipTiming::LAN, size);
         world.deafen(1, 3 * SECOND);
         world.run(6 * SECOND);
-        let healthy = |event: &Event| matches!(event, Event::Failed(member) if member.node != id(1));
+        let healthy = |event: &ViewEvent| matches!(event, ViewEvent::Failed(member) if member.node != id(1));
         assert_eq!(count(&world, healthy), 0, "seed {seed}");
     }
 }
@@ -87,14 +90,14 @@ fn a_deaf_node_declares_nobody_down() {
 #[test]
 fn a_link_cut_between_two_fails_neither() {
     for seed in 0..4 {
-        let mut world = World::settled(seed, Timing::LAN, 5);
+        let mut world = World::settled(seed, GossipTiming::LAN, 5);
         world.cut.insert((0, 1));
         if seed % 2 == 1 {
             world.cut.insert((1, 0));
         }
         world.loss = 0.02;
         world.run(20 * SECOND);
-        assert_eq!(count(&world, |event| matches!(event, Event::Failed(_))), 0, "seed {seed}");
+        assert_eq!(count(&world, |event| matches!(event, ViewEvent::Failed(_))), 0, "seed {seed}");
     }
 }
 
@@ -102,14 +105,14 @@ fn a_link_cut_between_two_fails_neither() {
 #[test]
 fn a_node_that_stood_still_gives_its_suspect_the_time_it_missed() {
     for seed in 0..5 {
-        let mut world = World::settled(seed, Timing::LAN, 2);
+        let mut world = World::settled(seed, GossipTiming::LAN, 2);
         world.nodes[1].side = 1;
         world.run_until(2 * SECOND, "a suspicion", |world| world.state(0, 1) == Some(MemberState::Suspect));
         world.stall(0, 3 * SECOND);
         world.run(Duration::from_millis(2_990));
         world.nodes[1].side = 0;
         world.run(3 * SECOND);
-        let wrong = world.history.iter().filter(|(_, who, event)| *who == 0 && matches!(event, Event::Failed(_)));
+        let wrong = world.history.iter().filter(|(_, who, event)| *who == 0 && matches!(event, ViewEvent::Failed(_)));
         assert_eq!(wrong.count(), 0, "seed {seed}");
     }
 }
@@ -118,7 +121,7 @@ fn a_node_that_stood_still_gives_its_suspect_the_time_it_missed() {
 #[test]
 fn a_restart_is_told_once_by_everybody_with_both_incarnations() {
     for seed in 0..10 {
-        let mut world = World::settled(seed, Timing::LAN, 5);
+        let mut world = World::settled(seed, GossipTiming::LAN, 5);
         world.loss = 0.05;
         let gone = Duration::from_millis(world.rng.random_range(0..4_000));
         world.crash(3);
@@ -126,9 +129,9 @@ fn a_restart_is_told_once_by_everybody_with_both_incarnations() {
         world.start(3);
         world.run_until(5 * SECOND, "the new run is known", World::is_exact);
         for at in [0, 1, 2, 4] {
-            let told = |(_, who, event): &&(Nanos, usize, Event)| {
+            let told = |(_, who, event): &&(Nanos, usize, ViewEvent)| {
                 *who == at
-                    && matches!(event, Event::Restarted { old, new } if new.node == id(3) && *old < new.incarnation)
+                    && matches!(event, ViewEvent::Restarted { old, new } if new.node == id(3) && *old < new.incarnation)
             };
             assert_eq!(world.history.iter().filter(told).count(), 1, "seed {seed}, node {at}");
         }
@@ -140,7 +143,7 @@ fn a_restart_is_told_once_by_everybody_with_both_incarnations() {
 #[test]
 fn a_farewell_is_known_at_once_and_final() {
     for seed in 0..20 {
-        let mut world = World::settled(seed, Timing::LAN, 8);
+        let mut world = World::settled(seed, GossipTiming::LAN, 8);
         world.loss = 0.05;
         world.leave(2);
         let knows =
@@ -148,7 +151,8 @@ fn a_farewell_is_known_at_once_and_final() {
         world.run_until(SECOND / 2, "all know of the farewell", knows);
         world.run(20 * SECOND);
         assert!(knows(&world), "seed {seed}");
-        let wrong = |event: &Event| matches!(event, Event::Failed(m) | Event::Rejoined(m) if m.node == id(2));
+        let wrong =
+            |event: &ViewEvent| matches!(event, ViewEvent::Failed(m) | ViewEvent::Rejoined(m) if m.node == id(2));
         assert_eq!(count(&world, wrong), 0, "seed {seed}");
         world.check_replay();
     }
@@ -164,7 +168,7 @@ fn a_long_partition_heals_in_seconds() {
         (3, vec![0, 1, 2, 3, 4]),
         (4, vec![0, 0, 0, 0, 0, 0, 0, 0, 1, 1, 1, 1, 1, 1, 1, 1]),
     ] {
-        let mut world = World::settled(seed, Timing::LAN, sides.len());
+        let mut world = World::settled(seed, GossipTiming::LAN, sides.len());
         for (index, side) in sides.iter().enumerate() {
             world.nodes[index].side = *side;
         }
@@ -180,7 +184,7 @@ fn a_long_partition_heals_in_seconds() {
         let took = world.run_until(15 * SECOND, "the halves are one again", World::is_exact);
         eprintln!("{sides:?} healed in {took:?}");
         world.check_replay();
-        let again: Vec<_> = world.history[cut..].iter().filter(|(_, _, e)| matches!(e, Event::Failed(_))).collect();
+        let again: Vec<_> = world.history[cut..].iter().filter(|(_, _, e)| matches!(e, ViewEvent::Failed(_))).collect();
         assert!(again.is_empty(), "nobody fails because of the healing: {again:?}");
     }
 }
@@ -188,7 +192,7 @@ fn a_long_partition_heals_in_seconds() {
 /// Requirement (g).
 #[test]
 fn idling_is_cheap() {
-    let mut world = World::settled(1, Timing::LAN, 8);
+    let mut world = World::settled(1, GossipTiming::LAN, 8);
     world.run(30 * SECOND);
     (world.bytes, world.datagrams) = (0, 0);
     world.run(60 * SECOND);
@@ -200,7 +204,7 @@ fn idling_is_cheap() {
 #[test]
 fn new_tags_reach_everybody_in_spite_of_loss() {
     for seed in 0..5 {
-        let mut world = World::settled(seed, Timing::LAN, 8);
+        let mut world = World::settled(seed, GossipTiming::LAN, 8);
         world.loss = 0.25;
         world.set_tags(4, "renamed");
         world.run_until(3 * SECOND, "all know the new tags", World::is_exact);
@@ -227,7 +231,7 @@ fn whatever_happened_the_tables_become_exact() {
 
 /// Returns a cluster after about twenty seconds of random faults and its recovery from them.
 fn storm(seed: u64) -> World {
-    let mut world = World::new(seed, Timing::LAN);
+    let mut world = World::new(seed, GossipTiming::LAN);
     let size = world.rng.random_range(2..7);
     for _ in 0..size {
         world.add();
@@ -268,8 +272,8 @@ fn storm(seed: u64) -> World {
 fn restarts_are_real(world: &World) {
     for (_, _, event) in &world.history {
         match event {
-            Event::Restarted { old, new } => assert!(*old < new.incarnation),
-            Event::Joined(member) | Event::Rejoined(member) => {
+            ViewEvent::Restarted { old, new } => assert!(*old < new.incarnation),
+            ViewEvent::Joined(member) | ViewEvent::Rejoined(member) => {
                 let index = (member.node.0 - id(0).0) as usize;
                 assert!(member.incarnation <= world.nodes[index].incarnation);
             }
@@ -283,8 +287,8 @@ fn renewals_have_a_reason(world: &World) {
     let mut reasons = vec![0; world.nodes.len()];
     for (at, who, event) in &world.history {
         match event {
-            Event::Failed(member) | Event::Left(member) => reasons[(member.node.0 - id(0).0) as usize] += 1,
-            Event::SelfDeclaredDown => {
+            ViewEvent::Failed(member) | ViewEvent::Left(member) => reasons[(member.node.0 - id(0).0) as usize] += 1,
+            ViewEvent::SelfDeclaredDown => {
                 assert!(reasons[*who] > 0, "at {at:?} node {who} gave up its name, and nobody held it to be down");
             }
             _ => {}
@@ -292,7 +296,7 @@ fn renewals_have_a_reason(world: &World) {
     }
 }
 
-fn count(world: &World, is_it: impl Fn(&Event) -> bool) -> usize {
+fn count(world: &World, is_it: impl Fn(&ViewEvent) -> bool) -> usize {
     world.history.iter().filter(|(_, _, event)| is_it(event)).count()
 }
 
@@ -302,10 +306,10 @@ fn count(world: &World, is_it: impl Fn(&Event) -> bool) -> usize {
 #[ignore = "prints figures, decides nothing"]
 fn figures() {
     for (name, timing, size, rounds) in [
-        ("lan", Timing::LAN, 5, 100),
-        ("lan", Timing::LAN, 16, 30),
-        ("lan", Timing::LAN, 50, 6),
-        ("dev", Timing::DEV, 5, 100),
+        ("lan", GossipTiming::LAN, 5, 100),
+        ("lan", GossipTiming::LAN, 16, 30),
+        ("lan", GossipTiming::LAN, 50, 6),
+        ("dev", GossipTiming::DEV, 5, 100),
     ] {
         let mut spans: Vec<Duration> = (0..rounds).map(|seed| time_to_know(seed, timing, size)).collect();
         spans.sort_unstable();
@@ -313,7 +317,7 @@ fn figures() {
         println!("crash known by all, {name}, {size} nodes: mean {mean:.2?}, longest {:.2?}", spans[spans.len() - 1]);
     }
     for size in [16, 64] {
-        let mut world = World::new(1, Timing::LAN);
+        let mut world = World::new(1, GossipTiming::LAN);
         (0..size).for_each(|_| {
             world.add();
         });
@@ -325,7 +329,7 @@ fn figures() {
         println!("one more joins {size}: known by all, knowing all, after {took:.2?}");
     }
     for half in [8, 32] {
-        let mut world = World::settled(1, Timing::LAN, half * 2);
+        let mut world = World::settled(1, GossipTiming::LAN, half * 2);
         world.nodes.iter_mut().take(half).for_each(|node| node.side = 1);
         world.run(120 * SECOND);
         world.nodes.iter_mut().for_each(|node| node.side = 0);
@@ -334,7 +338,7 @@ fn figures() {
     }
 }
 
-fn time_to_know(seed: u64, timing: Timing, size: usize) -> Duration {
+fn time_to_know(seed: u64, timing: GossipTiming, size: usize) -> Duration {
     let mut world = World::settled(seed, timing, size);
     world.loss = 0.01;
     let pause = world.rng.random_range(0..1_000);

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use membership::engine::{Effects, Engine, Input, InternPool, Setup};
-use membership::{Event, LOG_TAG, MemberState, Tags, Timing, VOTER, View};
+use membership::engine::{Engine, GossipEffects, Input, InternPool, Setup};
+use membership::{GossipTiming, LOG_TAG, MemberState, Tags, VOTER, View, ViewEvent};
 use protocol::{Incarnation, Nanos, NodeId};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -20,7 +20,7 @@ pub struct World {
     pub cut: BTreeSet<(usize, usize)>,
     pub rng: SmallRng,
     /// Every event of every node, in order.
-    pub history: Vec<(Nanos, usize, Event)>,
+    pub history: Vec<(Nanos, usize, ViewEvent)>,
     pub bytes: u64,
     pub datagrams: u64,
     /// Number of nodes, from the first on, that start as voters.
@@ -30,7 +30,7 @@ pub struct World {
     /// The nodes that have an engine.
     started: BTreeSet<usize>,
     pool: InternPool,
-    timing: Timing,
+    timing: GossipTiming,
     flights: BTreeMap<(Nanos, u64), Flight>,
     next: u64,
     trace: u64,
@@ -59,7 +59,7 @@ struct Flight {
 }
 
 impl World {
-    pub fn new(seed: u64, timing: Timing) -> Self {
+    pub fn new(seed: u64, timing: GossipTiming) -> Self {
         Self {
             now: Nanos(1_000_000_000),
             nodes: Vec::new(),
@@ -81,7 +81,7 @@ impl World {
     }
 
     /// Returns a world with `size` nodes that all know each other.
-    pub fn settled(seed: u64, timing: Timing, size: usize) -> Self {
+    pub fn settled(seed: u64, timing: GossipTiming, size: usize) -> Self {
         let mut world = Self::new(seed, timing);
         for _ in 0..size {
             world.add();
@@ -303,7 +303,7 @@ impl World {
     fn step(&mut self, index: usize, given: &Given) {
         let now = self.now;
         let Some(engine) = &mut self.nodes[index].engine else { return };
-        let mut effects = Effects::default();
+        let mut effects = GossipEffects::default();
         let input = match given {
             Given::Datagram { from, bytes } => Input::Datagram { from: *from, bytes },
             Given::Time => Input::Time,
@@ -324,7 +324,7 @@ impl World {
         }
     }
 
-    fn note(&mut self, index: usize, event: Event) {
+    fn note(&mut self, index: usize, event: ViewEvent) {
         for byte in format!("{:?}{index}{event:?}", self.now).bytes() {
             self.trace = (self.trace ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use protocol::durable::Durable;
-use protocol::effects::{Effects, Event, LocalInput, Outgoing};
+use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
 use protocol::gate::DiskGate;
 use protocol::master::Mastership;
 use protocol::replica::{Compaction, Replica};
@@ -25,7 +25,7 @@ pub struct Machines {
     /// The responses that the disk gives in the next round.
     from_disk: Vec<replica::Input>,
     pub inputs: VecDeque<LocalInput>,
-    pub sends: Vec<Outgoing>,
+    pub sends: Vec<OutgoingMessage>,
     pub events: Vec<Event>,
 }
 

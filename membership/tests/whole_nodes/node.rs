@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;
 
 use membership::engine::{self, CheckedTags, Engine, InternPool, Setup};
-use membership::{LOG_TAG, Member, Tags, Timing, VOTER};
+use membership::{GossipTiming, LOG_TAG, Member, Tags, VOTER};
 use protocol::effects::{Event, LocalInput, Part, Role};
 use protocol::link_plan::LinkPlan;
 use protocol::state::Outcome;
@@ -45,7 +45,7 @@ impl Node {
             addr: address_of(id),
             link: address_of(id),
             seeds: join_list().collect(),
-            timing: Timing::LAN,
+            timing: GossipTiming::LAN,
             tags: tags(id, None),
             insecure: false,
             seed,
@@ -170,9 +170,9 @@ impl Node {
     }
 
     fn step_gossip(&mut self, now: Nanos, input: engine::Input<'_>) {
-        use membership::Event::{Failed, Forgotten, Joined, Left, Rejoined, Suspected, TagsChanged};
+        use membership::ViewEvent::{Failed, Forgotten, Joined, Left, Rejoined, Suspected, TagsChanged};
 
-        let mut effects = engine::Effects::default();
+        let mut effects = engine::GossipEffects::default();
         self.gossip.step(now, input, &mut effects);
         self.outbox.extend(effects.sends.into_iter().map(|(to, bytes)| (node_at(to), Packet::Datagram(bytes))));
         for event in effects.events {

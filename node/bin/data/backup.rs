@@ -17,7 +17,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::text::counted;
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cli::shell::output::{Format, Output, Paint};
 use cli::shell::signals::interrupted;
 use jiff::Timestamp;
@@ -77,7 +77,7 @@ pub(crate) struct RestoreArgs {
     cluster: Option<String>,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Save { file } => tokio::select! {
             saved = save(&file, frame) => saved,
@@ -98,7 +98,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
 }
 
-async fn save(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut target = BackupDestination::new(file, output)?;
     let mut download = frame.cluster()?.open(&status::BACKUP.path(())).await?;

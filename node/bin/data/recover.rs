@@ -14,7 +14,7 @@ use api::parse;
 use api::text::counted;
 use api::types::short;
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cli::shell::output::{Format, Output, Paint};
 use cli::shell::question;
 use jiff::Timestamp;
@@ -47,7 +47,7 @@ pub(crate) struct Args {
     yes: bool,
 }
 
-pub(crate) fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let recovery = Recovery::read(&args.data, actors::unix_ms()).map_err(|error| refusal(&error, &args))?;
     let name = name(&args)?;

@@ -28,7 +28,7 @@ use api::compat;
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::contexts;
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cluster::ClusterResponses;
 use data_directory::DirectoryState;
 use disk::DiskMeasurements;
@@ -72,7 +72,7 @@ impl Args {
     }
 }
 
-pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let limit = frame.timeout.unwrap_or(LIMIT);
     // A check sends up to three requests, one after the other.
     let client = frame.cluster()?.timeout(limit / 3);
@@ -111,7 +111,7 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<
 }
 
 /// Returns true if the user has named nodes or saved them in a context, so that one should respond.
-fn is_expected(frame: &Frame) -> bool {
+fn is_expected(frame: &CommandFrame) -> bool {
     let has_context = || matches!(contexts::find(frame.credentials.context.as_deref()), Ok(Some(_)));
     frame.names_nodes() || std::env::var_os("TENURE_NODES").is_some_and(|nodes| !nodes.is_empty()) || has_context()
 }

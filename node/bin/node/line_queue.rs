@@ -14,7 +14,7 @@ use parking_lot::{Condvar, Mutex};
 
 /// The queue. Its thread runs until the process ends.
 pub(crate) struct LineQueue {
-    state: Mutex<State>,
+    state: Mutex<QueuedLines>,
     /// Notified when an empty queue gets a line.
     filled: Condvar,
     /// Notified when all lines are written.
@@ -22,7 +22,7 @@ pub(crate) struct LineQueue {
 }
 
 #[derive(Default)]
-struct State {
+struct QueuedLines {
     lines: VecDeque<Vec<u8>>,
     /// The size of the lines, including the one that is being written.
     bytes: usize,
@@ -88,7 +88,7 @@ impl LineQueue {
     }
 }
 
-impl State {
+impl QueuedLines {
     fn note_dropped(&mut self) {
         self.dropped += 1;
         metrics::counter!(DROPPED).increment(1);

@@ -19,7 +19,7 @@ use api::parse;
 use cli::Start as _;
 use cli::cluster::roster::{NodeVerb, Whom};
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cli::shell::signals::{arrival, closed, hangup, has_terminal};
 use cli::tasks::worker;
 use protocol::effects::Role;
@@ -268,7 +268,7 @@ impl StartArgs {
     }
 }
 
-pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match args.verb {
         Some(Verb::Roster(verb)) => verb.start(frame).await,
         Some(Verb::Drain(whom)) => worker::Verb::Drain(whom).start(frame).await,
@@ -287,7 +287,7 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &Frame) -> Result<
     }
 }
 
-async fn start(mut args: StartArgs, sources: &Sources, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if let Some(file) = &args.config {
         tracing::info!(file = %file.display(), "read the configuration file; `tenure config show` lists all settings");
     }
@@ -484,7 +484,7 @@ fn builder(args: StartArgs) -> tenure::Builder {
         builder = builder.store_config(file);
     }
     if args.demo_actors {
-        builder = builder.actor(lab::actors::Counter).actor(lab::actors::Account);
+        builder = builder.actor(lab::actors::CounterActor).actor(lab::actors::Account);
     }
     if let Some(secret) = args.secret {
         builder = builder.secret_file(secret);

@@ -1,7 +1,7 @@
 //! The commands of the binary `tenure` that talk to a running cluster.
 //!
 //! Each command is a module with `Args` and `async fn run(args, &Frame) -> Result<Exit, Diagnostic>`. The
-//! [`Frame`](shell::frame::Frame) gives the command the cluster and the output. The binary calls it
+//! [`CommandFrame`](shell::frame::CommandFrame) gives the command the cluster and the output. The binary calls it
 //! through [`Start`].
 
 #![allow(missing_docs, reason = "clap shows the comment of a type as help, and only the binary uses this crate")]

@@ -13,7 +13,7 @@ use crate::cluster;
 use crate::coordination;
 use crate::keys;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::tasks;
 use crate::tasks::task_name::TaskName;
 
@@ -23,7 +23,7 @@ pub type CommandFuture<'a> = LocalBoxFuture<'a, Result<Exit, Diagnostic>>;
 /// The arguments of a command.
 pub trait Start {
     /// Returns the work of the command.
-    fn start(self, frame: &Frame) -> CommandFuture<'_>;
+    fn start(self, frame: &CommandFrame) -> CommandFuture<'_>;
 }
 
 /// Implements [`Start`] for the arguments of commands, with the functions that run them.
@@ -31,7 +31,7 @@ pub trait Start {
 macro_rules! commands {
     ($($arguments:ty => $run:path,)*) => {$(
         impl $crate::start::Start for $arguments {
-            fn start(self, frame: &$crate::shell::frame::Frame) -> $crate::start::CommandFuture<'_> {
+            fn start(self, frame: &$crate::shell::frame::CommandFrame) -> $crate::start::CommandFuture<'_> {
                 Box::pin($run(self, frame))
             }
         }
@@ -76,12 +76,12 @@ commands! {
 
 /// Starts `tenure top`, which has no arguments.
 #[must_use]
-pub fn top(frame: &Frame) -> CommandFuture<'_> {
+pub fn top(frame: &CommandFrame) -> CommandFuture<'_> {
     Box::pin(cluster::top::run(frame))
 }
 
 /// Starts `tenure explain`.
 #[must_use]
-pub fn explain(task: TaskName, frame: &Frame) -> CommandFuture<'_> {
+pub fn explain(task: TaskName, frame: &CommandFrame) -> CommandFuture<'_> {
     Box::pin(tasks::explain::run(task, frame))
 }

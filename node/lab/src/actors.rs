@@ -5,9 +5,9 @@ use serde::{Deserialize, Serialize};
 
 /// A counter. It adds each message to its state, and replies with the sum.
 #[derive(Clone, Copy, Debug)]
-pub struct Counter;
+pub struct CounterActor;
 
-impl DurableActor for Counter {
+impl DurableActor for CounterActor {
     const KIND: &'static str = "demo.counter";
     type State = i64;
     type Message = i64;

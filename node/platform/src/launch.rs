@@ -14,7 +14,7 @@ use crate::Abort;
 /// another string.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
-pub struct Command {
+pub struct LaunchCommand {
     /// The program. Without a slash, it is searched in the `PATH` of the child.
     pub program: OsString,
     /// The arguments after the name of the program.
@@ -28,7 +28,7 @@ pub struct Command {
     pub advised_memory: Option<u64>,
 }
 
-impl Command {
+impl LaunchCommand {
     /// Describes a command with the environment and the directory of this process.
     pub fn new(program: impl Into<OsString>, arguments: impl IntoIterator<Item = impl Into<OsString>>) -> Self {
         let arguments = arguments.into_iter().map(Into::into).collect();
@@ -47,7 +47,7 @@ impl Command {
 #[non_exhaustive]
 pub struct Launch<'a> {
     /// The program, with its arguments, environment and directory.
-    pub command: Command,
+    pub command: LaunchCommand,
     /// Its stdin, stdout and stderr.
     pub stdio: [OwnedFd; 3],
     /// Its soft limit of open files, if that differs from the limit of this process.
@@ -64,7 +64,7 @@ pub struct Launch<'a> {
 impl Launch<'_> {
     /// Describes a child with the limits of this process, which is not announced.
     #[must_use]
-    pub fn new(command: Command, stdio: [OwnedFd; 3]) -> Self {
+    pub fn new(command: LaunchCommand, stdio: [OwnedFd; 3]) -> Self {
         Self { command, stdio, open_files: None, announce_to: None, mark: None, abort: Abort::default() }
     }
 }
@@ -119,12 +119,12 @@ mod tests {
     use crate::System;
     use crate::tests::SYSTEMS;
 
-    fn shell(script: &str) -> Command {
-        Command::new("sh", ["-c", script])
+    fn shell(script: &str) -> LaunchCommand {
+        LaunchCommand::new("sh", ["-c", script])
     }
 
     /// Returns a launch without input, and the pipe with both of its outputs.
-    fn piped<'a>(command: Command) -> (Launch<'a>, io::PipeReader) {
+    fn piped<'a>(command: LaunchCommand) -> (Launch<'a>, io::PipeReader) {
         let (output, writer) = io::pipe().unwrap();
         let stdio = [File::open("/dev/null").unwrap().into(), writer.try_clone().unwrap().into(), writer.into()];
         (Launch::new(command, stdio), output)
@@ -160,7 +160,7 @@ mod tests {
         fs::create_dir(&second).unwrap();
         symlink("/bin/sh", second.join("greet")).unwrap();
         for system in SYSTEMS {
-            let mut command = Command::new("greet", ["-c", "echo $0"]);
+            let mut command = LaunchCommand::new("greet", ["-c", "echo $0"]);
             command.set([("PATH", std::env::join_paths([&first, &second]).unwrap())]);
             assert_eq!(run(*system, piped(command)).0, "greet\n");
         }
@@ -178,7 +178,7 @@ mod tests {
             ("echo", "a\0b", InvalidInput),
         ];
         for (system, (program, argument, kind)) in SYSTEMS.iter().flat_map(|system| cases.map(|case| (system, case))) {
-            let (mut launch, _output) = piped(Command::new(program, [argument]));
+            let (mut launch, _output) = piped(LaunchCommand::new(program, [argument]));
             let (mut announced, pipe) = io::pipe().unwrap();
             launch.announce_to = Some(pipe.as_fd());
             assert_eq!(system.spawn(launch).unwrap_err().kind(), kind, "{program}");

@@ -47,7 +47,7 @@ use nix::unistd::{AccessFlags, Pid};
 use tokio::net::TcpStream;
 
 pub use self::abort::Abort;
-pub use self::launch::{Command, Launch, ProcessMark, end_with_this_thread};
+pub use self::launch::{Launch, LaunchCommand, ProcessMark, end_with_this_thread};
 pub use self::linger::Linger;
 pub use self::sample::ProcessSample;
 pub use self::session::{InnerSession, ProcessSession};
@@ -58,7 +58,7 @@ compile_error!("Tenure needs Linux or macOS: leases need a clock that is known t
 /// The calls that differ between systems.
 pub trait System: Sync {
     /// Creates a timer that is not set yet. `ring` is called each time it expires. Must be called on a tokio runtime.
-    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn Timer>>;
+    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn SleepAwareTimer>>;
 
     // Files
 
@@ -253,7 +253,7 @@ pub trait System: Sync {
 }
 
 /// A timer that counts the time in which the machine sleeps. It stops when it is dropped.
-pub trait Timer: Send + Sync {
+pub trait SleepAwareTimer: Send + Sync {
     /// Sets the timer to fire once, after at least `wait`, which is not zero. This replaces an earlier setting.
     fn set(&self, wait: Duration);
 }

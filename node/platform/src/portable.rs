@@ -19,13 +19,15 @@ use rustix::fs::{FallocateFlags, fallocate};
 use tokio::net::TcpStream;
 use tokio::sync::watch;
 
-use super::{FileStat, Launch, Listener, Process, SignalReader, SocketPeer, System, Timer, lower_open_files, uptime};
+use super::{
+    FileStat, Launch, Listener, Process, SignalReader, SleepAwareTimer, SocketPeer, System, lower_open_files, uptime,
+};
 
 /// The system without the calls of Linux.
 pub(super) struct Portable;
 
 impl System for Portable {
-    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn Timer>> {
+    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn SleepAwareTimer>> {
         let (deadline, deadlines) = watch::channel(Duration::MAX);
         tokio::spawn(ring_at(deadlines, ring));
         Ok(Box::new(RuntimeTimer { deadline }))
@@ -180,7 +182,7 @@ struct RuntimeTimer {
     deadline: watch::Sender<Duration>,
 }
 
-impl Timer for RuntimeTimer {
+impl SleepAwareTimer for RuntimeTimer {
     fn set(&self, wait: Duration) {
         self.deadline.send_replace(uptime() + wait);
     }

@@ -15,7 +15,7 @@ use std::sync::Arc;
 
 use actors::links::rebind::retry_while_in_use;
 use actors::{JoinAddresses, KnownMaster, MemberUpdate, MembershipFeed};
-use membership::{Config, Event, EventStream, MemberState, Membership, Timing, View};
+use membership::{Config, EventStream, GossipTiming, MemberState, Membership, View, ViewEvent};
 use protocol::effects::Part;
 use protocol::{ClusterId, NodeId, Profile};
 use sdk::error::StartError;
@@ -154,26 +154,29 @@ struct MemberEventForwarder {
 }
 
 impl MemberEventForwarder {
-    fn forward(&mut self, event: Event) {
+    fn forward(&mut self, event: ViewEvent) {
         match event {
-            Event::Snapshot(view) => self.catch_up(&view),
-            Event::Joined(member)
-            | Event::Rejoined(member)
-            | Event::Restarted { new: member, .. }
-            | Event::TagsChanged(member) => self.report_present(&member),
-            Event::Suspected(node) => self.membership_feed.tell(MemberUpdate::Suspected(node)),
-            Event::Failed(member) => {
+            ViewEvent::Snapshot(view) => self.catch_up(&view),
+            ViewEvent::Joined(member)
+            | ViewEvent::Rejoined(member)
+            | ViewEvent::Restarted { new: member, .. }
+            | ViewEvent::TagsChanged(member) => self.report_present(&member),
+            ViewEvent::Suspected(node) => self.membership_feed.tell(MemberUpdate::Suspected(node)),
+            ViewEvent::Failed(member) => {
                 self.membership_feed.tell(MemberUpdate::Down { node: member.node, incarnation: member.incarnation });
             }
-            Event::Left(member) => self.membership_feed.tell(MemberUpdate::Left(member.node)),
-            Event::DuplicateNode(_) => self.membership_feed.tell(MemberUpdate::Doubled),
-            Event::Forgotten(node) => {
+            ViewEvent::Left(member) => self.membership_feed.tell(MemberUpdate::Left(member.node)),
+            ViewEvent::DuplicateNode(_) => self.membership_feed.tell(MemberUpdate::Doubled),
+            ViewEvent::Forgotten(node) => {
                 self.foreigners.remove(&node);
                 self.reported.remove(&node);
                 self.membership_feed.tell(MemberUpdate::Forgotten(node));
             }
-            Event::Refuted(_) | Event::Master { .. } | Event::Isolated | Event::Connected | Event::SelfDeclaredDown => {
-            }
+            ViewEvent::Refuted(_)
+            | ViewEvent::Master { .. }
+            | ViewEvent::Isolated
+            | ViewEvent::Connected
+            | ViewEvent::SelfDeclaredDown => {}
         }
     }
 
@@ -181,9 +184,11 @@ impl MemberEventForwarder {
     fn catch_up(&mut self, view: &View) {
         for node in self.reported.clone() {
             match view.members.get(&node) {
-                None if node != view.me.node => self.forward(Event::Forgotten(node)),
-                Some(member) if member.state == MemberState::Left => self.forward(Event::Left(member.clone())),
-                Some(member) if member.state == MemberState::Unreachable => self.forward(Event::Failed(member.clone())),
+                None if node != view.me.node => self.forward(ViewEvent::Forgotten(node)),
+                Some(member) if member.state == MemberState::Left => self.forward(ViewEvent::Left(member.clone())),
+                Some(member) if member.state == MemberState::Unreachable => {
+                    self.forward(ViewEvent::Failed(member.clone()))
+                }
                 _ => {}
             }
         }
@@ -317,33 +322,33 @@ fn hash(name: &str) -> u64 {
     hasher.finish()
 }
 
-fn log(event: &Event) {
+fn log(event: &ViewEvent) {
     let name = |member: &membership::Member| row(member).name;
     record_in_audit_log(event);
     match event {
-        Event::Failed(member) => tracing::warn!(node = %member.node, "{} does not answer any more", name(member)),
-        Event::Left(member) => tracing::info!(node = %member.node, "{} left", name(member)),
-        Event::Restarted { new, .. } => tracing::info!(node = %new.node, "{} has restarted", name(new)),
-        Event::Rejoined(member) => tracing::info!(node = %member.node, "{} answers again", name(member)),
+        ViewEvent::Failed(member) => tracing::warn!(node = %member.node, "{} does not answer any more", name(member)),
+        ViewEvent::Left(member) => tracing::info!(node = %member.node, "{} left", name(member)),
+        ViewEvent::Restarted { new, .. } => tracing::info!(node = %new.node, "{} has restarted", name(new)),
+        ViewEvent::Rejoined(member) => tracing::info!(node = %member.node, "{} answers again", name(member)),
         // The others may have left gracefully. Each one that has failed gets a warning of its own.
-        Event::Isolated => tracing::info!("no other member answers"),
+        ViewEvent::Isolated => tracing::info!("no other member answers"),
         other => tracing::debug!(?other, "membership"),
     }
 }
 
 /// Writes the members that join, leave or fail to the audit log.
-fn record_in_audit_log(event: &Event) {
+fn record_in_audit_log(event: &ViewEvent) {
     let id_and_name = |member: &membership::Member| (member.node.to_string(), row(member).name);
     let event = match event {
-        Event::Joined(member) | Event::Rejoined(member) | Event::Restarted { new: member, .. } => {
+        ViewEvent::Joined(member) | ViewEvent::Rejoined(member) | ViewEvent::Restarted { new: member, .. } => {
             let ((node, name), address) = (id_and_name(member), member.link.to_string());
             audit::AuditEvent::NodeJoined { node, name, address }
         }
-        Event::Left(member) => {
+        ViewEvent::Left(member) => {
             let (node, name) = id_and_name(member);
             audit::AuditEvent::NodeLeft { node, name }
         }
-        Event::Failed(member) => {
+        ViewEvent::Failed(member) => {
             let (node, name) = id_and_name(member);
             audit::AuditEvent::NodeLost { node, name }
         }
@@ -361,12 +366,12 @@ fn seeds(join: &JoinAddresses, known: &[SavedMember]) -> Vec<SocketAddr> {
 }
 
 /// Returns the timers of gossip for a profile.
-pub(crate) fn timing(profile: Profile) -> Timing {
+pub(crate) fn timing(profile: Profile) -> GossipTiming {
     if profile == Profile::DEV {
-        Timing::DEV
+        GossipTiming::DEV
     } else if profile == Profile::WAN {
-        Timing::WAN
+        GossipTiming::WAN
     } else {
-        Timing::LAN
+        GossipTiming::LAN
     }
 }

@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use futures_util::{Stream, StreamExt as _};
-use membership::{Event, MemberState, Membership, View};
+use membership::{MemberState, Membership, View, ViewEvent};
 use parking_lot::Mutex;
 use protocol::NodeId;
 use tokio::sync::broadcast;
@@ -126,7 +126,7 @@ impl Sightings {
     }
 
     /// Applies an event and sends it to all streams.
-    pub(crate) fn note(&self, event: &Event) {
+    pub(crate) fn note(&self, event: &ViewEvent) {
         let mut view = self.view.lock();
         let is_wanted = self.events.receiver_count() > 0 && is_visible(event, &view);
         event.apply(&mut view);
@@ -183,8 +183,8 @@ impl StreamState {
 
 /// Returns false for a change of tags that [`Member`] does not show, such as the use of a disk. `view` does not contain
 /// the change yet.
-fn is_visible(event: &Event, view: &View) -> bool {
-    let Event::TagsChanged(changed) = event else { return true };
+fn is_visible(event: &ViewEvent, view: &View) -> bool {
+    let ViewEvent::TagsChanged(changed) = event else { return true };
     let shown = |member: &membership::Member| {
         let Member { name, http, part, .. } = member_tags::row(member);
         (name, http, part)
@@ -193,28 +193,30 @@ fn is_visible(event: &Event, view: &View) -> bool {
 }
 
 /// Converts a membership event for the application. `view` already contains the change.
-fn to_member_event(event: &Event, view: &View) -> Option<MemberEvent> {
+fn to_member_event(event: &ViewEvent, view: &View) -> Option<MemberEvent> {
     let listed = |node: &NodeId| view.members.get(node).map(member_tags::row);
     Some(match event {
-        Event::Snapshot(view) => MemberEvent::Snapshot(member_tags::rows(view)),
-        Event::Joined(member) | Event::Rejoined(member) | Event::Restarted { new: member, .. } => {
+        ViewEvent::Snapshot(view) => MemberEvent::Snapshot(member_tags::rows(view)),
+        ViewEvent::Joined(member) | ViewEvent::Rejoined(member) | ViewEvent::Restarted { new: member, .. } => {
             MemberEvent::Up(member_tags::row(member))
         }
-        Event::Refuted(node) => MemberEvent::Up(listed(node)?),
-        Event::Suspected(node) => MemberEvent::Suspect(listed(node)?),
-        Event::Failed(member) => MemberEvent::Down(member_tags::row(member)),
-        Event::Left(member) => MemberEvent::Left(member_tags::row(member)),
+        ViewEvent::Refuted(node) => MemberEvent::Up(listed(node)?),
+        ViewEvent::Suspected(node) => MemberEvent::Suspect(listed(node)?),
+        ViewEvent::Failed(member) => MemberEvent::Down(member_tags::row(member)),
+        ViewEvent::Left(member) => MemberEvent::Left(member_tags::row(member)),
         // A change of tags is ignored if the member is down.
-        Event::TagsChanged(member) if member.state == MemberState::Alive || member.state == MemberState::Suspect => {
+        ViewEvent::TagsChanged(member)
+            if member.state == MemberState::Alive || member.state == MemberState::Suspect =>
+        {
             MemberEvent::Changed(member_tags::row(member))
         }
-        Event::Forgotten(node) => MemberEvent::Forgotten(*node),
-        Event::TagsChanged(_)
-        | Event::Master { .. }
-        | Event::Isolated
-        | Event::Connected
-        | Event::DuplicateNode(_)
-        | Event::SelfDeclaredDown => return None,
+        ViewEvent::Forgotten(node) => MemberEvent::Forgotten(*node),
+        ViewEvent::TagsChanged(_)
+        | ViewEvent::Master { .. }
+        | ViewEvent::Isolated
+        | ViewEvent::Connected
+        | ViewEvent::DuplicateNode(_)
+        | ViewEvent::SelfDeclaredDown => return None,
     })
 }
 
@@ -247,11 +249,11 @@ mod tests {
         let Some(MemberEvent::Snapshot(all)) = members.next().await else { panic!("no snapshot") };
         assert_eq!(all.iter().map(|member| member.node).collect::<Vec<_>>(), [NodeId(1)]);
         let alive = other(&membership, MemberState::Alive);
-        sightings.note(&Event::Joined(alive.clone()));
-        sightings.note(&Event::Suspected(NodeId(2)));
-        sightings.note(&Event::Refuted(NodeId(2)));
-        sightings.note(&Event::Failed(other(&membership, MemberState::Unreachable)));
-        sightings.note(&Event::Forgotten(NodeId(2)));
+        sightings.note(&ViewEvent::Joined(alive.clone()));
+        sightings.note(&ViewEvent::Suspected(NodeId(2)));
+        sightings.note(&ViewEvent::Refuted(NodeId(2)));
+        sightings.note(&ViewEvent::Failed(other(&membership, MemberState::Unreachable)));
+        sightings.note(&ViewEvent::Forgotten(NodeId(2)));
         assert!(matches!(members.next().await, Some(MemberEvent::Up(member)) if member.node == NodeId(2)));
         assert!(matches!(members.next().await, Some(MemberEvent::Suspect(_))));
         assert!(matches!(members.next().await, Some(MemberEvent::Up(_))));
@@ -267,14 +269,14 @@ mod tests {
         let sightings = Arc::new(Sightings::new(&membership));
         let mut members = sightings.members(&membership);
         assert!(matches!(members.next().await, Some(MemberEvent::Snapshot(_))));
-        sightings.note(&Event::Joined(other(&membership, MemberState::Alive)));
+        sightings.note(&ViewEvent::Joined(other(&membership, MemberState::Alive)));
         for _ in 0..EVENT_BACKLOG_MAX {
-            sightings.note(&Event::Suspected(NodeId(2)));
-            sightings.note(&Event::Refuted(NodeId(2)));
+            sightings.note(&ViewEvent::Suspected(NodeId(2)));
+            sightings.note(&ViewEvent::Refuted(NodeId(2)));
         }
         let Some(MemberEvent::Snapshot(all)) = members.next().await else { panic!("no snapshot") };
         assert_eq!(all.len(), 2);
-        sightings.note(&Event::Left(other(&membership, MemberState::Left)));
+        sightings.note(&ViewEvent::Left(other(&membership, MemberState::Left)));
         assert!(matches!(members.next().await, Some(MemberEvent::Left(_))));
     }
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use actors::Inspection;
-use actors::links::cluster::Output;
+use actors::links::cluster::FileExchange;
 use api::diagnostic::Diagnostic;
 use api::types::{Secret, short};
 use futures_util::future::BoxFuture;
@@ -89,7 +89,7 @@ pub(crate) trait NodeAccess: Send + Sync + 'static {
     /// Returns the output of the attempts that ran on this node.
     fn task_logs(&self) -> &TaskLogs;
     /// Returns the service that exchanges such output with other nodes, if this node has one.
-    fn output(&self) -> Option<&Output> {
+    fn output(&self) -> Option<&FileExchange> {
         None
     }
     /// Returns the access to the stored outputs and failed logs of the cluster, if this node has one.

@@ -19,7 +19,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use super::peers::Peer;
+use super::peers::FilePeer;
 use super::{Files, STOPPED};
 
 /// The machine, and the callers that wait for it.
@@ -190,6 +190,6 @@ impl Environment for Files {
     }
 }
 
-fn running_process(Peer { node, incarnation, is_up, .. }: Peer) -> Option<PeerProcess> {
+fn running_process(FilePeer { node, incarnation, is_up, .. }: FilePeer) -> Option<PeerProcess> {
     is_up.then_some(PeerProcess { node, incarnation })
 }

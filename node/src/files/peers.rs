@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use actors::links::cluster::{FileAnswer, FileQuestion, Output};
+use actors::links::cluster::{FileAnswer, FileExchange, FileQuestion};
 use api::types::short;
 use parking_lot::Mutex;
 use protocol::files::{VoterDetails, VoterFacts};
@@ -22,7 +22,7 @@ pub(crate) struct Peers {
     pub(crate) me: NodeId,
     pub(crate) client: Client,
     pub(crate) directory: Arc<dyn Directory>,
-    pub(crate) exchange: Option<Output>,
+    pub(crate) exchange: Option<FileExchange>,
     /// The cached list of the other voters.
     known: Arc<Mutex<Option<KnownVoters>>>,
     /// The nodes that have recently failed to respond, with the time of the last failure.
@@ -31,15 +31,15 @@ pub(crate) struct Peers {
 
 /// The other members of the cluster.
 pub(crate) trait Directory: Send + Sync + 'static {
-    fn peer(&self, node: NodeId) -> Option<Peer>;
+    fn peer(&self, node: NodeId) -> Option<FilePeer>;
 
     /// Returns all members but this node.
-    fn others(&self) -> Vec<Peer>;
+    fn others(&self) -> Vec<FilePeer>;
 }
 
 /// Another node.
 #[derive(Clone, Debug)]
-pub(crate) struct Peer {
+pub(crate) struct FilePeer {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) name: String,
@@ -55,7 +55,12 @@ struct KnownVoters {
 }
 
 impl Peers {
-    pub(crate) fn new(me: NodeId, client: Client, directory: Arc<dyn Directory>, exchange: Option<Output>) -> Self {
+    pub(crate) fn new(
+        me: NodeId,
+        client: Client,
+        directory: Arc<dyn Directory>,
+        exchange: Option<FileExchange>,
+    ) -> Self {
         Self { me, client, directory, exchange, known: Arc::default(), failures: Arc::default() }
     }
 
@@ -105,7 +110,7 @@ impl Peers {
 
     /// Sends a request to a node, unless it is known to be down. Records no failure. An error begins with `node NAME`.
     pub(super) async fn ask_untracked(&self, node: NodeId, question: &FileQuestion) -> Result<FileAnswer, String> {
-        let Some(Peer { name, link, is_up, has_left, .. }) = self.directory.peer(node) else {
+        let Some(FilePeer { name, link, is_up, has_left, .. }) = self.directory.peer(node) else {
             return Err(format!("node {} is not in the cluster", short(node)));
         };
         if has_left {

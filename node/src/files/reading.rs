@@ -25,7 +25,7 @@ use protocol::files::{BATCH, COPY_MAX, FileId, FileKind, FileLocation, FileRef, 
 use protocol::{Attempt, NodeId};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::peers::Peer;
+use super::peers::FilePeer;
 use super::{CONCURRENT_NODES, Files, is_media_error, join_limited, records};
 
 /// The number of locations that have a file.
@@ -44,7 +44,7 @@ type ReadResult = Result<Option<Bytes>, String>;
 
 /// A location to read from. The variants are in the order in which they are tried.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
+enum ReadLocation {
     Named(NodeId),
     Store,
     Voter(NodeId),
@@ -83,13 +83,13 @@ impl Files {
 
     /// Forwards a request to the named node, in the encoding that all releases understand.
     async fn forward(&self, named: NodeId, question: StoredQuestion) -> Result<StoredAnswer, String> {
-        let Peer { name, link, .. } = self.named_peer(named)?;
+        let FilePeer { name, link, .. } = self.named_peer(named)?;
         let exchange = self.peers.exchange.as_ref().ok_or_else(|| format!("its node {name} does not answer"))?;
         let answer = exchange.ask_stored((named, link), named, question).await;
         answer.map_err(|why| format!("its node {name} does not answer: {why}"))
     }
 
-    fn named_peer(&self, named: NodeId) -> Result<Peer, String> {
+    fn named_peer(&self, named: NodeId) -> Result<FilePeer, String> {
         match self.peers.directory.peer(named) {
             Some(peer) if peer.is_up => Ok(peer),
             Some(peer) if peer.has_left => Err(format!("its node {} has left the cluster", peer.name)),
@@ -114,7 +114,7 @@ impl Files {
             return own;
         }
         let stored = timeout(RELAYED_STORE_TIMEOUT, self.read_store(id, offset)).await;
-        best_of(own, stored.unwrap_or_else(|_| Err(self.no_response_message(Source::Store))))
+        best_of(own, stored.unwrap_or_else(|_| Err(self.no_response_message(ReadLocation::Store))))
     }
 
     /// Returns true if a file cannot be read, and the store could not be asked for it.
@@ -135,7 +135,7 @@ impl Files {
         let voters = self.peers.known_voters().await;
         let own = if voters.is_some() { own } else { best_of(own, Err("the voters are not known yet".into())) };
         let mut sources = self.sources(named, voters.unwrap_or_default()).into_iter();
-        let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<Source, ReadResult>::new());
+        let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<ReadLocation, ReadResult>::new());
         loop {
             let next = sources.next();
             if let Some(source) = next {
@@ -148,46 +148,47 @@ impl Files {
             match (timeout_at(until, pending.next()).await, next) {
                 (Ok(Some((_, found))), _) if is_part(&found) => return found,
                 (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
-                (_, Some(Source::Named(node) | Source::Voter(node))) => self.peers.note_failure(node),
-                (_, Some(Source::Store)) => {}
+                (_, Some(ReadLocation::Named(node) | ReadLocation::Voter(node))) => self.peers.note_failure(node),
+                (_, Some(ReadLocation::Store)) => {}
                 (_, None) => break,
             }
         }
         // If the store works here and lacks the file, it does not matter that a voter cannot read the same store.
-        if self.store.is_some() && self.store_fault().is_none() && answers.get(&Source::Store) == Some(&Ok(None)) {
+        if self.store.is_some() && self.store_fault().is_none() && answers.get(&ReadLocation::Store) == Some(&Ok(None))
+        {
             answers.retain(|_, found| !is_store_outage(found));
         }
         answers.into_values().fold(own, best_of)
     }
 
     /// Returns the locations other than this disk. Locations that have recently failed come last.
-    fn sources(&self, named: Option<NodeId>, voters: Vec<NodeId>) -> Vec<Source> {
-        let voters = voters.into_iter().filter(|voter| Some(*voter) != named).map(Source::Voter);
-        let first = named.filter(|node| *node != self.peers.me).map(Source::Named);
-        let mut sources = Vec::from_iter(first.into_iter().chain([Source::Store]).chain(voters));
+    fn sources(&self, named: Option<NodeId>, voters: Vec<NodeId>) -> Vec<ReadLocation> {
+        let voters = voters.into_iter().filter(|voter| Some(*voter) != named).map(ReadLocation::Voter);
+        let first = named.filter(|node| *node != self.peers.me).map(ReadLocation::Named);
+        let mut sources = Vec::from_iter(first.into_iter().chain([ReadLocation::Store]).chain(voters));
         sources.sort_by_cached_key(|source| match *source {
-            Source::Named(node) | Source::Voter(node) => self.peers.has_failed(node),
-            Source::Store => self.store_fault().is_some(),
+            ReadLocation::Named(node) | ReadLocation::Voter(node) => self.peers.has_failed(node),
+            ReadLocation::Store => self.store_fault().is_some(),
         });
         sources
     }
 
     /// Returns the error message for a location that does not respond.
-    fn no_response_message(&self, source: Source) -> String {
+    fn no_response_message(&self, source: ReadLocation) -> String {
         match source {
-            Source::Named(node) => format!("its node {} does not answer", self.peers.name_of(node)),
-            Source::Store => StoredAnswer::store_outage("it does not answer"),
-            Source::Voter(node) => {
+            ReadLocation::Named(node) => format!("its node {} does not answer", self.peers.name_of(node)),
+            ReadLocation::Store => StoredAnswer::store_outage("it does not answer"),
+            ReadLocation::Voter(node) => {
                 format!("the voter {}, which may have it, does not answer", self.peers.name_of(node))
             }
         }
     }
 
-    async fn read_from(&self, source: Source, id: FileId, offset: u64) -> ReadResult {
+    async fn read_from(&self, source: ReadLocation, id: FileId, offset: u64) -> ReadResult {
         let node = match source {
-            Source::Named(node) => self.named_peer(node)?.node,
-            Source::Store => return self.read_store(id, offset).await,
-            Source::Voter(node) => node,
+            ReadLocation::Named(node) => self.named_peer(node)?.node,
+            ReadLocation::Store => return self.read_store(id, offset).await,
+            ReadLocation::Voter(node) => node,
         };
         match self.peers.ask(node, &FileQuestion::Read { file: id, offset }).await {
             Ok(FileAnswer::Part(part)) => Ok(Some(part)),

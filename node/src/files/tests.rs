@@ -8,11 +8,11 @@ use bytes::Bytes;
 use protocol::Incarnation;
 use protocol::effects::Part;
 use protocol::files::{COPY_MAX, FileCaller, FileLocation, Intent, MaintenancePass, OutputDir, Request, Response};
-use sdk::handler::task_logs::Limits;
+use sdk::handler::task_logs::LogLimits;
 use sha2::{Digest as _, Sha256};
 use tempfile::TempDir;
 
-use super::peers::{Directory, Peer};
+use super::peers::{Directory, FilePeer};
 use super::*;
 
 const TEXT: &str = "text";
@@ -21,24 +21,24 @@ const MEMBER: FileCaller = FileCaller { node: NodeId(2), incarnation: Incarnatio
 struct Alone;
 
 impl Directory for Alone {
-    fn peer(&self, _: NodeId) -> Option<Peer> {
+    fn peer(&self, _: NodeId) -> Option<FilePeer> {
         None
     }
 
-    fn others(&self) -> Vec<Peer> {
+    fn others(&self) -> Vec<FilePeer> {
         Vec::new()
     }
 }
 
 /// The nodes of a cluster, beginning with this one.
-struct Listed(Vec<Peer>);
+struct Listed(Vec<FilePeer>);
 
 impl Directory for Listed {
-    fn peer(&self, node: NodeId) -> Option<Peer> {
+    fn peer(&self, node: NodeId) -> Option<FilePeer> {
         self.0.iter().find(|peer| peer.node == node).cloned()
     }
 
-    fn others(&self) -> Vec<Peer> {
+    fn others(&self) -> Vec<FilePeer> {
         self.0[1..].to_vec()
     }
 }
@@ -46,7 +46,7 @@ impl Directory for Listed {
 /// Starts the files of a voter with this data directory.
 fn voter(data: &TempDir) -> Arc<Files> {
     let outputs = Arc::new(OutputStore::new(Some(data.path().to_owned())));
-    let logs = TaskLogs::start(None, Limits::default(), Fatal::default()).unwrap();
+    let logs = TaskLogs::start(None, LogLimits::default(), Fatal::default()).unwrap();
     let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Alone), None);
     let (_, mastership) = watch::channel(KnownMaster { part: Part::Voter, ..KnownMaster::default() });
     let history = ClusterHistory::new(None, peers.clone(), mastership.clone());
@@ -152,7 +152,7 @@ async fn only_a_damaged_copy_is_replaced_and_until_then_it_counts_as_absent() {
 #[tokio::test]
 async fn a_replaced_node_is_not_confused_with_its_successor() {
     let link = std::net::SocketAddr::from(([127, 0, 0, 1], 1));
-    let nodes = [(1, "n1", true), (2, "n1", false), (3, "n3", false)].map(|(id, name, is_up)| Peer {
+    let nodes = [(1, "n1", true), (2, "n1", false), (3, "n3", false)].map(|(id, name, is_up)| FilePeer {
         node: NodeId(id),
         incarnation: Incarnation(1),
         name: name.into(),

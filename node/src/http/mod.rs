@@ -68,13 +68,13 @@ use crate::start_errors;
 /// The state of the HTTP handlers of one listener. Each request has a clone of it.
 #[derive(Clone)]
 pub(crate) struct HttpState {
-    shared: Arc<Shared>,
+    shared: Arc<SharedHttpState>,
     /// True if no other machine can read the responses: they are encrypted, or stay on this machine.
     is_private: bool,
 }
 
 /// The part of the state that all listeners of a node share.
-pub(crate) struct Shared {
+pub(crate) struct SharedHttpState {
     node: Arc<dyn NodeAccess>,
     kinds: Arc<kinds::KnownKinds>,
     payloads: Arc<payloads::PayloadHashes>,
@@ -91,7 +91,7 @@ pub(crate) struct Shared {
 
 impl HttpState {
     fn new(node: Arc<dyn NodeAccess>, streams: usize, stopping: CancellationToken, is_private: bool) -> Self {
-        let shared = Shared {
+        let shared = SharedHttpState {
             node,
             kinds: Arc::default(),
             payloads: Arc::default(),
@@ -108,9 +108,9 @@ impl HttpState {
 }
 
 impl Deref for HttpState {
-    type Target = Shared;
+    type Target = SharedHttpState;
 
-    fn deref(&self) -> &Shared {
+    fn deref(&self) -> &SharedHttpState {
         &self.shared
     }
 }

@@ -10,7 +10,7 @@ use tokio::sync::watch;
 
 use crate::cluster::member_tags;
 use crate::cluster::node_access::{Member, Presence};
-use crate::files::peers::{Directory, Peer};
+use crate::files::peers::{Directory, FilePeer};
 
 /// The nodes that gossip lists or to which a link is up, without the nodes of other clusters with the same name.
 ///
@@ -23,16 +23,16 @@ pub(super) struct MemberDirectory {
 }
 
 impl MemberDirectory {
-    fn by_gossip(&self, member: &membership::Member) -> Option<Peer> {
+    fn by_gossip(&self, member: &membership::Member) -> Option<FilePeer> {
         let is_ours = member_tags::foreign_cluster(member, self.mastership.borrow().cluster).is_none();
         let Member { node, incarnation, name, link, presence, .. } = member_tags::row(member);
         let (is_up, has_left) = (member.state.is_active(), presence == Presence::Left);
-        is_ours.then_some(Peer { node, incarnation, name, link, is_up, has_left })
+        is_ours.then_some(FilePeer { node, incarnation, name, link, is_up, has_left })
     }
 }
 
 impl Directory for MemberDirectory {
-    fn peer(&self, node: NodeId) -> Option<Peer> {
+    fn peer(&self, node: NodeId) -> Option<FilePeer> {
         let listed = member_tags::member_in(&self.membership.members(), node).and_then(|member| self.by_gossip(member));
         if listed.as_ref().is_some_and(|peer| peer.is_up) {
             return listed;
@@ -43,7 +43,7 @@ impl Directory for MemberDirectory {
         }
     }
 
-    fn others(&self) -> Vec<Peer> {
+    fn others(&self) -> Vec<FilePeer> {
         let view = self.membership.members();
         let listed = view.members.values().filter_map(|member| self.by_gossip(member));
         let mut peers = BTreeMap::from_iter(listed.map(|peer| (peer.node, peer)));
@@ -57,10 +57,10 @@ impl Directory for MemberDirectory {
 
 /// Combines what gossip lists about a node with the fact that a link to it is up. Gossip's entry is used if it says
 /// that the node is up, or that the linked process, or a later one of that node, has left.
-fn with_link(listed: Option<Peer>, link: &links::Peer) -> Peer {
+fn with_link(listed: Option<FilePeer>, link: &links::Peer) -> FilePeer {
     match listed {
         Some(peer) if peer.is_up || (peer.has_left && peer.incarnation >= link.incarnation) => peer,
-        _ => Peer {
+        _ => FilePeer {
             node: link.node,
             incarnation: link.incarnation,
             name: listed.map_or_else(|| short(link.node), |peer| peer.name),

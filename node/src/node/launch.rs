@@ -88,7 +88,7 @@ pub(crate) struct LaunchPlan {
     pub(crate) replace_after: Duration,
     pub(crate) compaction: Compaction,
     pub(crate) build: Build,
-    pub(crate) task_logs: task_logs::Limits,
+    pub(crate) task_logs: task_logs::LogLimits,
     pub(crate) history: HistorySettings,
     pub(crate) result_retention: Duration,
     pub(crate) is_tracing: bool,

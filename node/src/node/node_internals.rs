@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use actors::links::LinkFault;
-use actors::links::cluster::Output;
+use actors::links::cluster::FileExchange;
 use actors::{Inspection, KnownMaster, StatusReader, Traces};
 use api::diagnostic::{Code, Diagnostic};
 use api::types::Secret;
@@ -49,7 +49,7 @@ pub(super) struct NodeInternals {
     pub(super) http_workers: Arc<HttpWorkers>,
     pub(super) task_logs: TaskLogs,
     /// The exchange of logs, outputs and files with other nodes.
-    pub(super) output: Option<Output>,
+    pub(super) output: Option<FileExchange>,
     pub(super) files: Arc<Files>,
     /// Set when the node begins to serve only reads, because its disk is full.
     pub(super) read_only_since: OnceLock<std::time::Instant>,
@@ -164,7 +164,7 @@ impl NodeAccess for NodeInternals {
         self.read_only_since.get().copied()
     }
 
-    fn output(&self) -> Option<&Output> {
+    fn output(&self) -> Option<&FileExchange> {
         self.output.as_ref()
     }
 

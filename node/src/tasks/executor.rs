@@ -34,7 +34,7 @@ use parking_lot::Mutex;
 use protocol::Fence;
 use protocol::state::{FailureCause, Outcome, Parent};
 use protocol::wire::MAX_VALUE;
-use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, GRACE, Run};
+use protocol::worker::{AbortCause, Address, ExternalWorkerEvent, GRACE, RunOrder};
 use sdk::client::Client;
 use sdk::compat;
 use sdk::handler::exec;
@@ -164,7 +164,7 @@ impl Handlers {
     }
 
     /// Starts an attempt. `finish` is called when the attempt ends without being stopped.
-    pub(crate) fn start(&self, run: Run, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
+    pub(crate) fn start(&self, run: RunOrder, slot: Slot, finish: impl FnOnce(Outcome) + Send + 'static) {
         let relay = || self.http_workers.as_ref().map(|workers| workers.handler(&run.grant, None).0);
         let Some(handler) = self.by_kind.get(&run.grant.kind).cloned().or_else(relay) else {
             // This should not happen, because the worker offers exactly these kinds.
@@ -176,7 +176,7 @@ impl Handlers {
 
     /// Spawns the Tokio task of one attempt. The task waits for the node's client, runs the handler, waits until the
     /// resources are free and the files have been copied, and then passes the outcome to `finish`.
-    fn spawn(&self, run: Run, mut work: HandlerRun, finish: impl FnOnce(Outcome) + Send + 'static) {
+    fn spawn(&self, run: RunOrder, mut work: HandlerRun, finish: impl FnOnce(Outcome) + Send + 'static) {
         // A hook is told about the failure that has caused it.
         if let Some(notice) = run.options.hook_for.as_ref().filter(|_| !work.is_brought) {
             work.handler = hooks::informed(work.handler, &run.grant.kind, notice);
@@ -413,11 +413,11 @@ impl Drop for RemoveAttemptOnDrop {
 }
 
 impl actors::Executor for Handlers {
-    fn start(&self, run: Run, done: actors::ResultReporter) {
+    fn start(&self, run: RunOrder, done: actors::ResultReporter) {
         Self::start(self, run, Slot::new(done.lender()), move |outcome| done.finish(outcome));
     }
 
-    fn relay(&self, worker: Address, run: Run, done: actors::ResultReporter) {
+    fn relay(&self, worker: Address, run: RunOrder, done: actors::ResultReporter) {
         let Some(workers) = &self.http_workers else { return };
         let (handler, timing) = workers.handler(&run.grant, Some(worker));
         let is_brought = workers.is_brought(worker, run.grant.fence);
@@ -492,8 +492,8 @@ mod tests {
         handlers
     }
 
-    fn run(kind: &str) -> Run {
-        Run {
+    fn run(kind: &str) -> RunOrder {
+        RunOrder {
             grant: Grant {
                 attempt: Attempt { task: TaskId(42), number: 2 },
                 fence: Fence(7),
@@ -546,7 +546,7 @@ mod tests {
         start_run(handlers, run)
     }
 
-    fn start_run(handlers: &Handlers, run: Run) -> oneshot::Receiver<Outcome> {
+    fn start_run(handlers: &Handlers, run: RunOrder) -> oneshot::Receiver<Outcome> {
         let (sender, receiver) = oneshot::channel();
         handlers.start(run, Slot::default(), move |outcome| drop(sender.send(outcome)));
         receiver

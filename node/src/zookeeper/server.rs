@@ -27,10 +27,10 @@ use super::door::PortAdmission;
 
 /// The gateway with its sockets. Cheap to clone.
 #[derive(Clone)]
-pub(super) struct ZooKeeperServer(Arc<Shared>);
+pub(super) struct ZooKeeperServer(Arc<SharedGatewayServer>);
 
-struct Shared {
-    state: Mutex<State>,
+struct SharedGatewayServer {
+    state: Mutex<GatewayServerState>,
     feed: TreeFeed,
     client: ClientHandle,
     /// Signals that the gateway has an earlier deadline than the timer.
@@ -41,9 +41,9 @@ struct Shared {
     closing_bytes: Semaphore,
 }
 
-struct State {
+struct GatewayServerState {
     gateway: Gateway,
-    sockets: HashMap<ConnectionId, Socket>,
+    sockets: HashMap<ConnectionId, ClientSocket>,
     /// The deadline that the timer waits for.
     timer: Nanos,
     /// The buffer for all reads.
@@ -52,7 +52,7 @@ struct State {
     notes: (Instant, u32),
 }
 
-struct Socket {
+struct ClientSocket {
     stream: Box<dyn Stream>,
     unsent: VecDeque<Bytes>,
     /// True if the gateway has asked not to read from the socket.
@@ -67,7 +67,7 @@ impl ZooKeeperServer {
     /// a tokio runtime.
     pub(super) fn start(config: Config, feed: TreeFeed, client: ClientHandle) -> Self {
         let files = Arc::new(Semaphore::new(config.max_connections + 1));
-        let state = State {
+        let state = GatewayServerState {
             gateway: Gateway::new(config),
             sockets: HashMap::new(),
             timer: Nanos::NEVER,
@@ -75,8 +75,14 @@ impl ZooKeeperServer {
             notes: (Instant::now(), 0),
         };
         let (deadline_moved_up, closing_bytes) = (Notify::new(), Semaphore::new(CLOSING_BYTES_MAX));
-        let server =
-            Self(Arc::new(Shared { state: Mutex::new(state), feed, client, deadline_moved_up, files, closing_bytes }));
+        let server = Self(Arc::new(SharedGatewayServer {
+            state: Mutex::new(state),
+            feed,
+            client,
+            deadline_moved_up,
+            files,
+            closing_bytes,
+        }));
         spawn(server.clone().follow_tree());
         spawn(server.clone().keep_time());
         server
@@ -138,8 +144,13 @@ impl ZooKeeperServer {
             Ok(None) => return,
             Err(error) => return self.0.state.lock().note(&format!("refused {peer}: {error}")),
         };
-        let socket =
-            Socket { stream, unsent: VecDeque::new(), is_paused: false, is_closed: false, task: Waker::noop().clone() };
+        let socket = ClientSocket {
+            stream,
+            unsent: VecDeque::new(),
+            is_paused: false,
+            is_closed: false,
+            task: Waker::noop().clone(),
+        };
         self.0.state.lock().sockets.insert(id, socket);
         self.step(Input::Opened { id, peer, password: rand::random(), subject });
         let is_broken = std::future::poll_fn(|cx| self.poll_socket(id, cx)).await.is_err();
@@ -186,7 +197,7 @@ impl ZooKeeperServer {
     }
 
     /// Passes the changes of the tree and then one input to the gateway, and carries out the effects.
-    fn step_in(&self, state: &mut State, input: Input<'_>) {
+    fn step_in(&self, state: &mut GatewayServerState, input: Input<'_>) {
         let mut inputs: VecDeque<_> = self.0.feed.take().map(Input::News).into_iter().chain([input]).collect();
         let mut effects = Vec::new();
         while let Some(input) = inputs.pop_front() {
@@ -203,7 +214,7 @@ impl ZooKeeperServer {
     }
 
     /// Carries out an effect. Returns the input that immediately results from it, if any.
-    fn carry_out(&self, state: &mut State, effect: Effect) -> Option<Input<'static>> {
+    fn carry_out(&self, state: &mut GatewayServerState, effect: Effect) -> Option<Input<'static>> {
         match effect {
             Effect::Send(id, bytes) => {
                 return state.sockets.get_mut(&id)?.send(bytes).map(|sent| Input::Sent(id, sent));
@@ -230,7 +241,7 @@ pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(vital("the port for ZooKeeper's clients", task));
 }
 
-impl State {
+impl GatewayServerState {
     /// Writes a line to the log, unless clients have caused too many in this second.
     fn note(&mut self, line: &str) {
         if self.notes.0.elapsed() >= Duration::from_secs(1) {
@@ -243,7 +254,7 @@ impl State {
     }
 }
 
-impl Socket {
+impl ClientSocket {
     /// Sends as much as the system accepts without blocking, and returns that number of bytes. The task of the socket
     /// sends the rest. After an error, that task is woken, and meets the same error at its own write.
     fn send(&mut self, bytes: Bytes) -> Option<usize> {

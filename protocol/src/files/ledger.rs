@@ -20,7 +20,7 @@ use crate::backoff::Backoff;
 /// The needed files of a node.
 #[derive(Default)]
 pub(super) struct Ledger {
-    entries: BTreeMap<FileId, LedgerEntry>,
+    entries: BTreeMap<FileId, FileLedgerEntry>,
     /// The files that lack a partner, or wait for the store.
     retries: BTreeMap<FileId, ScheduledRetry>,
     /// The processes that may be partners. The search for lost ones reads only these.
@@ -35,7 +35,7 @@ pub(super) enum Partner {
     Store,
 }
 
-struct LedgerEntry {
+struct FileLedgerEntry {
     file: FileRef,
     /// True if this node has seen the file in the result of its task.
     is_in_result: bool,
@@ -55,7 +55,8 @@ impl Ledger {
     /// Adds a file unless it is known or damaged.
     pub(super) fn enter(&mut self, file: FileRef, now: Nanos) {
         if self.file(file.id).is_none() && !self.is_damaged(file.id) {
-            self.entries.insert(file.id, LedgerEntry { file, is_in_result: false, partner: None, is_durable: false });
+            self.entries
+                .insert(file.id, FileLedgerEntry { file, is_in_result: false, partner: None, is_durable: false });
             self.schedule(file.id, now, GRACE);
         }
     }

@@ -52,13 +52,13 @@ struct SearchState {
     /// The nodes at the addresses, in order, and then the replaced nodes.
     nodes: Vec<Founding>,
     /// The messages in the network, by their encoding.
-    wires: BTreeMap<Vec<u8>, Arc<Wire>>,
+    wires: BTreeMap<Vec<u8>, Arc<MessageInNetwork>>,
     replacements_left: u8,
 }
 
 /// A message in the network.
 #[derive(Clone, Debug, PartialEq)]
-struct Wire {
+struct MessageInNetwork {
     from: NodeId,
     to: NodeId,
     message: Message,
@@ -68,7 +68,7 @@ struct Wire {
 #[derive(Clone, Debug, PartialEq)]
 enum SearchAction {
     Bids(NodeId),
-    Arrives(Arc<Wire>),
+    Arrives(Arc<MessageInNetwork>),
     IsReplaced(NodeId),
 }
 
@@ -160,7 +160,7 @@ impl SearchState {
         match action {
             SearchAction::Bids(node) => self.run(*node, |node, effects| node.tick(Nanos(0), false, effects)),
             SearchAction::Arrives(wire) => {
-                let Wire { from, to, message } = &**wire;
+                let MessageInNetwork { from, to, message } = &**wire;
                 self.run(*to, |node, effects| node.message(Nanos(0), *from, message.clone(), effects));
             }
             SearchAction::IsReplaced(node) => {
@@ -182,7 +182,7 @@ impl SearchState {
         machine.spread_genesis(Nanos(0), false, &mut effects);
         machine.deadline = Nanos(0);
         for (to, message) in sent(&effects) {
-            let wire = Wire { from: node, to, message };
+            let wire = MessageInNetwork { from: node, to, message };
             self.wires.insert(AddressNames::PLAIN.wire(&wire), Arc::new(wire));
         }
     }
@@ -195,7 +195,7 @@ impl SearchState {
 
     /// Returns true if a message has no effect when it arrives, now or later. That can be decided because promises only
     /// grow, an accepted genesis stays, and no two attempts have the same ballot.
-    fn is_spent(&self, wire: &Wire) -> bool {
+    fn is_spent(&self, wire: &MessageInNetwork) -> bool {
         let (from, to) = (self.node(wire.from), self.node(wire.to));
         let awaits = |node: &Founding, ballot| node.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
         // A founder that has not accepted a genesis counts the nodes that have.
@@ -367,7 +367,7 @@ impl AddressNames {
         all
     }
 
-    fn wire(&self, Wire { from, to, message }: &Wire) -> Vec<u8> {
+    fn wire(&self, MessageInNetwork { from, to, message }: &MessageInNetwork) -> Vec<u8> {
         let (kind, rest) = match message {
             Message::Found { ballot, .. } => (0, self.ballot(*ballot).to_vec()),
             Message::FoundReply { ballot, answer } => match answer {

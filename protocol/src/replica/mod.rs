@@ -65,7 +65,7 @@ use std::time::Duration;
 use crate::client::Origin;
 use crate::consensus::{self, Consensus};
 use crate::durable::{Durable, GENESIS, Genesis};
-use crate::effects::{Effects, Event, LocalInput, Outgoing, Part, Role};
+use crate::effects::{Effects, Event, LocalInput, OutgoingMessage, Part, Role};
 use crate::founding::{self, Founding};
 use crate::master;
 use crate::mutants::{Bug, is_on};
@@ -637,7 +637,7 @@ impl Replica {
                 }
                 founding::Effect::Send(to, message) => {
                     let after = Some(self.promised_seq);
-                    effects.send.push(Outgoing { to, body: message.into(), after });
+                    effects.send.push(OutgoingMessage { to, body: message.into(), after });
                 }
                 founding::Effect::Campaign => self.consensus.campaign_now(now, &mut core),
                 founding::Effect::Note(line) => effects.note(line),
@@ -653,7 +653,7 @@ impl Replica {
             match effect {
                 consensus::Effect::Persist(batch) => effects.persist.push(batch),
                 consensus::Effect::Send { to, message, after } => {
-                    effects.send.push(Outgoing { to, body: message.into(), after });
+                    effects.send.push(OutgoingMessage { to, body: message.into(), after });
                 }
                 consensus::Effect::Apply { from, to } => self.apply(from..=to, effects),
                 consensus::Effect::Fetch { from, meta } => self.local_snapshots.named(self.now, from, meta, effects),

@@ -29,7 +29,7 @@ use super::allocations::{Allocation, Allocations};
 use super::announcement::OfferAnnouncement;
 use super::attempts::{Attempts, Running, Stopping, UnjudgedResult};
 use super::interrupted::Interrupted;
-use super::message::{AbortCause, Config, Input, Run, ToMaster, UnsentMessage};
+use super::message::{AbortCause, Config, Input, RunOrder, ToMaster, UnsentMessage};
 use super::prefetch::Prefetch;
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
@@ -456,7 +456,12 @@ impl Worker {
         let (attempt, survive_outage, depth) = (grant.attempt, options.survive_outage(), options.depth().as_parent());
         self.attempts.start(grant.fence, Running { attempt, deadline, is_late: false, survive_outage, depth });
         let options = Box::new(options.unpack_for(&grant.kind, grant.once_key.as_deref()));
-        effects.publish.push(Event::Start(Run { grant, epoch: self.epoch, options, allocation: Box::new(allocation) }));
+        effects.publish.push(Event::Start(RunOrder {
+            grant,
+            epoch: self.epoch,
+            options,
+            allocation: Box::new(allocation),
+        }));
     }
 
     fn on_cancel(&mut self, attempt: Attempt, fence: Fence, effects: &mut Effects) {

@@ -130,7 +130,7 @@ pub enum Loan {
 
 /// Order to the executor to start an attempt.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub struct Run {
+pub struct RunOrder {
     /// The grant, with the input of the task.
     pub grant: Grant,
     /// The epoch of the master that sent it.

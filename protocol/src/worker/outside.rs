@@ -29,7 +29,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::machine::Worker;
-use super::message::{Config, Input, Run, ToMaster, UnsentMessage};
+use super::message::{Config, Input, RunOrder, ToMaster, UnsentMessage};
 use crate::effects::{Effects, Event};
 use crate::master::{Grant, ToWorker};
 use crate::message::Body;
@@ -112,7 +112,7 @@ pub struct Moved {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum ExternalWorkerEvent {
     /// Pass this attempt on to the program, unless it has brought it along.
-    Start(Run),
+    Start(RunOrder),
     /// Prefetched attempts have waited too long for a slot. Report the attempts up to this fence as lost, unless the
     /// program has fetched them.
     Recall(Fence),

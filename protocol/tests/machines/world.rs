@@ -17,7 +17,7 @@ use bytes::Bytes;
 use protocol::client::{
     self, CallError, CallWork, Client, Consistency, Denied, Origin, Request, RequestBody, Response,
 };
-use protocol::effects::{Effects, Event, LocalInput, Outgoing};
+use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
 use protocol::master::{self, Mastership};
 use protocol::message::Body;
 use protocol::state::dice::Dice;
@@ -406,7 +406,7 @@ impl World {
     }
 
     fn carry_out(&mut self, name: NodeId, effects: Effects) {
-        for Outgoing { to, body, .. } in effects.send {
+        for OutgoingMessage { to, body, .. } in effects.send {
             self.send(name, to, body);
         }
         for local in effects.local {
@@ -470,7 +470,7 @@ impl World {
         }
     }
 
-    fn start(&mut self, name: NodeId, run: &worker::Run) {
+    fn start(&mut self, name: NodeId, run: &worker::RunOrder) {
         self.counts.starts += 1;
         let grant = &run.grant;
         let incarnation = self.nodes[&name].incarnation;

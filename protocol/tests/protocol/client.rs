@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use protocol::client::*;
-use protocol::effects::{Effects, Event, Outgoing};
+use protocol::effects::{Effects, Event, OutgoingMessage};
 use protocol::message::Body;
 use protocol::profile::shortened;
 use protocol::state::bounds::WINDOW;
@@ -106,7 +106,7 @@ impl Bench {
         let turns = &mut self.turns;
         std::mem::take(&mut self.effects.send)
             .into_iter()
-            .map(|Outgoing { to, body, .. }| match body {
+            .map(|OutgoingMessage { to, body, .. }| match body {
                 Body::Request(request) => {
                     turns.insert(request.origin.number, request.origin.turn);
                     Seen { to, number: request.origin.number, body: request.body }

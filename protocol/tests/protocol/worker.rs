@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::effects::{Effects, Event, Outgoing};
+use protocol::effects::{Effects, Event, OutgoingMessage};
 use protocol::master::{Grant, ToWorker};
 use protocol::message::Body;
 use protocol::profile::{Profile, shortened};
@@ -91,7 +91,7 @@ impl Bench {
     fn said(&mut self) -> Vec<ToMaster> {
         std::mem::take(&mut self.effects.send)
             .into_iter()
-            .map(|Outgoing { body, .. }| match body {
+            .map(|OutgoingMessage { body, .. }| match body {
                 Body::ToMaster(message) => message,
                 other => panic!("a worker speaks only to masters: {other:?}"),
             })
@@ -335,7 +335,7 @@ fn messages_that_found_no_room_leave_when_the_link_has_some_or_a_result_is_judge
     let mut step = |input| {
         let mut effects = Effects::new();
         workers.step(now, input, &mut effects);
-        let name = |outgoing: Outgoing| match outgoing.body {
+        let name = |outgoing: OutgoingMessage| match outgoing.body {
             Body::ToMaster(ToMaster::Finish { fence, .. }) => UnsentMessage::Result(fence),
             _ => UnsentMessage::Request,
         };

@@ -42,7 +42,7 @@ pub(super) use self::features::plans::Conditions;
 use self::features::plans::Plans;
 use self::features::plans::pins::Pins;
 pub use self::features::plans::{PlanView, TaskPlan, When};
-use self::features::reports::Reports;
+use self::features::reports::TaskReports;
 pub use self::features::reports::{AttemptReport, Progress};
 pub use self::features::runners::Runner;
 use self::features::runners::Runners;
@@ -105,7 +105,7 @@ pub struct Tasks {
     dead_hooks: DeadHooks,
     unmet: UnmetNeeds,
     runners: Runners,
-    reports: Reports,
+    reports: TaskReports,
     in_doubt: InDoubtMarks,
     acknowledged: Acknowledged,
     erased: ErasedTasks,

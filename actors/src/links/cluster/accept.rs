@@ -19,12 +19,12 @@ use tokio::time::{sleep, timeout};
 use super::handshakes::{HandshakeTurn, Handshakes};
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{Shared, credentials, files, output, stored, stream};
+use super::{SharedLinkState, credentials, files, output, stored, stream};
 use crate::links::counts::Dropped;
 use crate::links::{LinkRole, Refusal};
 
 /// Accepts connections until the links are shut down.
-pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
+pub(super) async fn run(shared: Arc<SharedLinkState>, listener: TcpListener) {
     let mut handshakes = Handshakes::new();
     loop {
         match listener.accept().await {
@@ -54,7 +54,7 @@ pub(super) async fn run(shared: Arc<Shared>, listener: TcpListener) {
 
 /// Serves one accepted connection. If both sides want a link, the link gets an async task of its own. A connection
 /// whose hello is invalid or late is counted as a stranger.
-async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: HandshakeTurn) {
+async fn greet(shared: Arc<SharedLinkState>, stream: TcpStream, from: SocketAddr, turn: HandshakeTurn) {
     let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from, turn)).await {
         Ok(Ok(Some((stream, ours, theirs)))) => {
             let _admission = shared.admission.lock().await;
@@ -76,7 +76,12 @@ async fn greet(shared: Arc<Shared>, stream: TcpStream, from: SocketAddr, turn: H
 
 /// Responds to a client that uses another protocol. Returns false if the first bytes may belong to a hello. Reads
 /// everything that the client sends, because otherwise it may not receive the response.
-async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr, first: [u8; 4]) -> io::Result<bool> {
+async fn redirect(
+    shared: &SharedLinkState,
+    stream: &mut TcpStream,
+    from: SocketAddr,
+    first: [u8; 4],
+) -> io::Result<bool> {
     let answer = if METHODS.contains(&&first) {
         let head =
             "HTTP/1.1 421 Misdirected Request\r\ncontent-type: application/problem+json\r\nconnection: close\r\n";
@@ -98,7 +103,7 @@ async fn redirect(shared: &Shared, stream: &mut TcpStream, from: SocketAddr, fir
 /// another protocol, or a hello. For a hello, returns the stream, our hello and the peer's hello if both sides want a
 /// link.
 async fn exchange(
-    shared: &Shared,
+    shared: &SharedLinkState,
     mut stream: TcpStream,
     from: SocketAddr,
     turn: HandshakeTurn,
@@ -147,7 +152,7 @@ async fn exchange(
 }
 
 /// Returns a refusal if this process has a link to a later incarnation of the same node.
-fn known_as_newer(shared: &Shared, theirs: &Hello) -> Option<Refusal> {
+fn known_as_newer(shared: &SharedLinkState, theirs: &Hello) -> Option<Refusal> {
     let newer = shared.table.link(theirs.node)?.peer.incarnation;
     (newer > theirs.incarnation).then_some(Refusal::OldIncarnation { newer })
 }

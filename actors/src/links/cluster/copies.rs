@@ -25,7 +25,7 @@ use tokio::time::timeout;
 
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{Shared, cookie, stream};
+use super::{SharedLinkState, cookie, stream};
 use crate::links::{LinkIdentity, LinkRole, Refusal};
 
 /// The result of probing an address.
@@ -75,7 +75,7 @@ pub async fn find_original(
     None
 }
 
-impl Shared {
+impl SharedLinkState {
     /// Returns the refusal for a process that sent the hello `theirs` from `from`, if an earlier process of the same
     /// node is linked from another address and still alive there.
     pub(super) async fn refuse_copy(&self, theirs: &Hello, from: SocketAddr) -> Option<Refusal> {

@@ -23,7 +23,7 @@ use tokio::sync::oneshot;
 use tokio::time::timeout;
 
 use super::hello_stream::HelloStream;
-use super::{Shared, hello, stream};
+use super::{SharedLinkState, hello, stream};
 
 /// A request of a worker, as the member that received it passes it on.
 #[derive(Debug)]
@@ -74,7 +74,7 @@ pub(super) enum Reply {
 }
 
 /// Serves the request of a worker.
-pub(super) async fn serve(shared: &Shared, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
+pub(super) async fn serve(shared: &SharedLinkState, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
     stream.read_exact(&mut [0; MAGIC.len()]).await?;
     let (Some(tls), Some(gate)) = (&shared.tls, shared.gate.get()) else { return Ok(()) };
     let mut stream = HelloStream::accept_newcomer(tls, stream).await?;

@@ -39,7 +39,7 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use super::hello::{self, Answer, Decision, Hello};
 use super::hello_stream::HelloStream;
-use super::{Shared, stream};
+use super::{SharedLinkState, stream};
 use crate::links::{Closed, LinkEvent, LinkFault, LinkRole, Refusal};
 
 /// The result of one attempt.
@@ -81,7 +81,7 @@ enum DialAction {
 
 /// Keeps a link to the node at `addr` as long as this address is a target. `dialler_id` is the random id of this async
 /// task. If the address is removed and added again, a task with another id takes over, and this one stops.
-pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler_id: u64) {
+pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_id: u64) {
     let mut changes = shared.changes.subscribe();
     let mut attempt = 0;
     let mut dialled = Instant::now();
@@ -128,7 +128,7 @@ pub(super) async fn run(shared: Arc<Shared>, addr: SocketAddr, dialler_id: u64) 
     }
 }
 
-fn next_action(shared: &Shared, addr: SocketAddr, dialler_id: u64) -> DialAction {
+fn next_action(shared: &SharedLinkState, addr: SocketAddr, dialler_id: u64) -> DialAction {
     let (expected, found) = match shared.targets.lock().get(&addr) {
         Some(target) if target.dialler == dialler_id => (target.expected, target.found),
         _ => return DialAction::Gone,
@@ -151,7 +151,12 @@ fn next_action(shared: &Shared, addr: SocketAddr, dialler_id: u64) -> DialAction
 
 /// Waits for `pause`, or until a node that claims to listen at `addr` has made a link to this one. Only an answer from
 /// that address proves the claim. A false claim shortens only one pause.
-pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, changes: &mut watch::Receiver<u64>) {
+pub(super) async fn wait(
+    shared: &SharedLinkState,
+    addr: SocketAddr,
+    pause: Duration,
+    changes: &mut watch::Receiver<u64>,
+) {
     let is_claimed = || shared.table.has_link_to(addr);
     if is_claimed() {
         return sleep(pause).await;
@@ -161,7 +166,7 @@ pub(super) async fn wait(shared: &Shared, addr: SocketAddr, pause: Duration, cha
     let _ = timeout(pause, linked).await;
 }
 
-async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> DialOutcome {
+async fn dial(shared: &Arc<SharedLinkState>, addr: SocketAddr) -> DialOutcome {
     let started = Instant::now();
     let deadline = started + hello::DEADLINE;
     let stream = match timeout_at(deadline, connect(addr)).await {
@@ -178,7 +183,12 @@ async fn dial(shared: &Arc<Shared>, addr: SocketAddr) -> DialOutcome {
 
 /// Exchanges hellos on a new connection, and checks each reason to refuse the other side. If there is none, makes the
 /// connection a link, unless a newer or a working link to that node exists already.
-async fn shake_hands(shared: &Arc<Shared>, addr: SocketAddr, stream: TcpStream, started: Instant) -> DialOutcome {
+async fn shake_hands(
+    shared: &Arc<SharedLinkState>,
+    addr: SocketAddr,
+    stream: TcpStream,
+    started: Instant,
+) -> DialOutcome {
     let ours = shared.hello();
     let (mut stream, answer) = match exchange_hellos(shared, stream, &ours).await {
         Ok(exchanged) => exchanged,
@@ -255,7 +265,11 @@ async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
     }
 }
 
-async fn exchange_hellos(shared: &Shared, stream: TcpStream, ours: &Hello) -> io::Result<(HelloStream, Answer)> {
+async fn exchange_hellos(
+    shared: &SharedLinkState,
+    stream: TcpStream,
+    ours: &Hello,
+) -> io::Result<(HelloStream, Answer)> {
     stream::tune(&stream)?;
     let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
     hello::write(&mut stream, ours).await?;
@@ -264,12 +278,12 @@ async fn exchange_hellos(shared: &Shared, stream: TcpStream, ours: &Hello) -> io
 }
 
 /// Returns a refusal if another node was expected at this address than the one that has answered.
-fn other_node(shared: &Shared, addr: SocketAddr, found: NodeId) -> Option<Refusal> {
+fn other_node(shared: &SharedLinkState, addr: SocketAddr, found: NodeId) -> Option<Refusal> {
     let expected = shared.targets.lock().get(&addr)?.expected;
     expected.filter(|expected| *expected != found).map(|expected| Refusal::OtherNode { expected, found })
 }
 
-impl Shared {
+impl SharedLinkState {
     /// Sets `was_up` for each target of `node`, so that its dialler connects again without a long pause.
     pub(super) fn has_worked(&self, node: NodeId) {
         for target in self.targets.lock().values_mut().filter(|target| target.expected.or(target.found) == Some(node)) {

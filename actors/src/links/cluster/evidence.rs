@@ -20,7 +20,7 @@ use platform::partition;
 use protocol::NodeId;
 use tokio::time::{sleep, timeout};
 
-use super::Shared;
+use super::SharedLinkState;
 use crate::links::{LinkEvent, Peer};
 
 /// The result of a connection attempt.
@@ -75,7 +75,7 @@ pub(super) async fn ask(addr: SocketAddr) -> DialEvidence {
 }
 
 /// Reports evidence about `peer` if its address refused a connection. Otherwise tries again for a while.
-pub(super) fn gather(shared: &Arc<Shared>, peer: Peer, is_refused: bool) {
+pub(super) fn gather(shared: &Arc<SharedLinkState>, peer: Peer, is_refused: bool) {
     shared.suspects.lock().add(peer);
     if is_refused {
         conclude(shared, peer);
@@ -85,7 +85,7 @@ pub(super) fn gather(shared: &Arc<Shared>, peer: Peer, is_refused: bool) {
 }
 
 /// Connects to `peer` with growing pauses, until the address refuses or the peer has a link again.
-pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
+pub(super) fn ask_for_a_while(shared: Arc<SharedLinkState>, peer: Peer) {
     if !shared.may_dial(peer.addr) {
         return;
     }
@@ -104,7 +104,7 @@ pub(super) fn ask_for_a_while(shared: Arc<Shared>, peer: Peer) {
 }
 
 /// Reports the evidence, unless it was reported already or the peer has a link again.
-fn conclude(shared: &Shared, peer: Peer) {
+fn conclude(shared: &SharedLinkState, peer: Peer) {
     if shared.suspects.lock().remove(peer) && shared.table.link(peer.node).is_none() {
         let Peer { node, incarnation, .. } = peer;
         shared.table.report(LinkEvent::Evidence { node, incarnation });

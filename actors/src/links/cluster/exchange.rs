@@ -6,7 +6,7 @@
 //!
 //! 1. The caller sends four magic bytes, which name the type of its requests. With a secret, a TLS handshake follows.
 //! 2. Both sides send a hello, and check the other side's hello as for a link.
-//! 3. The caller sends one request after the other, and gets a response to each. Every type of [`Request`] has its own
+//! 3. The caller sends one request after the other, and gets a response to each. Every type of [`ExchangeRequest`] has its own
 //!    encoding, which never changes.
 //!
 //! A node may close a connection at any time. If it was a reused one, the caller repeats its request on a new
@@ -36,15 +36,15 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::hello::{self, Answer, Hello};
 use super::hello_stream::HelloStream;
 use super::pool::Pool;
-use super::{FileQuestion, LogView, OutputQuestion, Shared, StoredQuestion, stream};
+use super::{FileQuestion, LogView, OutputQuestion, SharedLinkState, StoredQuestion, stream};
 use crate::links::{LinkRole, Refusal};
 
 /// The exchange of logs, outputs and files with other nodes.
 #[derive(Clone)]
-pub struct Output(pub(super) Arc<Shared>);
+pub struct FileExchange(pub(super) Arc<SharedLinkState>);
 
 /// A type of request: its encoding, and the callers that may send it.
-pub(super) trait Request: Sized + Send + Sync + 'static {
+pub(super) trait ExchangeRequest: Sized + Send + Sync + 'static {
     type Response: Serialize + DeserializeOwned + Send + Sync;
 
     /// False if each request has a connection of its own.
@@ -65,7 +65,9 @@ pub(super) trait Request: Sized + Send + Sync + 'static {
     fn encode(&self) -> io::Result<Vec<u8>>;
 
     /// Reads the next request, or returns the response that refuses it.
-    fn read(connection: &mut Connection) -> impl Future<Output = io::Result<Result<Self, Self::Response>>> + Send;
+    fn read(
+        connection: &mut ExchangeConnection,
+    ) -> impl Future<Output = io::Result<Result<Self, Self::Response>>> + Send;
 }
 
 /// All exchanges of one process.
@@ -80,19 +82,19 @@ pub(super) struct Exchanges {
 }
 
 /// The sending and the serving side of one type of request.
-pub(super) struct Exchange<R: Request> {
+pub(super) struct Exchange<R: ExchangeRequest> {
     /// Idle connections to other nodes, for reuse.
     pool: Pool,
-    handler: OnceLock<Handler<R>>,
+    handler: OnceLock<ExchangeHandler<R>>,
     /// One permit for each connection that this process may serve.
     connections: Arc<Semaphore>,
 }
 
-type Handler<R> =
-    Arc<dyn Fn(FileCaller, R) -> Pin<Box<dyn Future<Output = <R as Request>::Response> + Send>> + Send + Sync>;
+type ExchangeHandler<R> =
+    Arc<dyn Fn(FileCaller, R) -> Pin<Box<dyn Future<Output = <R as ExchangeRequest>::Response> + Send>> + Send + Sync>;
 
 /// A connection, on the side that serves it.
-pub(super) struct Connection {
+pub(super) struct ExchangeConnection {
     pub stream: HelloStream,
     pub magic: [u8; 4],
     pub caller: FileCaller,
@@ -115,7 +117,7 @@ impl Default for Exchanges {
     }
 }
 
-impl<R: Request> Exchange<R> {
+impl<R: ExchangeRequest> Exchange<R> {
     fn new(connections: Arc<Semaphore>) -> Self {
         Self { pool: Pool::default(), handler: OnceLock::new(), connections }
     }
@@ -131,7 +133,7 @@ impl<R: Request> Exchange<R> {
     /// Sends a request. Returns the response, or an error message.
     pub(super) async fn call(
         &self,
-        shared: &Shared,
+        shared: &SharedLinkState,
         (node, addr): (NodeId, SocketAddr),
         request: &R,
     ) -> Result<R::Response, String> {
@@ -160,7 +162,7 @@ impl<R: Request> Exchange<R> {
 
     /// Exchanges hellos with a caller. Its requests are then served in an async task of their own, because they may
     /// take longer than the deadline of a hello.
-    pub(super) async fn accept(&self, shared: &Shared, stream: TcpStream) -> io::Result<()> {
+    pub(super) async fn accept(&self, shared: &SharedLinkState, stream: TcpStream) -> io::Result<()> {
         let Some(connection) = greet(shared, stream, R::callers(shared.table.identity.role)).await? else {
             return Ok(());
         };
@@ -176,8 +178,8 @@ impl<R: Request> Exchange<R> {
     }
 }
 
-impl Connection {
-    async fn serve<R: Request>(mut self, handler: Handler<R>) -> io::Result<()> {
+impl ExchangeConnection {
+    async fn serve<R: ExchangeRequest>(mut self, handler: ExchangeHandler<R>) -> io::Result<()> {
         let end = Instant::now() + LIFETIME;
         loop {
             let response = match timeout_at(end + TIMEOUT, R::read(&mut self)).await?? {
@@ -202,7 +204,7 @@ impl Connection {
 
 /// Opens a connection that begins with these magic bytes.
 pub(super) async fn connect(
-    shared: &Shared,
+    shared: &SharedLinkState,
     magic: [u8; 4],
     expected: NodeId,
     addr: SocketAddr,
@@ -226,7 +228,11 @@ pub(super) async fn connect(
 }
 
 /// Exchanges hellos with a caller. Returns its connection if it belongs to the cluster and has one of these roles.
-async fn greet(shared: &Shared, mut stream: TcpStream, roles: &[LinkRole]) -> io::Result<Option<Connection>> {
+async fn greet(
+    shared: &SharedLinkState,
+    mut stream: TcpStream,
+    roles: &[LinkRole],
+) -> io::Result<Option<ExchangeConnection>> {
     let mut magic = [0; 4];
     stream.read_exact(&mut magic).await?;
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
@@ -240,7 +246,7 @@ async fn greet(shared: &Shared, mut stream: TcpStream, roles: &[LinkRole]) -> io
     let caller =
         FileCaller { node: theirs.node, incarnation: theirs.incarnation, is_member: theirs.role == LinkRole::Node };
     let long_requests = shared.exchanges.long_requests.clone();
-    Ok(is_accepted.then_some(Connection { stream, magic, caller, long_requests, permit: None }))
+    Ok(is_accepted.then_some(ExchangeConnection { stream, magic, caller, long_requests, permit: None }))
 }
 
 /// The longest encoded request or response, in bytes.

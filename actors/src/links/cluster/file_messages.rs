@@ -9,7 +9,7 @@ use bytes::Bytes;
 use protocol::files::{Backlog, FileId, FileKind, FileLocation, FileRef, Intent, MaintenancePass};
 use serde::{Deserialize, Serialize};
 
-use super::stored::Stream;
+use super::stored::OutputStream;
 use crate::task_history::{HistoryReply, HistoryRequest};
 
 /// A request from one node to another. It may arrive twice.
@@ -74,12 +74,12 @@ pub enum FileAnswer {
     Refused(String),
 }
 
-impl From<Stream> for FileKind {
-    fn from(stream: Stream) -> Self {
+impl From<OutputStream> for FileKind {
+    fn from(stream: OutputStream) -> Self {
         match stream {
-            Stream::Stdout => Self::Stdout,
-            Stream::Stderr => Self::Stderr,
-            Stream::Returned => Self::Returned,
+            OutputStream::Stdout => Self::Stdout,
+            OutputStream::Stderr => Self::Stderr,
+            OutputStream::Returned => Self::Returned,
         }
     }
 }

@@ -15,12 +15,12 @@ use protocol::NodeId;
 use protocol::files::{FileCaller, FileKind};
 use tokio::time::timeout;
 
-use super::exchange::{Connection, MESSAGE_MAX, Output, Request, TIMEOUT};
+use super::exchange::{ExchangeConnection, ExchangeRequest, FileExchange, MESSAGE_MAX, TIMEOUT};
 use super::file_messages::{FileAnswer, FileQuestion};
 use super::hello_stream::long_frame;
 use crate::links::LinkRole;
 
-impl Output {
+impl FileExchange {
     /// Serves requests for files with this function. Only the first call has an effect.
     ///
     /// The function and its future run on the thread that sends heartbeats, so they must leave all work to another one.
@@ -41,7 +41,7 @@ impl Output {
     }
 }
 
-impl Request for FileQuestion {
+impl ExchangeRequest for FileQuestion {
     type Response = FileAnswer;
 
     fn callers(_: LinkRole) -> &'static [LinkRole] {
@@ -56,7 +56,7 @@ impl Request for FileQuestion {
         long_frame(self, MESSAGE_MAX)
     }
 
-    async fn read(connection: &mut Connection) -> io::Result<Result<Self, FileAnswer>> {
+    async fn read(connection: &mut ExchangeConnection) -> io::Result<Result<Self, FileAnswer>> {
         // An idle connection is closed after `TIMEOUT`, because a node serves a limited number of connections, and
         // thousands of workers may need one.
         let length = timeout(TIMEOUT, connection.stream.read_length(MESSAGE_MAX)).await??;

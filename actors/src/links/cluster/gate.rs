@@ -15,7 +15,7 @@ use tokio::sync::{mpsc, watch};
 
 use super::credentials::CredentialsRequest;
 use super::hello::Hello;
-use super::{ClusterLinks, Shared};
+use super::{ClusterLinks, SharedLinkState};
 use crate::links::link::Link;
 use crate::links::{Closed, LinkRole, Refusal};
 
@@ -52,7 +52,7 @@ impl ClusterLinks {
     }
 }
 
-impl Shared {
+impl SharedLinkState {
     /// Returns a refusal if a process with our role may have no link to a process with the other side's role.
     pub(super) fn refuse_role(&self, theirs: &Hello) -> Option<Refusal> {
         match (self.table.identity.role, theirs.role) {

@@ -18,7 +18,7 @@ use ractor_cluster::NetworkStream;
 use tokio::sync::mpsc;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 
-use super::Shared;
+use super::SharedLinkState;
 use super::evidence::{self, DialEvidence};
 use super::gateway::PeerGateway;
 use super::session::{LinkSession, SessionArguments};
@@ -29,7 +29,7 @@ use crate::links::{Closed, Peer};
 
 /// Watches one link until its end.
 pub(super) struct LinkMonitor {
-    pub shared: Arc<Shared>,
+    pub shared: Arc<SharedLinkState>,
     pub link: Arc<Link>,
     pub guard: Arc<StreamGuard>,
     pub ended: mpsc::Receiver<StreamEnd>,
@@ -149,7 +149,7 @@ impl LinkMonitor {
 }
 
 /// Counts the packets that a link to a node sends and loses.
-async fn sample_loss(shared: Arc<Shared>, guard: Arc<StreamGuard>, peer: Peer) {
+async fn sample_loss(shared: Arc<SharedLinkState>, guard: Arc<StreamGuard>, peer: Peer) {
     let (mut sent_before, mut lost_before) = (0, 0);
     loop {
         sleep(SAMPLE_INTERVAL).await;

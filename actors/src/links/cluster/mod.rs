@@ -33,7 +33,7 @@ use tokio_util::sync::CancellationToken;
 pub use self::copies::find_original;
 pub use self::credentials::{CredentialsError, CredentialsRequest, ask_for_credentials};
 use self::exchange::Exchanges;
-pub use self::exchange::Output;
+pub use self::exchange::FileExchange;
 pub use self::file_messages::{FileAnswer, FileQuestion, PUT_MAX};
 pub use self::gate::JoinGate;
 use self::gateway::{GatewayWire, LinkGateway, PeerGateway, gateway_name};
@@ -41,7 +41,7 @@ use self::hello::Hello;
 use self::hello_stream::{HelloStream, LinkStream};
 use self::link_monitor::LinkMonitor;
 pub use self::output::{LogView, OutputPart, OutputQuestion};
-pub use self::stored::{StoredAnswer, StoredQuestion, Stream};
+pub use self::stored::{OutputStream, StoredAnswer, StoredQuestion};
 use super::failures::{LinkFailures, LinkFault, Troubles};
 use super::packet_loss::PacketLosses;
 use super::table::{LinkTable, NewPeer, next_generation};
@@ -120,7 +120,7 @@ pub enum StartError {
 
 /// Links to other processes.
 pub struct ClusterLinks {
-    shared: Arc<Shared>,
+    shared: Arc<SharedLinkState>,
     /// The parent of the gateway. Without the gateway, the links would stay up and deliver nothing.
     supervisor: ActorRef<ShutdownFlag>,
     /// Time for which a shutdown waits until the peers have received everything.
@@ -128,7 +128,7 @@ pub struct ClusterLinks {
 }
 
 /// The data that the tasks of the links share.
-struct Shared {
+struct SharedLinkState {
     table: Arc<LinkTable>,
     address: SocketAddr,
     /// The random part of this gateway's name.
@@ -213,7 +213,7 @@ pub async fn start(config: Config) -> Result<(Arc<ClusterLinks>, Inbox), StartEr
     let fatal = Fatal::default();
     let supervisor = Supervisor::start("links", node, fatal.clone()).await;
     let gateway_actor = LinkGateway::spawn(table.clone(), supervisor.get_cell()).await;
-    let shared = Arc::new(Shared {
+    let shared = Arc::new(SharedLinkState {
         gateway: rand::random(),
         gateway_actor: gateway_actor.map_err(|error| StartError::LinkGateway(error.to_string()))?,
         table,
@@ -336,8 +336,8 @@ impl Links for ClusterLinks {
         Troubles { failing, dials, loss: self.shared.losses.lock().heaviest(now) }
     }
 
-    fn output(&self) -> Option<Output> {
-        Some(Output(self.shared.clone()))
+    fn output(&self) -> Option<FileExchange> {
+        Some(FileExchange(self.shared.clone()))
     }
 
     fn shutdown(&self) -> Pin<Box<dyn Future<Output = ()> + Send + '_>> {
@@ -357,7 +357,7 @@ impl Drop for ClusterLinks {
     }
 }
 
-impl Shared {
+impl SharedLinkState {
     /// Turns a stream on which both sides agreed into a link, if it is still wanted.
     fn begin(
         self: &Arc<Self>,

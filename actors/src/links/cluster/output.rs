@@ -19,8 +19,8 @@ use protocol::version::Version;
 use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::exchange::{Connection, Output, Request};
-use super::{Stream, hello};
+use super::exchange::{ExchangeConnection, ExchangeRequest, FileExchange};
+use super::{OutputStream, hello};
 use crate::links::LinkRole;
 
 /// A request for the next part of an attempt's output.
@@ -39,7 +39,7 @@ pub struct OutputQuestion {
 #[non_exhaustive]
 pub struct LogView {
     /// Only this stream of a command, with positions of its own.
-    pub stream: Option<Stream>,
+    pub stream: Option<OutputStream>,
     /// Only the end of the log: the response begins at most this many bytes before the present end.
     pub tail_bytes: Option<u64>,
 }
@@ -50,7 +50,7 @@ impl LogView {
 
     /// Creates a view.
     #[must_use]
-    pub fn new(stream: Option<Stream>, tail_bytes: Option<u64>) -> Self {
+    pub fn new(stream: Option<OutputStream>, tail_bytes: Option<u64>) -> Self {
         Self { stream, tail_bytes }
     }
 
@@ -72,7 +72,7 @@ pub struct OutputPart {
     pub is_last: bool,
 }
 
-impl Output {
+impl FileExchange {
     /// Serves the requests of other nodes with this function. Only the first call has an effect.
     pub fn serve<F>(&self, source: impl Fn(OutputQuestion, LogView) -> F + Send + Sync + 'static)
     where
@@ -97,7 +97,7 @@ impl Output {
     }
 }
 
-impl Request for (OutputQuestion, LogView) {
+impl ExchangeRequest for (OutputQuestion, LogView) {
     type Response = OutputPart;
 
     const REUSES_CONNECTION: bool = false;
@@ -119,7 +119,9 @@ impl Request for (OutputQuestion, LogView) {
         Ok([hello::frame(&self.0)?, view].concat())
     }
 
-    async fn read(Connection { stream, magic, .. }: &mut Connection) -> io::Result<Result<Self, OutputPart>> {
+    async fn read(
+        ExchangeConnection { stream, magic, .. }: &mut ExchangeConnection,
+    ) -> io::Result<Result<Self, OutputPart>> {
         let question: OutputQuestion = hello::read(stream).await?;
         let view = if *magic == VIEW_MAGIC { hello::read(stream).await? } else { LogView::default() };
         Ok(Ok((OutputQuestion { wait: question.wait.min(WAIT_MAX), ..question }, view)))

@@ -19,7 +19,7 @@ use std::time::Duration;
 use protocol::NodeId;
 use tokio::time::sleep;
 
-use super::Shared;
+use super::SharedLinkState;
 use crate::links::link::Link;
 
 /// The recent progress of the links to one node.
@@ -37,7 +37,7 @@ struct LinkProgress {
 }
 
 /// Checks the links to all targets, and wakes the diallers when a link has stalled for `limit`.
-pub(super) async fn run(shared: Arc<Shared>, limit: Duration) {
+pub(super) async fn run(shared: Arc<SharedLinkState>, limit: Duration) {
     let mut known: BTreeMap<NodeId, LinkProgress> = BTreeMap::new();
     loop {
         sleep(limit / CHECKS).await;

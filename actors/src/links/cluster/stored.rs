@@ -11,13 +11,13 @@ use bytes::Bytes;
 use protocol::{Attempt, NodeId};
 use serde::{Deserialize, Serialize};
 
-use super::exchange::{Connection, Output, Request};
+use super::exchange::{ExchangeConnection, ExchangeRequest, FileExchange};
 use super::hello;
 use crate::links::LinkRole;
 
 /// One of the outputs of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Stream {
+pub enum OutputStream {
     /// The standard output.
     Stdout,
     /// The standard error.
@@ -34,7 +34,7 @@ pub enum StoredQuestion {
         /// The attempt that has written it.
         attempt: Attempt,
         /// The stream.
-        stream: Stream,
+        stream: OutputStream,
         /// The position of the part, in bytes.
         offset: u64,
     },
@@ -76,7 +76,7 @@ impl StoredAnswer {
 /// nodes send these words, so they must not change.
 const STORE_OUTAGE: &str = "the store cannot be read";
 
-impl Output {
+impl FileExchange {
     /// Serves requests for the stored outputs of any node with this function. Only the first call has an effect.
     pub fn serve_stored<F>(&self, source: impl Fn(NodeId, StoredQuestion) -> F + Send + Sync + 'static)
     where
@@ -100,7 +100,7 @@ impl Output {
     }
 }
 
-impl Request for (NodeId, StoredQuestion) {
+impl ExchangeRequest for (NodeId, StoredQuestion) {
     type Response = StoredAnswer;
 
     fn callers(own: LinkRole) -> &'static [LinkRole] {
@@ -115,12 +115,12 @@ impl Request for (NodeId, StoredQuestion) {
         hello::frame(self)
     }
 
-    async fn read(connection: &mut Connection) -> io::Result<Result<Self, StoredAnswer>> {
+    async fn read(connection: &mut ExchangeConnection) -> io::Result<Result<Self, StoredAnswer>> {
         hello::read(&mut connection.stream).await.map(Ok)
     }
 }
 
-impl fmt::Display for Stream {
+impl fmt::Display for OutputStream {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Stdout => "stdout",

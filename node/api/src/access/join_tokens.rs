@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::Body;
+use crate::endpoint::UnparsedBody;
 use crate::types::Schema;
 
 endpoints! {
     group "administration";
 
     /// Create a join token, with which a single worker can join the cluster.
-    CREATE: Endpoint<(), Body<WantedJoinToken>, JoinToken> = POST "/v1/join-tokens", "createJoinToken";
+    CREATE: Endpoint<(), UnparsedBody<WantedJoinToken>, JoinToken> = POST "/v1/join-tokens", "createJoinToken";
 }
 
 /// The body of `POST /v1/join-tokens`.

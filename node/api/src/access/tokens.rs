@@ -6,7 +6,7 @@ use protocol::access::Access;
 use protocol::state::TokenView;
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::types::{Schema, millis};
 
 endpoints! {
@@ -21,7 +21,7 @@ endpoints! {
     LIST: Endpoint<(), (), Tokens> = GET "/v1/tokens", "listTokens";
 
     /// Create a token.
-    CREATE: Endpoint<(), Body<NewToken>, CreatedToken> = POST "/v1/tokens", "createToken" {
+    CREATE: Endpoint<(), UnparsedBody<NewToken>, CreatedToken> = POST "/v1/tokens", "createToken" {
         .status(201, "The new token. It cannot be retrieved again later.")
     };
 

@@ -3,7 +3,7 @@
 use protocol::state;
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::pages::PageQuery;
 use crate::types::{ActorFailure, JsonText, Schema};
 
@@ -14,11 +14,11 @@ endpoints! {
     LIST: Endpoint<Name, PageQuery, DeadLetters> = GET "/v1/dead-letters/{kind}", "listDeadLetters";
 
     /// Retry dead letters by appending them to their mailboxes again, with their original ids and idempotency keys.
-    RETRY: Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters> =
+    RETRY: Endpoint<Name, UnparsedBody<WantedDeadLetters>, ChangedDeadLetters> =
         POST "/v1/dead-letters/{kind}/retry", "retryDeadLetters";
 
     /// Remove dead letters.
-    REMOVE: Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters> =
+    REMOVE: Endpoint<Name, UnparsedBody<WantedDeadLetters>, ChangedDeadLetters> =
         POST "/v1/dead-letters/{kind}/remove", "removeDeadLetters";
 }
 

@@ -5,7 +5,7 @@
 use protocol::state;
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::types::{JsonText, Schema};
 
 /// The header with which a call lets a failed turn free its idempotency key.
@@ -15,14 +15,14 @@ endpoints! {
     group "actors";
 
     /// Send a message to a durable actor, and wait for its reply.
-    CALL: Endpoint<(Name, Name), Body<NewMessage>, ActorReply> = POST "/v1/actors/{kind}/{key}/call", "callActor" {
+    CALL: Endpoint<(Name, Name), UnparsedBody<NewMessage>, ActorReply> = POST "/v1/actors/{kind}/{key}/call", "callActor" {
         .header("Idempotency-Key", "The idempotency key of the message.")
         .header("Tenure-Free-Key", "With `1`, a transient failure frees the idempotency key. A rejection does not.")
         .status(200, "The turn has ended. `outcome` shows whether the actor replied or failed.")
     };
 
     /// Send a message to a durable actor, without waiting for a reply.
-    SEND: Endpoint<(Name, Name), Body<NewMessage>, SentMessage> = POST "/v1/actors/{kind}/{key}/send", "sendToActor" {
+    SEND: Endpoint<(Name, Name), UnparsedBody<NewMessage>, SentMessage> = POST "/v1/actors/{kind}/{key}/send", "sendToActor" {
         .header("Idempotency-Key", "The idempotency key of the message.")
         .status(202, "The message is stored in the mailbox.")
     };

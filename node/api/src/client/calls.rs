@@ -11,7 +11,7 @@ use super::{Cluster, LONG_POLL, Request};
 use crate::actors::messages::FREE_KEY;
 use crate::coordination::rights::{self, RightQuery};
 use crate::diagnostic::Diagnostic;
-use crate::endpoint::{Body, Endpoint, Fills, Input, Name};
+use crate::endpoint::{Endpoint, Fills, Input, Name, UnparsedBody};
 use crate::pages::{Page, Paged};
 use crate::tasks::task::{self, TaskQuery};
 use crate::types::{Document, Holder, NewMessage, Right, Task, millis};
@@ -77,7 +77,7 @@ impl Cluster {
     /// See [`Cluster::send`]. `maybe_applied` is true if any of the nodes may have stored the message.
     pub async fn deliver<A: DeserializeOwned>(
         &self,
-        endpoint: Endpoint<(Name, Name), Body<NewMessage>, A>,
+        endpoint: Endpoint<(Name, Name), UnparsedBody<NewMessage>, A>,
         actor: (&str, &str),
         mut message: NewMessage,
     ) -> Result<A, Diagnostic> {

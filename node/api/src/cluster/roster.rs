@@ -6,7 +6,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::types::Schema;
 
 endpoints! {
@@ -30,12 +30,12 @@ endpoints! {
     REMOVE: Endpoint<Name, RemoveNodeQuery, RosterStatus> = POST "/v1/nodes/{node}/remove", "removeNode", repeatable;
 
     /// Transfer leadership to another voter.
-    TRANSFER: Endpoint<(), Body<TransferTarget>, Transferred> = POST "/v1/master/transfer", "transferMaster" {
+    TRANSFER: Endpoint<(), UnparsedBody<TransferTarget>, Transferred> = POST "/v1/master/transfer", "transferMaster" {
         .optional_body()
     };
 
     /// Bootstrap the cluster without waiting for some addresses of the join list.
-    FOUND: Endpoint<(), Body<Without>, Founded> = POST "/v1/found", "foundCluster", repeatable;
+    FOUND: Endpoint<(), UnparsedBody<Without>, Founded> = POST "/v1/found", "foundCluster", repeatable;
 }
 
 query! {

@@ -15,7 +15,7 @@ use protocol::{ClusterTime, NodeId, effects, replica, state};
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::Diagnostic;
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::request::RawResponse;
 use crate::types::{Schema, millis};
 
@@ -45,10 +45,10 @@ endpoints! {
     group "administration";
 
     /// Set the quota.
-    SET_QUOTA: Endpoint<(), Body<NewQuota>, Quota> = PUT "/v1/quota", "setQuota", repeatable;
+    SET_QUOTA: Endpoint<(), UnparsedBody<NewQuota>, Quota> = PUT "/v1/quota", "setQuota", repeatable;
 
     /// Set the quota of a prefix.
-    SET_PREFIX_QUOTA: Endpoint<Name, Body<NewQuota>, Quota> = PUT "/v1/quota/{prefix}", "setPrefixQuota", repeatable;
+    SET_PREFIX_QUOTA: Endpoint<Name, UnparsedBody<NewQuota>, Quota> = PUT "/v1/quota/{prefix}", "setPrefixQuota", repeatable;
 
     /// Remove the quota of a prefix.
     CLEAR_PREFIX_QUOTA: Endpoint<Name, (), Quota> = DELETE "/v1/quota/{prefix}", "clearPrefixQuota", repeatable;

@@ -10,7 +10,7 @@ use protocol::{Fence, Revision, state};
 use serde::{Deserialize, Serialize};
 
 pub use crate::endpoint::KINDS;
-use crate::endpoint::{Body, Name, Upload};
+use crate::endpoint::{Name, UnparsedBody, Upload};
 #[cfg(test)]
 use crate::keys::idempotency;
 use crate::types::{Encoding, Schema, decoded, encoded};
@@ -23,7 +23,7 @@ endpoints! {
     GET: Endpoint<RightId, RightQuery, Right> = GET "/v1/{kinds}/{name}", "get{Kind}" { .with(describe_read) };
 
     /// Claim the {kind} for a session.
-    CLAIM: Endpoint<RightId, Body<NewClaim>, Claim> = POST "/v1/{kinds}/{name}", "claim{Kind}" {
+    CLAIM: Endpoint<RightId, UnparsedBody<NewClaim>, Claim> = POST "/v1/{kinds}/{name}", "claim{Kind}" {
         .with(describe_claim)
     };
 
@@ -56,7 +56,7 @@ endpoints! {
     group "elections";
 
     /// Claim the election for a session.
-    CAMPAIGN: Endpoint<Name, Body<NewClaim>, Claim> =
+    CAMPAIGN: Endpoint<Name, UnparsedBody<NewClaim>, Claim> =
         POST "/v1/elections/{name}/campaign", "campaign" { .with(describe_claim) };
 
     /// Read or watch the election.
@@ -65,7 +65,7 @@ endpoints! {
     group "queues";
 
     /// Add an item to a queue.
-    PUSH: Endpoint<Name, Body<NewItem>, Changed> = POST "/v1/queues/{name}/items", "pushItem" {
+    PUSH: Endpoint<Name, UnparsedBody<NewItem>, Changed> = POST "/v1/queues/{name}/items", "pushItem" {
         .with(idempotency::headers)
         .status(201, "The item is in the queue.")
     };
@@ -81,7 +81,7 @@ endpoints! {
     GET_COUNTER: Endpoint<Name, (), Counter> = GET "/v1/counters/{name}", "getCounter";
 
     /// Add to a counter.
-    ADD: Endpoint<Name, Body<Addition>, Counter> = POST "/v1/counters/{name}", "addToCounter" {
+    ADD: Endpoint<Name, UnparsedBody<Addition>, Counter> = POST "/v1/counters/{name}", "addToCounter" {
         .header("Idempotency-Key", "A repeated addition with the same key has no effect.")
     };
 

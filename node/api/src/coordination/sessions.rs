@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::types::Schema;
 
 endpoints! {
     group "sessions";
 
     /// Open a session.
-    OPEN: Endpoint<(), Body<NewSession>, OpenedSession> = POST "/v1/sessions", "openSession", repeatable {
+    OPEN: Endpoint<(), UnparsedBody<NewSession>, OpenedSession> = POST "/v1/sessions", "openSession", repeatable {
         .status(201, "The client must renew the session within `valid_for_ms`. The header `X-Cluster-Id` names the cluster.")
     };
 

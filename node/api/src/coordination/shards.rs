@@ -9,7 +9,7 @@ use std::time::Duration;
 use protocol::{Revision, state};
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::pages::PageQuery;
 use crate::types::Schema;
 
@@ -23,7 +23,7 @@ endpoints! {
     GET: Endpoint<Name, ShardsQuery, ShardSet> = GET "/v1/shards/{name}", "getShardSet";
 
     /// Add a session to a shard set as a member.
-    JOIN: Endpoint<(Name, Name), Body<NewShardMember>, ShardMembership> =
+    JOIN: Endpoint<(Name, Name), UnparsedBody<NewShardMember>, ShardMembership> =
         PUT "/v1/shards/{name}/members/{session}", "joinShardSet", repeatable;
 
     /// Read the shards of a member, or wait for a change.
@@ -35,7 +35,7 @@ endpoints! {
         DELETE "/v1/shards/{name}/members/{session}", "leaveShardSet", repeatable;
 
     /// Release the shards on which a member has stopped its work.
-    RELEASE: Endpoint<(Name, Name), Body<ReleaseShards>, ShardMembership> =
+    RELEASE: Endpoint<(Name, Name), UnparsedBody<ReleaseShards>, ShardMembership> =
         POST "/v1/shards/{name}/members/{session}/release", "releaseShards", repeatable;
 
     /// Drain a member by revoking all its shards. The member leaves the set when it has released them.

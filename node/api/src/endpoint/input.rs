@@ -41,21 +41,21 @@ impl Input for () {
 }
 
 /// A body with the JSON of a `T`. The handler parses it, because its limits and its hints depend on the endpoint.
-pub struct Body<T> {
+pub struct UnparsedBody<T> {
     /// The body, or the reason why it has not arrived as a whole.
     pub bytes: Result<Bytes, Diagnostic>,
     content: PhantomData<fn() -> T>,
 }
 
-impl<T> Body<T> {
+impl<T> UnparsedBody<T> {
     /// Returns the body for a handler that parses the same JSON into a type of its own.
     #[must_use]
-    pub fn read_as<U>(self) -> Body<U> {
-        Body { bytes: self.bytes, content: PhantomData }
+    pub fn read_as<U>(self) -> UnparsedBody<U> {
+        UnparsedBody { bytes: self.bytes, content: PhantomData }
     }
 }
 
-impl<T: Serialize> Input for Body<T> {
+impl<T: Serialize> Input for UnparsedBody<T> {
     type Sent = T;
 
     const HAS_BODY: bool = true;

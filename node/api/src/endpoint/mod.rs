@@ -28,7 +28,7 @@ use std::marker::PhantomData;
 
 use axum::http::Method;
 
-pub use self::input::{Body, Input, Upload};
+pub use self::input::{Input, UnparsedBody, Upload};
 pub use self::path::{Fills, KINDS, Name, PathParameters, word_of};
 pub use self::query::{is_set, is_text, unescaped_path, unescaped_text};
 use self::route::Audience;
@@ -67,7 +67,7 @@ macro_rules! endpoints {
 /// One method of one path.
 ///
 /// * `P` is the parameters of the path: `()`, one or two [`Name`]s, or a primitive with or without a claim.
-/// * `I` is the rest of the request: `()`, a query struct, a [`Body`] or an [`Upload`].
+/// * `I` is the rest of the request: `()`, a query struct, a [`UnparsedBody`] or an [`Upload`].
 /// * `A` is the response: a type of JSON, or [`RawResponse`](crate::client::RawResponse).
 pub struct Endpoint<P, I, A> {
     /// The part of the declaration that has no types.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Endpoint, Name, Upload};
+use crate::endpoint::{Endpoint, Name, UnparsedBody, Upload};
 use crate::request::RawResponse;
 use crate::types::{Encoding, Schema, decoded};
 
@@ -46,7 +46,7 @@ endpoints! {
     };
 
     /// Read and write several keys in one atomic transaction.
-    TRANSACT: Endpoint<(), Body<Transaction>, TransactionAnswer> = POST "/v1/txn", "runTransaction" {
+    TRANSACT: Endpoint<(), UnparsedBody<Transaction>, TransactionAnswer> = POST "/v1/txn", "runTransaction" {
         .with(super::idempotency::headers)
     };
 }

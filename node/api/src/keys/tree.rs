@@ -7,7 +7,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::Body;
+use crate::endpoint::UnparsedBody;
 use crate::types::{Encoding, Schema};
 
 endpoints! {
@@ -17,10 +17,10 @@ endpoints! {
     READ: Endpoint<(), TreeQuery, TreePath> = GET "/v1/tree", "readPath";
 
     /// Execute steps in order as one atomic transaction. An error identifies the step that failed.
-    CHANGE: Endpoint<(), Body<TreeTransaction>, TreeAnswer> = POST "/v1/tree", "changeTree";
+    CHANGE: Endpoint<(), UnparsedBody<TreeTransaction>, TreeAnswer> = POST "/v1/tree", "changeTree";
 
     /// Import keys from another system, with their metadata.
-    IMPORT: Endpoint<(), Body<TreeImport>, TreeImported> = POST "/v1/tree:import", "importTree", repeatable;
+    IMPORT: Endpoint<(), UnparsedBody<TreeImport>, TreeImported> = POST "/v1/tree:import", "importTree", repeatable;
 }
 
 query! {

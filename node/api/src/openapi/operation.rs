@@ -8,7 +8,7 @@ use protocol::{Fence, Revision, TaskId};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde_json::{Value, json};
 
-use crate::endpoint::{Body, Route, Upload, word_of};
+use crate::endpoint::{Route, UnparsedBody, Upload, word_of};
 use crate::request::RawResponse;
 
 /// One method of one path.
@@ -204,7 +204,7 @@ impl Described for () {
     fn describe(_: &mut OpenApiOperation<'_>) {}
 }
 
-impl<T: JsonSchema> Described for Body<T> {
+impl<T: JsonSchema> Described for UnparsedBody<T> {
     fn describe(operation: &mut OpenApiOperation<'_>) {
         let schema = operation.requests.subschema_for::<T>();
         operation.json["requestBody"] = json!({"required": true, "content": {JSON: {"schema": schema}}});

@@ -2,14 +2,14 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::Body;
+use crate::endpoint::UnparsedBody;
 use crate::types::Schema;
 
 endpoints! {
     group "tasks";
 
     /// Acknowledge finished tasks, so that their records can be evicted when space is short.
-    ACKNOWLEDGE: Endpoint<(), Body<AcknowledgeTasks>, AcknowledgedTasks> =
+    ACKNOWLEDGE: Endpoint<(), UnparsedBody<AcknowledgeTasks>, AcknowledgedTasks> =
         POST "/v1/tasks:acknowledge", "acknowledgeTasks", repeatable;
 }
 

@@ -10,17 +10,17 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::Body;
+use crate::endpoint::UnparsedBody;
 use crate::types::{ChangedOptions, Schema};
 
 endpoints! {
     group "tasks";
 
     /// Replay dead tasks, which failed permanently or were lost, by submitting them again.
-    REPLAY: Endpoint<(), Body<WantedDeadTasks>, ReplayedTasks> = POST "/v1/tasks:replay", "replayTasks", repeatable;
+    REPLAY: Endpoint<(), UnparsedBody<WantedDeadTasks>, ReplayedTasks> = POST "/v1/tasks:replay", "replayTasks", repeatable;
 
     /// Remove the records of dead tasks.
-    DROP: Endpoint<(), Body<WantedDeadTasks>, DroppedTasks> = POST "/v1/tasks:drop", "dropTasks", repeatable;
+    DROP: Endpoint<(), UnparsedBody<WantedDeadTasks>, DroppedTasks> = POST "/v1/tasks:drop", "dropTasks", repeatable;
 }
 
 /// Selects the dead tasks to replay or drop. Either list them in `tasks`, or select them with the filters.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::Body;
+use crate::endpoint::UnparsedBody;
 use crate::tasks::history::HistoryGap;
 use crate::types::Schema;
 
@@ -10,7 +10,7 @@ endpoints! {
     group "tasks";
 
     /// Erase finished tasks, including their children, hooks, undo tasks, outputs, logs, history and events.
-    ERASE: Endpoint<(), Body<EraseTasks>, ErasedTasks> = POST "/v1/tasks:erase", "eraseTasks", repeatable;
+    ERASE: Endpoint<(), UnparsedBody<EraseTasks>, ErasedTasks> = POST "/v1/tasks:erase", "eraseTasks", repeatable;
 }
 
 /// Tasks to erase.

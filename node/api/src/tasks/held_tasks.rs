@@ -4,18 +4,18 @@ use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::Body;
+use crate::endpoint::UnparsedBody;
 use crate::types::Schema;
 
 endpoints! {
     group "tasks";
 
     /// Release tasks that are held after a restore or a recovery, so that they can run.
-    RELEASE: Endpoint<(), Body<WantedHeldTasks>, DecidedTasks> =
+    RELEASE: Endpoint<(), UnparsedBody<WantedHeldTasks>, DecidedTasks> =
         POST "/v1/held-tasks:release", "releaseHeldTasks", repeatable;
 
     /// Cancel tasks that are held after a restore or a recovery.
-    DROP: Endpoint<(), Body<WantedHeldTasks>, DecidedTasks> = POST "/v1/held-tasks:drop", "dropHeldTasks", repeatable;
+    DROP: Endpoint<(), UnparsedBody<WantedHeldTasks>, DecidedTasks> = POST "/v1/held-tasks:drop", "dropHeldTasks", repeatable;
 }
 
 /// Selects the held tasks to release or drop. Set exactly one of `tasks`, `kind` and `all`.

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::pages::PageQuery;
 use crate::types::Schema;
 
@@ -16,7 +16,7 @@ endpoints! {
     GET: Endpoint<Name, (), Limit> = GET "/v1/limits/{name}", "getLimit";
 
     /// Add or replace a limit.
-    SET: Endpoint<Name, Body<NewLimit>, Limit> = PUT "/v1/limits/{name}", "setLimit", repeatable;
+    SET: Endpoint<Name, UnparsedBody<NewLimit>, Limit> = PUT "/v1/limits/{name}", "setLimit", repeatable;
 
     /// Remove a limit.
     REMOVE: Endpoint<Name, (), Limit> = DELETE "/v1/limits/{name}", "removeLimit";

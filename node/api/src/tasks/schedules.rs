@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 pub use self::settings::{ConfigureSchedule, ScheduleSetting, ScheduleSettings};
 use super::hooks::Hook;
 use super::task::NewTask;
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::pages::PageQuery;
 use crate::text::{quoted, truncated};
 use crate::types::{Schema, TaskOptions, TaskState};
@@ -27,10 +27,10 @@ endpoints! {
     GET: Endpoint<Name, ScheduleQuery, Schedule> = GET "/v1/schedules/{name}", "getSchedule";
 
     /// Add or replace a schedule.
-    SET: Endpoint<Name, Body<NewSchedule>, Schedule> = PUT "/v1/schedules/{name}", "setSchedule", repeatable;
+    SET: Endpoint<Name, UnparsedBody<NewSchedule>, Schedule> = PUT "/v1/schedules/{name}", "setSchedule", repeatable;
 
     /// Change some settings of a schedule.
-    CONFIGURE: Endpoint<Name, Body<ConfigureSchedule>, Schedule> =
+    CONFIGURE: Endpoint<Name, UnparsedBody<ConfigureSchedule>, Schedule> =
         POST "/v1/schedules/{name}/settings", "configureSchedule", repeatable;
 
     /// Remove a schedule.

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Deserializer, Serialize, de};
 use serde_json::value::RawValue;
 
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::types::{ChangedStep, Encoding, NewTask, Schema};
 
 endpoints! {
@@ -11,18 +11,18 @@ endpoints! {
 
     /// Send a signal to a task, even before the task waits for it. Returns 412 if the signal already has a different
     /// value or has timed out.
-    SIGNAL: Endpoint<(Name, Name), Body<NewSignal>, ChangedStep> =
+    SIGNAL: Endpoint<(Name, Name), UnparsedBody<NewSignal>, ChangedStep> =
         POST "/v1/tasks/{id}/signals/{name}", "sendSignal", repeatable { .optional_body() };
 
     /// Queue a signal. The task receives the signals with the same name in order, each exactly once.
-    QUEUE: Endpoint<(Name, Name), Body<QueueSignal>, QueuedSignal> =
+    QUEUE: Endpoint<(Name, Name), UnparsedBody<QueueSignal>, QueuedSignal> =
         POST "/v1/tasks/{id}/signals/{name}/queue", "queueSignal" { .optional_body() };
 
     /// Queue a signal in the unfinished task with an idempotency key, and start that task if there is none.
-    START: Endpoint<(), Body<SignalWithStart>, SignalledTask> = POST "/v1/signals", "signalWithStart";
+    START: Endpoint<(), UnparsedBody<SignalWithStart>, SignalledTask> = POST "/v1/signals", "signalWithStart";
 
     /// Resume a paused task, optionally with a correction. Returns 412 if the task is not paused.
-    RESUME: Endpoint<Name, Body<ResumeTask>, ResumedTask> =
+    RESUME: Endpoint<Name, UnparsedBody<ResumeTask>, ResumedTask> =
         POST "/v1/tasks/{id}/resume", "resumeTask" { .optional_body() };
 }
 

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use super::definition::date_with_offset;
 use crate::diagnostic::{Code, Diagnostic};
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::parse::date_text;
 use crate::types::{Encoding, NewTask, Schema, Task, decoded, encoded};
 
@@ -30,34 +30,34 @@ endpoints! {
     LIST: Endpoint<Name, StepsQuery, Steps> = GET "/v1/tasks/{id}/steps", "listSteps";
 
     /// Register the undo task (compensation) of a step, before the step's code runs.
-    UNDO: Endpoint<Name, Body<NewStepUndo>, ChangedStep> = POST "/v1/tasks/{id}/steps/undo", "addStepUndo", repeatable;
+    UNDO: Endpoint<Name, UnparsedBody<NewStepUndo>, ChangedStep> = POST "/v1/tasks/{id}/steps/undo", "addStepUndo", repeatable;
 
     /// Store the value or the error of a step. If the step already has an outcome, that outcome is kept.
-    STORE: Endpoint<Name, Body<StoreStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/store", "storeStep", repeatable;
+    STORE: Endpoint<Name, UnparsedBody<StoreStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/store", "storeStep", repeatable;
 
     /// Record a failed try of a step, and delay its next try.
-    RETRY: Endpoint<Name, Body<RetryStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/retry", "retryStep", repeatable;
+    RETRY: Endpoint<Name, UnparsedBody<RetryStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/retry", "retryStep", repeatable;
 
     /// Identify the step that is responsible if the attempt fails at this point. A replay runs that step again.
-    BLAME: Endpoint<Name, Body<BlameStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/blame", "blameStep", repeatable;
+    BLAME: Endpoint<Name, UnparsedBody<BlameStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/blame", "blameStep", repeatable;
 
     /// Start a sleep, a wait for a signal, or a wait for the first of several events. The first request sets the time
     /// at which the wait expires.
-    WAIT: Endpoint<Name, Body<NewStepWait>, ChangedStep> =
+    WAIT: Endpoint<Name, UnparsedBody<NewStepWait>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/wait", "beginStepWait", repeatable;
 
     /// Withdraw a wait for a signal that the code does not await. It takes no signal until it is started again, and
     /// returns a signal that no code has received to its place in the queue. This needs cluster version 11.
-    WITHDRAW: Endpoint<Name, Body<WithdrawStep>, ChangedStep> =
+    WITHDRAW: Endpoint<Name, UnparsedBody<WithdrawStep>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/withdraw", "withdrawStep", repeatable;
 
     /// Submit the child tasks of a step. Children that already exist are compared with the request instead of being
     /// submitted again.
-    CHILDREN: Endpoint<Name, Body<NewStepChildren>, ChangedStep> =
+    CHILDREN: Endpoint<Name, UnparsedBody<NewStepChildren>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/children", "addStepChildren", repeatable;
 
     /// Skip a sleep, even before it has started, or make a wait for a signal time out.
-    SKIP: Endpoint<Name, Body<SkipStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/skip", "skipStep", repeatable;
+    SKIP: Endpoint<Name, UnparsedBody<SkipStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/skip", "skipStep", repeatable;
 }
 
 query! {

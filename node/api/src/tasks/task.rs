@@ -18,7 +18,7 @@ pub use self::status::*;
 pub use self::submission::*;
 use crate::diagnostic::Diagnostic;
 use crate::endpoint::query::QueryParameter;
-use crate::endpoint::{Body, Endpoint, Name};
+use crate::endpoint::{Endpoint, Name, UnparsedBody};
 use crate::pages::Paged;
 use crate::request::RawResponse;
 use crate::types::{ExplainedTask, Schema};
@@ -27,7 +27,7 @@ endpoints! {
     group "tasks";
 
     /// Submit a task.
-    SUBMIT: Endpoint<(), Body<NewTask>, Recorded> = POST "/v1/tasks", "submitTask" {
+    SUBMIT: Endpoint<(), UnparsedBody<NewTask>, Recorded> = POST "/v1/tasks", "submitTask" {
         .header("Idempotency-Key", "The idempotency key of the task.")
         .with(traceparent)
         .with(super::parent::document)
@@ -36,7 +36,7 @@ endpoints! {
     };
 
     /// Submit several tasks atomically.
-    SUBMIT_BATCH: Endpoint<(), Body<NewTasks>, RecordedTasks> = POST "/v1/tasks:batch", "submitTasks" {
+    SUBMIT_BATCH: Endpoint<(), UnparsedBody<NewTasks>, RecordedTasks> = POST "/v1/tasks:batch", "submitTasks" {
         .with(traceparent)
         .with(super::parent::document)
         .status(201, "The tasks were created.")
@@ -57,12 +57,12 @@ endpoints! {
     EXPLAIN: Endpoint<Name, (), ExplainedTask> = GET "/v1/tasks/{id}/explain", "explainTask";
 
     /// Cancel a task.
-    CANCEL: Endpoint<Name, Body<CancelTask>, Task> = POST "/v1/tasks/{id}/cancel", "cancelTask", repeatable {
+    CANCEL: Endpoint<Name, UnparsedBody<CancelTask>, Task> = POST "/v1/tasks/{id}/cancel", "cancelTask", repeatable {
         .optional_body()
     };
 
     /// Cancel the given tasks, except for tasks that have already started.
-    WITHDRAW: Endpoint<(), Body<WithdrawTasks>, WithdrawnTasks> = POST "/v1/tasks:withdraw", "withdrawTasks", repeatable;
+    WITHDRAW: Endpoint<(), UnparsedBody<WithdrawTasks>, WithdrawnTasks> = POST "/v1/tasks:withdraw", "withdrawTasks", repeatable;
 
     /// Read the output of an attempt, even while it is running.
     LOGS: Endpoint<Name, LogsQuery, RawResponse> = GET "/v1/tasks/{id}/logs", "getTaskOutput" {
@@ -71,7 +71,7 @@ endpoints! {
     };
 
     /// Remove waiting tasks.
-    PURGE: Endpoint<(), Body<PurgeTasks>, PurgedTasks> = POST "/v1/tasks:purge", "purgeTasks", repeatable;
+    PURGE: Endpoint<(), UnparsedBody<PurgeTasks>, PurgedTasks> = POST "/v1/tasks:purge", "purgeTasks", repeatable;
 }
 
 /// [`LIST`] with the parameter `ended`.

@@ -10,14 +10,14 @@ use protocol::text::from_hex;
 use serde::{Deserialize, Serialize};
 
 use crate::diagnostic::{Code, Diagnostic};
-use crate::endpoint::{Body, Name, Upload};
+use crate::endpoint::{Name, UnparsedBody, Upload};
 use crate::types::Schema;
 
 endpoints! {
     group "tasks";
 
     /// Announce tar archives of files for commands, and find out which of them the cluster lacks.
-    ANNOUNCE: Endpoint<(), Body<NewUploads>, MissingUploads> = POST "/v1/uploads", "announceUploads", repeatable;
+    ANNOUNCE: Endpoint<(), UnparsedBody<NewUploads>, MissingUploads> = POST "/v1/uploads", "announceUploads", repeatable;
 
     /// Send a part of an announced archive.
     SEND: Endpoint<Name, Upload<UploadQuery>, UploadProgress> = PUT "/v1/uploads/{sha256}", "sendUpload", repeatable {

@@ -17,7 +17,7 @@ pub use self::outcomes::*;
 pub use self::polls::*;
 pub use self::registration::*;
 pub use self::running::*;
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::pages::PageQuery;
 use crate::types::Schema;
 
@@ -28,12 +28,12 @@ endpoints! {
     LIST: Endpoint<(), PageQuery, Workers> = GET "/v1/workers", "listWorkers";
 
     /// Register an external worker, or move a registered worker to this node.
-    REGISTER: Endpoint<(), Body<NewWorker>, RegisteredWorker> = POST "/v1/workers", "registerWorker", repeatable {
+    REGISTER: Endpoint<(), UnparsedBody<NewWorker>, RegisteredWorker> = POST "/v1/workers", "registerWorker", repeatable {
         .status(201, "The worker must send a request to this node at least every `ttl_ms`.")
     };
 
     /// Poll for attempts. The request returns as soon as any are available.
-    POLL: Endpoint<Name, Body<PollTasks>, PolledTasks> = POST "/v1/workers/{id}/poll", "pollTasks", repeatable {
+    POLL: Endpoint<Name, UnparsedBody<PollTasks>, PolledTasks> = POST "/v1/workers/{id}/poll", "pollTasks", repeatable {
         .header(
             "Idempotency-Key",
             "A repeated poll with the same key gets the same attempts. Use a new key after each response.",
@@ -41,41 +41,41 @@ endpoints! {
     };
 
     /// Send a heartbeat with progress reports, and find out which attempts must stop.
-    HEARTBEAT: Endpoint<Name, Body<WorkerHeartbeat>, WorkerOrders> =
+    HEARTBEAT: Endpoint<Name, UnparsedBody<WorkerHeartbeat>, WorkerOrders> =
         POST "/v1/workers/{id}/heartbeat", "sendHeartbeat", repeatable;
 
     /// Report the result of an attempt. Returns 409 with the reason if the result is too late.
-    COMPLETE: Endpoint<Name, Body<CompleteAttempt>, RecordedAttempt> =
+    COMPLETE: Endpoint<Name, UnparsedBody<CompleteAttempt>, RecordedAttempt> =
         POST "/v1/workers/{id}/complete", "completeAttempt", repeatable;
 
     /// Report several results that have no effects.
-    RESULTS: Endpoint<Name, Body<AttemptResults>, RecordedResults> =
+    RESULTS: Endpoint<Name, UnparsedBody<AttemptResults>, RecordedResults> =
         POST "/v1/workers/{id}/results", "sendResults", repeatable;
 
     /// Hand back an attempt that was interrupted through no fault of its task.
-    RELEASE: Endpoint<Name, Body<ReleaseAttempt>, ChangedWorker> =
+    RELEASE: Endpoint<Name, UnparsedBody<ReleaseAttempt>, ChangedWorker> =
         POST "/v1/workers/{id}/release", "releaseAttempt", repeatable;
 
     /// Report the failure of an attempt. Returns 409 with the reason if the report is too late.
-    FAIL: Endpoint<Name, Body<FailAttempt>, RecordedAttempt> = POST "/v1/workers/{id}/fail", "failAttempt", repeatable;
+    FAIL: Endpoint<Name, UnparsedBody<FailAttempt>, RecordedAttempt> = POST "/v1/workers/{id}/fail", "failAttempt", repeatable;
 
     /// Suspend an attempt whose workflow waits, pauses or restarts, without using a retry. Returns 409 with the reason
     /// if the request is too late.
-    SUSPEND: Endpoint<Name, Body<SuspendAttempt>, RecordedAttempt> =
+    SUSPEND: Endpoint<Name, UnparsedBody<SuspendAttempt>, RecordedAttempt> =
         POST "/v1/workers/{id}/suspend", "suspendAttempt", repeatable;
 
     /// Store a checkpoint from which the next attempt can resume.
-    CHECKPOINT: Endpoint<Name, Body<NewCheckpoint>, ChangedWorker> =
+    CHECKPOINT: Endpoint<Name, UnparsedBody<NewCheckpoint>, ChangedWorker> =
         POST "/v1/workers/{id}/checkpoint", "storeCheckpoint", repeatable;
 
     /// Report the task for which an attempt is waiting, so that deadlocks can be detected.
-    WAIT: Endpoint<Name, Body<AttemptWait>, ChangedWorker> = POST "/v1/workers/{id}/wait", "reportWait", repeatable;
+    WAIT: Endpoint<Name, UnparsedBody<AttemptWait>, ChangedWorker> = POST "/v1/workers/{id}/wait", "reportWait", repeatable;
 
     /// Register an undo task (compensation), which runs if the attempt ends without a result.
-    UNDO: Endpoint<Name, Body<NewUndo>, ChangedWorker> = POST "/v1/workers/{id}/undo", "addUndo", repeatable;
+    UNDO: Endpoint<Name, UnparsedBody<NewUndo>, ChangedWorker> = POST "/v1/workers/{id}/undo", "addUndo", repeatable;
 
     /// Append to the log of a running attempt.
-    LOG: Endpoint<Name, Body<NewOutput>, ChangedWorker> = POST "/v1/workers/{id}/log", "addOutput", repeatable;
+    LOG: Endpoint<Name, UnparsedBody<NewOutput>, ChangedWorker> = POST "/v1/workers/{id}/log", "addOutput", repeatable;
 
     /// Drain a worker, so that it gets no new attempts, except for the attempts that its waiting parent tasks need.
     DRAIN: Endpoint<Name, (), ChangedWorker> = POST "/v1/workers/{id}/drain", "drainWorker", repeatable;

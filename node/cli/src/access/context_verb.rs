@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::shell::contexts::{Contexts, SavedContext, path};
 use crate::shell::credentials::SecretArgs;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// The verbs under `context`.
 #[derive(Debug, clap::Subcommand)]
@@ -40,7 +40,7 @@ pub enum Verb {
     },
 }
 
-pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let path = path()?;
     let mut all = Contexts::read(&path)?;
     match verb {
@@ -74,7 +74,7 @@ pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 /// Returns a context with the nodes and the credentials that the user has given.
-fn given(frame: &Frame, secret: SecretArgs) -> Result<SavedContext, Diagnostic> {
+fn given(frame: &CommandFrame, secret: SecretArgs) -> Result<SavedContext, Diagnostic> {
     let nodes = frame.listed_nodes();
     if nodes.is_empty() {
         return Err(Diagnostic::new(Code::Usage, "a context needs the address of at least one node")
@@ -97,7 +97,7 @@ fn given(frame: &Frame, secret: SecretArgs) -> Result<SavedContext, Diagnostic> 
     Ok(SavedContext { nodes, token, authority, authority_file, secret, cluster })
 }
 
-fn show(all: &Contexts, frame: &Frame) {
+fn show(all: &Contexts, frame: &CommandFrame) {
     let row = |(name, context): (&String, &SavedContext)| {
         let is_current = all.current.as_ref() == Some(name);
         json!({

@@ -9,7 +9,7 @@ use api::types::{WantedJoinToken, millis};
 
 use crate::access::secret::protect_stdout;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 
 /// The verbs under `join-token`.
@@ -36,7 +36,7 @@ pub enum JoinRole {
     Worker,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (Verb::New { role, ttl }, output) = (verb, &frame.output);
     // If stdout is a file, make it private before the token is written to it.
     protect_stdout()?;

@@ -11,7 +11,7 @@ use api::diagnostic::{Code, Diagnostic};
 use security::{Keyring, KeyringFiles, Secret};
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// The verbs under `secret`.
 #[derive(Debug, clap::Subcommand)]
@@ -38,7 +38,7 @@ pub enum Verb {
     },
 }
 
-pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let file = match verb {
         Verb::New { file } => file,
         Verb::Authority { file, cluster } => {

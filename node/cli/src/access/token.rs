@@ -13,7 +13,7 @@ use serde_json::json;
 use crate::access::secret::protect_stdout;
 use crate::shell::credentials::SecretArgs;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::shell::times;
 
@@ -55,7 +55,7 @@ pub enum Verb {
     },
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::New { name, role, prefix, ttl, secret } => {
             let ttl_ms = ttl.map(millis);
@@ -80,7 +80,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 /// Creates a token and prints it. With `-o json`, the document also has its name.
-async fn create(new: NewToken, secret: &SecretArgs, frame: &Frame) -> Result<(), Diagnostic> {
+async fn create(new: NewToken, secret: &SecretArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let cluster = cluster(frame, secret)?;
     // If stdout is a file, make it private. This comes first, so that a failure does not leave behind a token that was
     // created but never printed.
@@ -94,7 +94,7 @@ async fn create(new: NewToken, secret: &SecretArgs, frame: &Frame) -> Result<(),
 }
 
 /// Returns the cluster. If the user has given its secret, no token is needed.
-fn cluster(frame: &Frame, secret: &SecretArgs) -> Result<Cluster, Diagnostic> {
+fn cluster(frame: &CommandFrame, secret: &SecretArgs) -> Result<Cluster, Diagnostic> {
     let cluster = frame.cluster()?;
     Ok(match frame.credentials.with_secret(secret)? {
         Some(credentials) => cluster.with(credentials),

@@ -7,7 +7,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::types::Actor;
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, json_in_a_line, or_dash};
 use crate::shell::times;
 
@@ -35,7 +35,7 @@ impl fmt::Display for ActorArgs {
     }
 }
 
-pub(super) async fn show(address: &ActorArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn show(address: &ActorArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let actor = frame.cluster()?.call(actor::GET, address.path(), &()).await?;
     if actor.state.is_none() && actor.waiting == 0 && actor.timers.is_empty() {
         return Err(Diagnostic::new(Code::NotFound, format!("nothing is stored for {address}"))
@@ -65,7 +65,7 @@ fn describe(actor: &Actor, output: &Output) {
     line("state", or_dash(actor.state.as_ref().map(|state| json_in_a_line(state.as_str()))));
 }
 
-pub(super) async fn remove(address: &ActorArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn remove(address: &ActorArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let removed = frame.cluster()?.call(actor::REMOVE.document(), address.path(), &()).await?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(removed),

@@ -5,7 +5,7 @@ use api::diagnostic::Diagnostic;
 use super::actor::{self, ActorArgs};
 use super::{dead_letters, lists, messages};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// The verbs under `actor`.
 #[derive(Debug, clap::Subcommand)]
@@ -31,7 +31,7 @@ pub enum Verb {
     Dead(dead_letters::Verb),
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Call(args) => messages::call(&args, frame).await?,
         Verb::Send(args) => messages::send(&args, frame).await?,

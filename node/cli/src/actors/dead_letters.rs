@@ -7,14 +7,14 @@ use std::collections::BTreeSet;
 use api::actors::dead_letters::{LIST, REMOVE, RETRY};
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Endpoint, Name};
+use api::endpoint::{Endpoint, Name, UnparsedBody};
 use api::pages::PageQuery;
 use api::parse;
 use api::types::{ChangedDeadLetters, DeadLetter, WantedDeadLetters};
 use protocol::MessageId;
 use serde_json::json;
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, json_in_a_line};
 
 /// The verbs under `actor dead`.
@@ -57,9 +57,9 @@ pub struct DeadLetterSelection {
     all: bool,
 }
 
-type DeadLetterChange = Endpoint<Name, Body<WantedDeadLetters>, ChangedDeadLetters>;
+type DeadLetterChange = Endpoint<Name, UnparsedBody<WantedDeadLetters>, ChangedDeadLetters>;
 
-pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn run(verb: Verb, frame: &CommandFrame) -> Result<(), Diagnostic> {
     match verb {
         Verb::Ls(listed) => list(listed, frame).await,
         Verb::Replay(chosen) => {
@@ -69,7 +69,10 @@ pub(super) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
     }
 }
 
-async fn list(DeadLetterListArgs { kind, after, limit }: DeadLetterListArgs, frame: &Frame) -> Result<(), Diagnostic> {
+async fn list(
+    DeadLetterListArgs { kind, after, limit }: DeadLetterListArgs,
+    frame: &CommandFrame,
+) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut list = output.list("dead_letters", &["ID", "KEY", "MESSAGE", "FAILURE"]);
     let query = PageQuery { after: after.map(|id| id.to_string()), limit: None };
@@ -101,7 +104,7 @@ async fn change(
     endpoint: DeadLetterChange,
     chosen: &DeadLetterSelection,
     (done, reason): (&str, &str),
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let (ids, mut changed) = (chosen.ids(&cluster).await?, ChangedDeadLetters::default());

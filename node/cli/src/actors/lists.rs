@@ -8,7 +8,7 @@ use api::parse;
 use api::types::{ActorKind, ActorRow, Document, Singleton};
 use serde_json::json;
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, or_dash};
 
 /// `tenure actor ls [KIND]`
@@ -25,7 +25,7 @@ pub struct Args {
     limit: Option<u32>,
 }
 
-pub(super) async fn run(Args { kind, after, limit }: Args, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn run(Args { kind, after, limit }: Args, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let Some(kind) = kind else { return list_kinds(frame).await };
     let (cluster, query) = (frame.cluster()?, PageQuery { after, limit: None });
     let mut list = frame.output.list("actors", &["KEY", "BYTES", "REVISION", "WAITING"]);
@@ -39,7 +39,7 @@ pub(super) async fn run(Args { kind, after, limit }: Args, frame: &Frame) -> Res
 
 /// Prints the actor types, and then the singletons. `-o name` prints only the types, because other commands accept only
 /// them.
-async fn list_kinds(frame: &Frame) -> Result<(), Diagnostic> {
+async fn list_kinds(frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let singletons = all_singletons(&cluster).await?;
     let mut list = output.list("kinds", &["KIND", "HOSTS", "ACTORS", "WAITING", "TIMERS", "DEAD"]);

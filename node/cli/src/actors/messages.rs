@@ -10,7 +10,7 @@ use api::parse;
 use api::types::{NewMessage, TurnOutcome, millis};
 
 use super::actor::ActorArgs;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::json_in_a_line;
 use crate::shell::value::{ByteSource, ShortForms};
 
@@ -35,7 +35,7 @@ pub struct Args {
     keep: Option<Duration>,
 }
 
-pub(super) async fn call(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn call(args: &Args, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let answer = frame.cluster()?.deliver(CALL, args.actor.path(), args.read(frame)?).await;
     let answer = answer.map_err(|error| args.with_hint(error))?;
     if frame.output.is_json() {
@@ -52,7 +52,7 @@ pub(super) async fn call(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
     Err(Diagnostic::new(Code::TaskFailed, why).hint("the message has changed nothing"))
 }
 
-pub(super) async fn send(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn send(args: &Args, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let sent = frame.cluster()?.deliver(SEND.document(), args.actor.path(), args.read(frame)?).await;
     let sent = sent.map_err(|error| args.with_hint(error))?;
     if frame.output.is_json() {
@@ -65,7 +65,7 @@ pub(super) async fn send(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
 
 impl Args {
     /// Reads the message, and checks that it is JSON.
-    fn read(&self, frame: &Frame) -> Result<NewMessage, Diagnostic> {
+    fn read(&self, frame: &CommandFrame) -> Result<NewMessage, Diagnostic> {
         // The short forms are `-` for stdin and `@FILE` for a file. After `--`, the argument is taken literally.
         let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::StdinAndFile };
         let source = ByteSource::of(self.message.as_deref(), self.file.as_deref(), short).expect("clap asks for one");

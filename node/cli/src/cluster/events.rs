@@ -15,7 +15,7 @@ use jiff::Timestamp;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::shell::retry::reconnecting;
 use crate::shell::signals::until_stopped;
@@ -31,7 +31,7 @@ pub struct Args {
     after: String,
 }
 
-pub(crate) async fn run(Args { follow, after }: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(Args { follow, after }: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut reader = EventReader { cluster, output, timeout: frame.timeout, after, gap: None };
     if !follow {

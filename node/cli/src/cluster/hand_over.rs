@@ -6,13 +6,13 @@ use api::cluster::roster::{self, HandOver, HandOverQuery};
 use api::diagnostic::{Code, Diagnostic};
 use api::text::counted;
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
 
 /// Starts a hand-over, and shows its progress until it ends or `--timeout` has passed since `begin`. Returns its last
 /// state, or `None` if the contacted node knows no such node or is too old.
-pub(crate) async fn wait(node: &str, begin: Instant, frame: &Frame) -> Result<Option<HandOver>, Diagnostic> {
+pub(crate) async fn wait(node: &str, begin: Instant, frame: &CommandFrame) -> Result<Option<HandOver>, Diagnostic> {
     let (cluster, query) = (frame.cluster()?, HandOverQuery { round: Some(rand::random()) });
     let poll = || cluster.poll(roster::HAND_OVER.request(node, &query), ANSWER_WAIT);
     let left = || frame.timeout.map(|timeout| timeout.saturating_sub(begin.elapsed()));

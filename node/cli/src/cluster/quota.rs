@@ -7,7 +7,7 @@ use api::types::{NewQuota, PrefixQuota};
 use clap::builder::NonEmptyStringValueParser;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 
 /// Flags of `quota`.
@@ -25,7 +25,7 @@ pub struct Args {
     clear: bool,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let quota = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
         (None, Some(new)) => cluster.call(status::SET_QUOTA.document(), (), &new).await,

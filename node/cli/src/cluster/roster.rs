@@ -14,7 +14,7 @@ use serde::Serialize;
 
 use crate::cluster::{hand_over, members};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, or_dash};
 
 /// The verbs under `master`.
@@ -69,7 +69,7 @@ pub struct Whom {
     pub(crate) node: String,
 }
 
-pub(crate) async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn master(verb: MasterVerb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         MasterVerb::Show => {
             let status = frame.cluster()?.fetch(status::STATUS.document().at(())).await?;
@@ -91,7 +91,7 @@ pub(crate) async fn master(verb: MasterVerb, frame: &Frame) -> Result<Exit, Diag
 }
 
 /// Prints the master that a response names.
-fn print_master(response: impl Serialize, master: &str, label: &str, epoch: u64, frame: &Frame) {
+fn print_master(response: impl Serialize, master: &str, label: &str, epoch: u64, frame: &CommandFrame) {
     let output = &frame.output;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(response),
@@ -100,7 +100,7 @@ fn print_master(response: impl Serialize, master: &str, label: &str, epoch: u64,
     }
 }
 
-pub(crate) async fn node(verb: NodeVerb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn node(verb: NodeVerb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         NodeVerb::Ls(args) => members::run(args, frame).await,
         NodeVerb::Promote(Whom { node }) => change(RosterEdit::Promote, &node, frame).await,
@@ -117,7 +117,7 @@ enum RosterEdit {
     Remove { force: bool },
 }
 
-async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut roster = match change {
         RosterEdit::Promote => cluster.fetch(roster::PROMOTE.document().at(node)).await?,
@@ -181,7 +181,7 @@ async fn change(change: RosterEdit, node: &str, frame: &Frame) -> Result<Exit, D
 }
 
 /// Tells the node to bootstrap the cluster without these addresses, and waits until the cluster exists.
-async fn found(without: Vec<String>, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn found(without: Vec<String>, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     cluster.call(roster::FOUND, (), &Without { without }).await?;
     let begin = Instant::now();

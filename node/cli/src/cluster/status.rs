@@ -15,7 +15,7 @@ use protocol::version::Version;
 
 use crate::cluster::{fleet, problems};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 
@@ -35,7 +35,7 @@ pub struct Args {
     check: bool,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if args.watch {
         return watch::run(frame).await;
     }
@@ -62,7 +62,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn status(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
+async fn status(frame: &CommandFrame) -> Result<Document<Status>, Diagnostic> {
     frame.cluster()?.fetch(status::STATUS.document().at(())).await
 }
 
@@ -80,7 +80,7 @@ pub(super) fn no_master_error(status: &Status) -> Option<Diagnostic> {
 }
 
 /// Prints how to add voters. A cluster with one voter works, but does not survive the loss of that voter.
-async fn hint_at_growth(cluster: &str, voter: &str, members: &[Member], frame: &Frame) {
+async fn hint_at_growth(cluster: &str, voter: &str, members: &[Member], frame: &CommandFrame) {
     let voter = members.iter().find(|member| member.node == voter);
     let (Some(voter), Format::Table | Format::Wide) = (voter, frame.output.format()) else { return };
     let link = or_dash(voter.link.as_ref());
@@ -100,13 +100,13 @@ async fn hint_at_growth(cluster: &str, voter: &str, members: &[Member], frame: &
 }
 
 /// Returns the number of voters that the cluster wants in addition to the only one, if it wants any.
-async fn missing(frame: &Frame) -> Option<u8> {
+async fn missing(frame: &CommandFrame) -> Option<u8> {
     let roster = frame.cluster().ok()?.fetch(roster::GET.at(())).await.ok()?;
     roster.target.checked_sub(1).filter(|missing| *missing > 0)
 }
 
 /// Waits until the node is ready, and returns its status.
-async fn ready(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
+async fn ready(frame: &CommandFrame) -> Result<Document<Status>, Diagnostic> {
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(Duration::from_secs(30));
     let mut ready_since = None;
@@ -127,7 +127,7 @@ async fn ready(frame: &Frame) -> Result<Document<Status>, Diagnostic> {
 /// Returns true if the cluster version will probably rise, because no node runs another release than this program. This
 /// happens in a new cluster: it starts with a lower version, and refuses schedules and limits until the version has
 /// risen.
-async fn is_version_about_to_rise(status: &Status, frame: &Frame) -> bool {
+async fn is_version_about_to_rise(status: &Status, frame: &CommandFrame) -> bool {
     if status.version.is_none_or(|version| version >= Version::NEWEST.0) {
         return false;
     }
@@ -137,7 +137,7 @@ async fn is_version_about_to_rise(status: &Status, frame: &Frame) -> bool {
     answer.members.iter().all(|member| member.build.as_deref().is_none_or(|build| build == env!("CARGO_PKG_VERSION")))
 }
 
-async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &Frame) -> Result<(), Diagnostic> {
+async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?.timeout(Duration::from_secs(1));
     let mut last_note = String::new();
     loop {

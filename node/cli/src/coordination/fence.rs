@@ -11,7 +11,7 @@ use sdk::coordination::fenced::File;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 
 /// The verbs under `fence`.
@@ -39,7 +39,7 @@ pub struct FencedFileArgs {
     fence: u64,
 }
 
-pub fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Check(args) => {
             // Opening the file checks and records the fencing token.
@@ -73,12 +73,12 @@ impl FencedFileArgs {
         File::open(&self.file, Fence(self.fence))
     }
 
-    fn print_fence(&self, frame: &Frame) {
+    fn print_fence(&self, frame: &CommandFrame) {
         print_fence(frame, &self.file, Fence(self.fence));
     }
 }
 
-fn print_fence(frame: &Frame, file: &std::path::Path, fence: Fence) {
+fn print_fence(frame: &CommandFrame, file: &std::path::Path, fence: Fence) {
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(json!({ "file": file.to_string_lossy(), "fence": fence.0 })),
         _ => frame.output.line(fence.0.to_string()),

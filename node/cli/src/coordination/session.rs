@@ -8,7 +8,7 @@ use serde_json::json;
 use crate::coordination::held_session::supervise;
 use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, or_dash};
 use crate::shell::times;
 
@@ -45,7 +45,7 @@ pub enum Verb {
     },
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls { after, limit } => list(after, limit, frame).await,
         Verb::Open { label, under } => open(&label, &under, frame).await,
@@ -61,7 +61,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
 }
 
-async fn open(label: &str, under: &Under, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn open(label: &str, under: &Under, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (mut session, grace) = under.open(&frame.cluster()?, label).await?;
     let environment = [("TENURE_SESSION", Some(session.id().into()))];
     let result = supervise(&mut session, None, &under.command, &environment, grace).await;
@@ -69,7 +69,7 @@ async fn open(label: &str, under: &Under, frame: &Frame) -> Result<Exit, Diagnos
     result
 }
 
-async fn list(after: Option<String>, limit: u32, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn list(after: Option<String>, limit: u32, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let columns = &["SESSION", "KIND", "LABEL", "TTL", "LEFT", "KEYS", "CLAIMS", "HOST"];
     let mut list = frame.output.list("sessions", columns);
     let cluster = frame.cluster()?;

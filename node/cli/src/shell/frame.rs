@@ -15,7 +15,7 @@ use crate::shell::output::Output;
 
 /// Settings that all subcommands share: the output, the timeout and the nodes to contact.
 #[derive(Clone, Debug)]
-pub struct Frame {
+pub struct CommandFrame {
     /// The printer for results, notes and errors.
     pub output: Output,
     /// The value of `--timeout`, if it was given.
@@ -30,7 +30,7 @@ pub struct Frame {
     pub credentials: CredentialArgs,
 }
 
-impl Frame {
+impl CommandFrame {
     /// Returns the cluster to send requests to. A request gives up after `--timeout`, or after 10 seconds.
     ///
     /// # Errors

@@ -9,7 +9,7 @@ use api::types::{DeadGroup, DeadGroupsQuery, TaskState};
 use protocol::sorting::OrderBy as _;
 use serde_json::json;
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::states;
 use crate::tasks::task_list::TaskFilterArgs;
@@ -17,7 +17,7 @@ use crate::tasks::task_list::since::SinceArg;
 use crate::tasks::task_name::TaskName;
 
 /// Prints the largest groups. With `-o name`, prints the ids of their tasks.
-pub(super) async fn list(filter: TaskFilterArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn list(filter: TaskFilterArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let TaskFilterArgs { state, kind, since, after, limit, .. } = filter;
     let since = match since {

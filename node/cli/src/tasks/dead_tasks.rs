@@ -15,7 +15,7 @@ use protocol::TaskId;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::tasks::options::changes::OptionChanges;
 use crate::tasks::options::{headings, note_short_keep};
@@ -99,7 +99,7 @@ pub struct DeadTaskSelection {
     all: bool,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls(DeadTaskListArgs { list, by_error: true }) => dead_groups::list(list.filter, frame).await?,
         Verb::Ls(DeadTaskListArgs { list, by_error: false }) => {
@@ -114,7 +114,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
 
 /// Replays the selected tasks page by page, after a warning about the steps that would run again. Prints a row for each
 /// task, and a note for each task that the cluster has left out.
-pub(super) async fn replay(mut args: ReplayArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (amounts, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     note_short_keep(args.changes.keep, &frame.output);
     let (cluster, output) = (frame.cluster()?, &frame.output);
@@ -240,7 +240,7 @@ fn row(task: &ReplayedTask) -> Vec<String> {
     vec![task.id.clone(), task.replay.clone(), note.to_owned(), or_dash(task.key.as_ref())]
 }
 
-async fn drop_tasks(chosen: DeadTaskSelection, frame: &Frame) -> Result<(), Diagnostic> {
+async fn drop_tasks(chosen: DeadTaskSelection, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut dropped = DroppedTasks::default();
     for mut request in chosen.requests(&cluster).await? {

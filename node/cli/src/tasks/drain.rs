@@ -13,12 +13,12 @@ use api::types::{Document, DrainQuery, DrainedNode};
 
 use crate::cluster::hand_over;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::shell::retry::PAUSE;
 
 /// Drains the worker of a node, and waits until it runs no more tasks and has handed its files over.
-pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn drain(node: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (cluster, begin) = (frame.cluster()?, Instant::now());
     let mut last_response: Option<Document<DrainedNode>> = None;
     loop {
@@ -60,7 +60,7 @@ pub(crate) async fn drain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic>
 
 /// Waits until a node that runs no more tasks has handed its files over. Remaining files only cause a warning, because
 /// they survive a restart.
-async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (left, why) = match hand_over::wait(&node.node, begin, frame).await? {
         Some(state) => (state.files, state.obstacle.unwrap_or_else(|| "it needs more time".to_owned())),
         None => (node.stored_outputs.unwrap_or(0), "the contacted node runs an earlier release".to_owned()),
@@ -75,11 +75,11 @@ async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &Frame) 
 }
 
 /// Gives the worker of a node tasks again.
-pub(crate) async fn undrain(node: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn undrain(node: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     Ok(show(&frame.cluster()?.fetch(kinds::UNDRAIN_NODE.document().at(node)).await?, frame))
 }
 
-fn show(node: &Document<DrainedNode>, frame: &Frame) -> Exit {
+fn show(node: &Document<DrainedNode>, frame: &CommandFrame) -> Exit {
     let output = &frame.output;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(node),

@@ -5,13 +5,13 @@ use api::tasks::task;
 use api::types::Explanation;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint};
 use crate::tasks::states;
 use crate::tasks::task::budget_in_words;
 use crate::tasks::task_name::TaskName;
 
-pub(crate) async fn run(task: TaskName, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(task: TaskName, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let task = task.id(&cluster).await?;
     let explained = cluster.fetch(task::EXPLAIN.document().at(&task)).await?;

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Endpoint};
+use api::endpoint::{Endpoint, UnparsedBody};
 use api::tasks::held_tasks;
 use api::types::{DecidedTasks, WantedHeldTasks};
 use protocol::TaskId;
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::tasks::options::headings;
 use crate::tasks::task_list::origin::OriginArgs;
@@ -61,7 +61,7 @@ pub struct HeldTaskSelection {
     all: bool,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<(), Diagnostic> {
     match verb {
         Verb::Ls { kind, origin, command, after, limit } => {
             // A list that starts after a task is ordered oldest first, and every task comes after the id 0.
@@ -77,10 +77,10 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<(), Diagnostic> {
 /// Releases or drops the chosen tasks, with as many calls of `endpoint` as it takes. `done` is the word for the
 /// messages: "released" or "dropped". Fails at the end if a named task was not held.
 async fn decide(
-    endpoint: Endpoint<(), Body<WantedHeldTasks>, DecidedTasks>,
+    endpoint: Endpoint<(), UnparsedBody<WantedHeldTasks>, DecidedTasks>,
     done: &str,
     HeldTaskSelection { tasks, kind, all }: HeldTaskSelection,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let named = BTreeSet::from_iter(TaskName::ids(&tasks, &cluster).await?);

@@ -7,7 +7,7 @@ use api::types::{Kind, PageQuery};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 
 /// The verbs under `kind`.
@@ -32,7 +32,7 @@ pub enum Verb {
     },
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let (change, kind) = match verb {
         Verb::Ls => return list(&cluster, frame).await,
@@ -50,7 +50,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn list(cluster: &Cluster, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn list(cluster: &Cluster, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut list = frame.output.list("kinds", &["KIND", "STATE", "WAITING", "RUNNING", "NODES"]);
     let mut pages = cluster.pages(kinds::LIST.rows(), PageQuery::default(), u32::MAX);
     while let Some(page) = pages.next().await? {

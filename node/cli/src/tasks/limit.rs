@@ -7,7 +7,7 @@ use api::types::{Limit, NewLimit, PageQuery};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::or_dash;
 use crate::shell::times::{self, HOUR_MS, MINUTE_MS, SECOND_MS};
 
@@ -47,7 +47,7 @@ pub struct SetLimitArgs {
     per_hour: Option<u32>,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     match verb {
         Verb::Set(set) => {
@@ -83,7 +83,7 @@ impl SetLimitArgs {
     }
 }
 
-async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
+async fn list(cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let mut list = frame.output.list("limits", &["LIMIT", "AT ONCE", "RATE", "RUNNING", "WAITING"]);
     let mut pages = cluster.pages(limits::LIST.rows(), PageQuery::default(), u32::MAX);
     while let Some(page) = pages.next().await? {

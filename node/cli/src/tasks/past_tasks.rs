@@ -13,7 +13,7 @@ use jiff::tz::TimeZone;
 use protocol::{TaskId, UnixTime};
 use serde_json::{Value, json};
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 use crate::tasks::options::headings;
@@ -62,7 +62,7 @@ struct Coverage {
     next: Option<String>,
 }
 
-pub(super) async fn list(search: HistorySearchArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn list(search: HistorySearchArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output, limit) = (frame.cluster()?, &frame.output, search.limit);
     let is_wide = output.format() == Format::Wide;
     let further: &[&str] = if is_wide { &["WORKER", "INPUT", "KEY"] } else { &["COMMAND"] };

@@ -19,7 +19,7 @@ use serde_json::Value;
 
 use crate::compat::{KnownFields, is_given_up, note_if_dead};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::shell::signals::{interrupted, unread};
 use crate::shell::value::{ByteSource, ShortForms};
@@ -147,7 +147,7 @@ fn json_array<'a>(words: impl Iterator<Item = &'a OsString>) -> String {
     format!("[{}]", Vec::from_iter(words.map(element)).join(", "))
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let may_be_program = frame.is_last_literal && args.kind != exec::KIND;
     submit(args, frame).await.map_err(|error| match (error.code, error.hint.clone()) {
         (Code::UnknownKind, Some(hint)) if may_be_program => error.hint(format!(
@@ -157,7 +157,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     })
 }
 
-async fn submit(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let command = args.command(frame.is_last_literal)?;
     let cluster = frame.cluster()?;
     let settings = args.submission.settings(&args.kind, &cluster, &frame.output).await?;
@@ -237,7 +237,7 @@ pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Clus
 
 /// Records a task that only this program waits for, and waits for its end. If this program ends first, the task is
 /// cancelled, unless it has stored a step.
-async fn submit_attached(task: &NewTask, frame: &Frame, cluster: Cluster) -> Result<Exit, Diagnostic> {
+async fn submit_attached(task: &NewTask, frame: &CommandFrame, cluster: Cluster) -> Result<Exit, Diagnostic> {
     let session = WaitingSession::new(cluster.clone(), "submit --wait", Duration::ZERO).for_task(task);
     let mut open = None;
     let result = tokio::select! {
@@ -290,7 +290,7 @@ async fn submit_and_wait(
     task: &NewTask,
     (cluster, session): (&Cluster, &WaitingSession),
     open: &mut Option<TaskId>,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let mut wait_state = task::WaitState { begin: Instant::now(), has_responded: true };
     let mut key = session.prefix().await?;

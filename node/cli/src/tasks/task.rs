@@ -15,7 +15,7 @@ use sdk::handler::exec::{Report, Usage, WaitGuard};
 use sdk::tasks::explanation::follower_hint;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::retry::reconnecting;
 use crate::shell::times;
@@ -74,7 +74,7 @@ pub(crate) enum ReturnedFiles {
 
 /// Waits for the tasks in their order. Prints each output as soon as that task and all before it have ended. An
 /// unknown task does not end the wait for the others.
-pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut wait_state = WaitState { begin: Instant::now(), has_responded: false };
     let (cluster, mut ids) = (frame.cluster()?, Vec::new());
     // Resolve all keys first, because a key may refer to another task by the time that its turn comes.
@@ -114,7 +114,7 @@ pub(crate) struct WaitState {
 
 impl WaitState {
     /// Repeats a step until the cluster responds, or until `--timeout` has expired.
-    pub(crate) async fn with_retries<T, F>(&self, frame: &Frame, step: impl Fn() -> F) -> Result<T, Diagnostic>
+    pub(crate) async fn with_retries<T, F>(&self, frame: &CommandFrame, step: impl Fn() -> F) -> Result<T, Diagnostic>
     where
         F: Future<Output = Result<T, Diagnostic>>,
     {
@@ -132,7 +132,7 @@ impl WaitState {
 pub(crate) async fn end_of(
     id: TaskId,
     wait_state: &mut WaitState,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<Document<Task>, Diagnostic> {
     let cluster = frame.cluster()?.timeout(Duration::from_secs(10));
     // If this process is itself the command of a task, the guard tells its worker which task it waits for.
@@ -209,7 +209,7 @@ pub(crate) async fn print_end(
     }
 }
 
-pub(crate) async fn purge(wanted: PurgeArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn purge(wanted: PurgeArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let PurgeArgs { conditions: TaskConditionArgs { kind, since, before, after }, ended, all, reason } = wanted;
     let which = if ended { "ended" } else { "waiting" };
@@ -246,7 +246,7 @@ pub(crate) async fn purge(wanted: PurgeArgs, frame: &Frame) -> Result<(), Diagno
 }
 
 /// Shows a task with its input and its steps.
-pub(crate) async fn get(task: &TaskName, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn get(task: &TaskName, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?;
     let id = task.id(&cluster).await?;
     let task = match cluster.fetch(task::GET.document().at(&id)).await {

@@ -16,7 +16,7 @@ use serde_json::json;
 
 pub use self::filter::TaskFilterArgs;
 use self::origin::OriginArgs;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::shell::times;
 use crate::tasks::ages::CurrentTime;
@@ -60,7 +60,7 @@ pub(crate) enum TaskSelection {
 }
 
 /// Lists the tasks of a job.
-pub(crate) async fn of_job(name: String, filter: TaskFilterArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn of_job(name: String, filter: TaskFilterArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     list(TaskSelection::All, Args { origin: OriginArgs { job: Some(name), ..OriginArgs::default() }, filter }, frame)
         .await
 }
@@ -68,7 +68,7 @@ pub(crate) async fn of_job(name: String, filter: TaskFilterArgs, frame: &Frame) 
 pub(crate) async fn list(
     selection: TaskSelection,
     Args { origin, filter }: Args,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let (mut query, only) = filter.query(origin, &cluster).await?;

@@ -5,7 +5,7 @@ pub mod cancel;
 use api::diagnostic::Diagnostic;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::signals::unread;
 use crate::tasks::outputs::erase;
 use crate::tasks::steps::{resume, signals, timeline};
@@ -96,7 +96,7 @@ pub enum Verb {
     Held(held_tasks::Verb),
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { task } => get(&task, frame).await?,
         Verb::Ls(args) => task_list::list(TaskSelection::All, args, frame).await?,

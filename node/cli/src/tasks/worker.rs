@@ -18,7 +18,7 @@ use self::python::PythonArgs;
 use crate::cluster::fleet::{self, FleetFilterArgs};
 use crate::cluster::roster::Whom;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::shell::words::PYTHON_VERB;
 use crate::tasks::drain;
@@ -72,7 +72,7 @@ pub struct ListArgs {
     filter: FleetFilterArgs,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Python(args) => python::run(args, frame),
         Verb::Ls(args) => list(&args, frame).await,
@@ -82,7 +82,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
 }
 
-async fn list(args: &ListArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn list(args: &ListArgs, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut pages = cluster.pages(workers::LIST.rows(), PageQuery::default(), u32::MAX);
     // All workers are read before anything is printed, because the output begins with their counts. The cluster limits

@@ -15,7 +15,7 @@ use super::{Fault, Round};
 /// The faults that the schedules of a test cluster have injected. It is cheap to clone, and a workload can read it
 /// while a schedule runs.
 #[derive(Clone)]
-pub struct Timeline(Arc<Shared>);
+pub struct Timeline(Arc<SharedTimeline>);
 
 /// One fault of a schedule, from its injection until the cluster has recovered.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -44,16 +44,16 @@ pub enum Event {
     Recovery,
 }
 
-struct Shared {
+struct SharedTimeline {
     began: Instant,
     print: Printer,
-    state: Mutex<State>,
+    state: Mutex<TimelineState>,
 }
 
 type Printer = Box<dyn Fn(Duration, Event, &str) + Send + Sync>;
 
 #[derive(Default)]
-struct State {
+struct TimelineState {
     faults: Vec<InjectedFault>,
     /// The number of the workload's present call, if there is a workload.
     call: Option<u64>,
@@ -75,7 +75,7 @@ impl Timeline {
 impl Timeline {
     /// Creates a timeline that passes each line to `print`, with the time since its creation.
     pub fn new(print: impl Fn(Duration, Event, &str) + Send + Sync + 'static) -> Self {
-        Self(Arc::new(Shared { began: Instant::now(), print: Box::new(print), state: Mutex::default() }))
+        Self(Arc::new(SharedTimeline { began: Instant::now(), print: Box::new(print), state: Mutex::default() }))
     }
 
     /// Creates the timeline of a Rust test, whose output Cargo shows only if the test fails.

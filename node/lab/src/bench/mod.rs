@@ -40,7 +40,7 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cli::shell::output::{Format, Output, Paint};
 use cli::shell::signals::{Interrupts, interrupted};
 use figure::Figure;
@@ -117,7 +117,7 @@ pub enum BenchmarkName {
 ///
 /// If the cluster does not start or is not reached. A missed target is not an error, but a missed required target makes
 /// the exit code 1.
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if args.netns {
         return on_networks(args, frame).await;
     }
@@ -131,7 +131,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 }
 
 /// Runs on threads of its own. They handle Ctrl-C themselves, because they must remove their networks.
-async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn on_networks(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if !matches!(args.name, BenchmarkName::Failover | BenchmarkName::Secure) || frame.names_nodes() {
         return Err(Diagnostic::new(
             Code::Usage,
@@ -154,7 +154,7 @@ async fn on_networks(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
 }
 
-async fn bench(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn bench(args: &Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let wants = |name: BenchmarkName| args.name == name || args.name == BenchmarkName::All;
     let mut figures = Vec::new();
     if frame.names_nodes() && !matches!(args.name, BenchmarkName::Kv | BenchmarkName::Tasks) {

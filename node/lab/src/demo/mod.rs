@@ -30,7 +30,7 @@ use api::types::millis;
 use checks::DemoCheck;
 use cli::shell::context::Context;
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame as CliFrame;
+use cli::shell::frame::CommandFrame as CliFrame;
 use cli::shell::output::{Output, Paint};
 use cli::shell::signals::Interrupts;
 use faults::{DemoFault, Failover, FaultInjector, Late};

@@ -26,7 +26,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::types::{Status, millis};
 use cli::shell::context::Context;
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cli::shell::output::{Format, Output};
 use cli::shell::signals::Interrupts;
 use harness::chaos::Target as _;
@@ -98,7 +98,7 @@ pub struct Args {
 /// # Errors
 ///
 /// If the cluster does not start, or if a tested program fails.
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut settings = Settings::new(&args.cluster, args.n.into())?;
     settings.slots = args.slots;
@@ -179,7 +179,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
 async fn testbed(
     processes: Processes,
     args: &Args,
-    frame: &Frame,
+    frame: &CommandFrame,
     is_followed: &Arc<AtomicBool>,
 ) -> Result<Testbed, Diagnostic> {
     let profile = match args.profile.as_str() {

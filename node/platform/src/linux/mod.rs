@@ -37,13 +37,15 @@ use rustix::process::{PidfdFlags, pidfd_open};
 use tokio::net::TcpStream;
 
 use super::portable::Portable;
-use super::{FileStat, Launch, Listener, Process, ProcessMark, ProcessSample, SignalReader, SocketPeer, System, Timer};
+use super::{
+    FileStat, Launch, Listener, Process, ProcessMark, ProcessSample, SignalReader, SleepAwareTimer, SocketPeer, System,
+};
 
 /// The system with all calls of Linux.
 pub(super) struct Linux;
 
 impl System for Linux {
-    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn Timer>> {
+    fn timer(&self, ring: Box<dyn Fn() + Send>) -> io::Result<Box<dyn SleepAwareTimer>> {
         Ok(Box::new(timer::KernelTimer::new(ring)?))
     }
 

@@ -30,7 +30,7 @@ use nix::sys::wait::waitpid;
 use nix::unistd::{Pid, dup2_stderr, dup2_stdin, dup2_stdout, getppid, setsid};
 
 use super::{census, descriptors, mark, oom};
-use crate::{Command, Launch, lower_open_files};
+use crate::{Launch, LaunchCommand, lower_open_files};
 
 /// Starts the child, and returns when its program runs.
 pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
@@ -193,7 +193,7 @@ impl Strings {
 
 /// Returns the files that may be a command's program, as paths with a slash. The C library would search the `PATH` of
 /// the parent.
-fn candidates(command: &Command) -> Vec<PathBuf> {
+fn candidates(command: &LaunchCommand) -> Vec<PathBuf> {
     if command.program.as_bytes().contains(&b'/') {
         return vec![command.program.clone().into()];
     }

@@ -15,7 +15,7 @@ use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::task::AbortHandle;
 
-use crate::Timer;
+use crate::SleepAwareTimer;
 
 /// A timer descriptor, and the task that waits for it.
 pub(super) struct KernelTimer {
@@ -45,7 +45,7 @@ impl KernelTimer {
     }
 }
 
-impl Timer for KernelTimer {
+impl SleepAwareTimer for KernelTimer {
     fn set(&self, wait: Duration) {
         let once = Itimerspec {
             it_interval: Timespec::default(),

@@ -104,7 +104,7 @@ mod tests {
     use nix::sys::wait::{Id, WaitPidFlag, waitid, waitpid};
 
     use super::*;
-    use crate::{Command, Launch, ProcessSession};
+    use crate::{Launch, LaunchCommand, ProcessSession};
 
     #[test]
     fn pages_that_forked_children_share_count_once() {
@@ -112,7 +112,7 @@ mod tests {
         let fork = "for _ in 1 2 3 4 5 6 7; do (echo; sleep 600; :) & done; wait";
         let script = format!("text=$(head -c {SIZE} /dev/zero | tr '\\0' x); {fork}");
         let ((mut output, writer), null) = (io::pipe().unwrap(), || File::open("/dev/null").unwrap().into());
-        let launch = Launch::new(Command::new("sh", ["-c", &script]), [null(), writer.into(), null()]);
+        let launch = Launch::new(LaunchCommand::new("sh", ["-c", &script]), [null(), writer.into(), null()]);
         let id = crate::linux::spawn::spawn(&launch).unwrap();
         output.read_exact(&mut [0; 7]).unwrap();
         let (sample, early) = (sample(id, None), final_processor_time(id));

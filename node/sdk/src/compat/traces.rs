@@ -4,12 +4,12 @@ use std::time::Duration;
 
 use protocol::state::{Description, Query, TaskDetails};
 use protocol::version::Version;
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 
 use crate::client::{Client, ClientInternals as _};
 
 /// Returns the trace of an attempt's task. This reads the task only before version 4.
-pub(crate) async fn read_trace(client: &Client, run: &Run) -> Option<String> {
+pub(crate) async fn read_trace(client: &Client, run: &RunOrder) -> Option<String> {
     let client = client.clone().timeout(LABEL_TIMEOUT);
     if run.options.trace.is_some() || client.speaks(Version::V4).await != Ok(false) {
         return run.options.trace.clone();

@@ -9,10 +9,10 @@ use parking_lot::Mutex;
 
 /// The switch that pauses all guards of one client.
 #[derive(Debug, Default)]
-pub struct Pause(Mutex<State>);
+pub struct Pause(Mutex<PauseState>);
 
 #[derive(Debug, Default)]
-struct State {
+struct PauseState {
     is_paused: bool,
     /// The number of pauses that have ended.
     ended: u64,

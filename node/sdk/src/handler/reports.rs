@@ -34,10 +34,10 @@ use crate::handler::task_logs::AttemptLog;
 
 /// The reports of one attempt. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub struct Reports(Arc<Shared>);
+pub struct Reports(Arc<SharedReports>);
 
 #[derive(Debug, Default)]
-struct Shared {
+struct SharedReports {
     log: AttemptLog,
     progress: Mutex<ProgressChannel>,
     /// True if a checkpoint of the task is stored.
@@ -54,7 +54,7 @@ enum ProgressChannel {
 }
 
 /// Ends the reports of an attempt when it is dropped.
-pub struct UntilEnd(Arc<Shared>);
+pub struct UntilEnd(Arc<SharedReports>);
 
 impl Drop for UntilEnd {
     fn drop(&mut self) {
@@ -66,7 +66,7 @@ impl Drop for UntilEnd {
 impl Reports {
     /// Creates the reports of an attempt that writes to this log.
     pub fn new(log: AttemptLog) -> Self {
-        Self(Arc::new(Shared { log, ..Shared::default() }))
+        Self(Arc::new(SharedReports { log, ..SharedReports::default() }))
     }
 
     /// Returns a guard that ends the reports.

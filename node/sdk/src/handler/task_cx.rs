@@ -10,7 +10,7 @@ use api::trace_context::Span;
 use api::types::TaskProgress;
 use bytes::Bytes;
 use protocol::state::{Delivery, Resources, TaskEffect, UndoneStep};
-use protocol::worker::{Allocation, GRACE, LAST_WORDS, Run};
+use protocol::worker::{Allocation, GRACE, LAST_WORDS, RunOrder};
 use protocol::{Attempt, Fence, TaskId, UnixTime};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -66,7 +66,7 @@ pub struct TaskCx {
     restarts: u32,
     lease: Option<SharedLease>,
     ending: StopSignal,
-    shared: Arc<Shared>,
+    shared: Arc<SharedTaskCx>,
     client: Client,
     reports: Reports,
     /// The span of the attempt, if its task has a trace.
@@ -77,7 +77,7 @@ pub struct TaskCx {
 
 /// The parts of a context that its clones share.
 #[derive(Debug)]
-struct Shared {
+struct SharedTaskCx {
     cluster: Arc<str>,
     /// The idempotency key. A [`default_key`] is computed only at its first use, because few handlers read it.
     once_key: OnceLock<String>,
@@ -129,7 +129,7 @@ impl StopSignal {
 impl TaskCx {
     /// Creates the context of the attempt that `run` describes.
     #[doc(hidden)]
-    pub fn new(run: &Run, cluster: impl Into<Arc<str>>, ending: impl Into<StopSignal>, client: Client) -> Self {
+    pub fn new(run: &RunOrder, cluster: impl Into<Arc<str>>, ending: impl Into<StopSignal>, client: Client) -> Self {
         let grant = &run.grant;
         let cluster: Arc<str> = cluster.into();
         // The idempotency key of the task is derived from its parent's step, or chosen by the submitter.
@@ -154,7 +154,7 @@ impl TaskCx {
         };
         let once_key = given_key.map_or_else(OnceLock::new, OnceLock::from);
         let (effects, journal, pauses_on_errors, watches_cancellation, freed) = Default::default();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(SharedTaskCx {
             cluster,
             once_key,
             effects,

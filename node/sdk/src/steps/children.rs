@@ -24,7 +24,7 @@ use sha2::{Digest as _, Sha256};
 
 use self::inputs::ChildInputs;
 pub use self::outcomes::ChildError;
-pub(super) use self::outcomes::OutcomeReader;
+pub(super) use self::outcomes::ChildOutcomeReader;
 use self::stored::StoredChildren;
 pub(super) use self::stored::only_output;
 use self::upload::ChildUpload;
@@ -200,12 +200,12 @@ impl<'a, T: Send + 'a> Children<'a, T> {
     }
 
     /// Submits the children that are missing. Returns the step, and the reader of their outcomes.
-    async fn submit(self, active: &ActiveStep<'_>) -> (StepRecord, OutcomeReader<T>) {
+    async fn submit(self, active: &ActiveStep<'_>) -> (StepRecord, ChildOutcomeReader<T>) {
         let Self { mut upload, decode, is_reordered, .. } = self;
         let known = active.claim_record().await;
         let record = upload.complete(active, known).await;
         let inputs = active.value_or_halt(upload.into_inputs()).await;
-        (record, OutcomeReader { inputs, decode, is_reordered })
+        (record, ChildOutcomeReader { inputs, decode, is_reordered })
     }
 }
 

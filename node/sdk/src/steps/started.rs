@@ -6,7 +6,7 @@ use protocol::client::{CallWork, Consistency};
 use protocol::state::{Query, StepPage, StepQuery, StepRecord};
 
 use super::active_step::{ActiveStep, is_finished};
-use super::children::OutcomeReader;
+use super::children::ChildOutcomeReader;
 use crate::client::until_answered;
 use crate::error::Error;
 use crate::handler::task_cx::TaskCx;
@@ -33,7 +33,7 @@ pub struct Started<'a, T> {
 enum StartedSource<T> {
     /// The function only produces the `()` that a timer returns, because generic code does not know that `T` is `()`.
     Timer(fn() -> T),
-    Child(OutcomeReader<T>),
+    Child(ChildOutcomeReader<T>),
 }
 
 impl<'a> Started<'a, ()> {
@@ -43,7 +43,7 @@ impl<'a> Started<'a, ()> {
 }
 
 impl<'a, T: Send> Started<'a, T> {
-    pub(super) fn child(cx: &'a TaskCx, record: StepRecord, reader: OutcomeReader<T>) -> Self {
+    pub(super) fn child(cx: &'a TaskCx, record: StepRecord, reader: ChildOutcomeReader<T>) -> Self {
         Self { cx, record, source: StartedSource::Child(reader) }
     }
 

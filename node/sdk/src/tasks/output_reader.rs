@@ -13,7 +13,7 @@ use crate::client::{Client, ClientInternals as _};
 use crate::compat::cuts;
 use crate::error::Error;
 use crate::handler::exec::{self, Report};
-use crate::handler::outputs::{OutputFile, OutputFiles, StoredAnswer, StoredQuestion, Stream};
+use crate::handler::outputs::{OutputFile, OutputFiles, OutputStream, StoredAnswer, StoredQuestion};
 
 /// A reader for the stdout or stderr of a finished command. It keeps at most 1 MiB in memory.
 ///
@@ -32,7 +32,7 @@ use crate::handler::outputs::{OutputFile, OutputFiles, StoredAnswer, StoredQuest
 pub struct OutputReader {
     client: Client,
     task: TaskId,
-    stream: Stream,
+    stream: OutputStream,
     source: OutputSource,
     offset: u64,
     /// The hash of the bytes before `offset`. `None` if they were skipped.
@@ -55,7 +55,7 @@ impl Client {
     /// [`Error::Invalid`] if the task has not finished, and [`Error::OutputLost`] if its worker kept only the end of
     /// the output; see [`Error`].
     pub async fn stdout(&self, task: TaskId) -> Result<OutputReader, Error> {
-        open(self, task, Stream::Stdout).await
+        open(self, task, OutputStream::Stdout).await
     }
 
     /// Opens the complete stderr of a finished command.
@@ -64,12 +64,12 @@ impl Client {
     ///
     /// See [`Client::stdout`].
     pub async fn stderr(&self, task: TaskId) -> Result<OutputReader, Error> {
-        open(self, task, Stream::Stderr).await
+        open(self, task, OutputStream::Stderr).await
     }
 }
 
 /// Opens one stream. The read of the task also checks that the client may see it.
-pub async fn open(client: &Client, task: TaskId, stream: Stream) -> Result<OutputReader, Error> {
+pub async fn open(client: &Client, task: TaskId, stream: OutputStream) -> Result<OutputReader, Error> {
     // A result never changes, so the master is needed only if the asked node lacks it.
     let view = match client.clone().stale().wait(task, Duration::ZERO).await {
         Ok(view) if view.state.is_final() => view,
@@ -86,29 +86,29 @@ pub async fn open(client: &Client, task: TaskId, stream: Stream) -> Result<Outpu
     let result = result.unwrap_or_default();
     let source = match (view.kind == exec::KIND, stream) {
         // The "stream" `Returned` is the tar archive of the files that a command has sent back.
-        (is_command, Stream::Returned) => {
+        (is_command, OutputStream::Returned) => {
             let file = OutputFiles::parse(&result).returned_file.filter(|_| is_command);
             file.map_or(OutputSource::Inline(Bytes::from_static(EMPTY_ARCHIVE)), OutputSource::File)
         }
         (true, _) => OutputSource::of(&result, stream).map_err(|why| lost(task, stream, why))?,
-        (false, Stream::Stdout) => OutputSource::Inline(result),
-        (false, Stream::Stderr) => OutputSource::Inline(Bytes::new()),
+        (false, OutputStream::Stdout) => OutputSource::Inline(result),
+        (false, OutputStream::Stderr) => OutputSource::Inline(Bytes::new()),
     };
     Ok(OutputReader { client: client.clone(), task, stream, source, offset: 0, hash: Some(Sha256::new()) })
 }
 
 impl OutputSource {
     /// Finds a whole stream in the result of a command, or returns the reason why there is none.
-    fn of(result: &[u8], stream: Stream) -> Result<Self, &'static str> {
+    fn of(result: &[u8], stream: OutputStream) -> Result<Self, &'static str> {
         if let Some(file) = OutputFiles::parse(result).of(stream) {
             return Ok(Self::File(file.clone()));
         }
         let report = Report::parse(result).ok_or("no worker has reported it")?;
         let cut = cuts::infer_cut(result, &report);
         let (bytes, missing) = match stream {
-            Stream::Stdout => (report.stdout, cut.stdout_bytes),
-            Stream::Stderr => (report.stderr, cut.stderr_bytes),
-            Stream::Returned => return Err("the result names no file"),
+            OutputStream::Stdout => (report.stdout, cut.stdout_bytes),
+            OutputStream::Stderr => (report.stderr, cut.stderr_bytes),
+            OutputStream::Returned => return Err("the result names no file"),
         };
         if missing == 0 { Ok(Self::Inline(bytes.into())) } else { Err("its worker has kept only the end") }
     }
@@ -187,7 +187,7 @@ impl OutputReader {
     }
 }
 
-fn lost(task: TaskId, stream: Stream, why: &str) -> Error {
+fn lost(task: TaskId, stream: OutputStream, why: &str) -> Error {
     Error::OutputLost(format!("the whole {stream} of {task} is missing: {why}"))
 }
 

@@ -22,16 +22,16 @@ use protocol::files::FileRef;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::Instant;
 
-use super::backend::{Backend, Chunks, Pending};
+use super::backend::{Chunks, StoreBackend, StoreFuture};
 
 /// The downloads that wait for the next read.
 pub(super) struct Downloads {
-    idle: Mutex<Vec<(Download, Instant)>>,
+    idle: Mutex<Vec<(StoreDownload, Instant)>>,
     permits: Arc<Semaphore>,
 }
 
 /// The unread rest of a response.
-pub(super) struct Download {
+pub(super) struct StoreDownload {
     file: FileRef,
     unread: Range<u64>,
     chunk: Bytes,
@@ -47,20 +47,20 @@ impl Downloads {
     /// Requests a file from an offset within it, and reads the first part.
     pub(super) fn open(
         &self,
-        backend: &dyn Backend,
+        backend: &dyn StoreBackend,
         key: String,
         file: FileRef,
         offset: u64,
-    ) -> Pending<(Bytes, Download)> {
+    ) -> StoreFuture<(Bytes, StoreDownload)> {
         let permit = Arc::clone(&self.permits).try_acquire_owned().ok();
         let length_max = if permit.is_some() { AHEAD_MAX } else { PART_MAX };
         let unread = offset..offset + length_max.min(file.bytes - offset);
         let chunks = backend.read(key, unread.clone());
-        Box::pin(Download { file, unread, chunk: Bytes::new(), chunks, _permit: permit }.read_part())
+        Box::pin(StoreDownload { file, unread, chunk: Bytes::new(), chunks, _permit: permit }.read_part())
     }
 
     /// Removes and returns a download whose next part begins at this offset.
-    pub(super) fn take(&self, file: FileRef, offset: u64) -> Option<Download> {
+    pub(super) fn take(&self, file: FileRef, offset: u64) -> Option<StoreDownload> {
         self.close_abandoned();
         let mut idle = self.idle.lock();
         let index = idle.iter().position(|(download, _)| download.file == file && download.unread.start == offset)?;
@@ -68,7 +68,7 @@ impl Downloads {
     }
 
     /// Keeps a download for the next read, unless it is complete.
-    pub(super) fn keep(&self, download: Download) {
+    pub(super) fn keep(&self, download: StoreDownload) {
         if !download.unread.is_empty() {
             self.idle.lock().push((download, Instant::now()));
         }
@@ -80,7 +80,7 @@ impl Downloads {
     }
 }
 
-impl Download {
+impl StoreDownload {
     /// Returns the next part, and the rest. The error is `UnexpectedEof` if the object is truncated.
     pub(super) async fn read_part(mut self) -> io::Result<(Bytes, Self)> {
         let length = PART_MAX.min(self.unread.end - self.unread.start) as usize;

@@ -39,29 +39,29 @@ use protocol::files::{FileId, FileRef, StoredObject};
 use protocol::text::{from_hex, hex};
 use tokio::sync::watch;
 
-use self::backend::{Backend, Pages, Pending};
-use self::downloads::{Download, Downloads};
+use self::backend::{KeyPages, StoreBackend, StoreFuture};
+use self::downloads::{Downloads, StoreDownload};
 pub(crate) use self::fault::StoreFault;
 use self::shared_directory::SharedDirectory;
-use self::source::Source;
+use self::source::CheckedSource;
 
 /// The store of a node. Cheap to clone.
 #[derive(Clone)]
 pub(crate) struct Store {
-    backend: Arc<dyn Backend>,
+    backend: Arc<dyn StoreBackend>,
     downloads: Arc<Downloads>,
     fault: watch::Sender<Option<StoreFault>>,
     /// The directories of other clusters, if they were listed since the last probe.
     other_clusters: Arc<Mutex<Option<Vec<String>>>>,
     /// The listings that have further pages, by their numbers.
-    listings: Arc<Mutex<BTreeMap<u64, Pages>>>,
+    listings: Arc<Mutex<BTreeMap<u64, KeyPages>>>,
 }
 
 impl Store {
     /// Checks the settings of a store. Does not use the store, because a faulty one must not prevent a start.
     pub(crate) fn new(place: &str, config: Option<&Path>) -> Result<Self, Diagnostic> {
         let wrong = |why: String| Diagnostic::new(Code::Config, format!("cannot use the store `{place}`: {why}"));
-        let backend: Arc<dyn Backend> = match (place.split_once("://"), config) {
+        let backend: Arc<dyn StoreBackend> = match (place.split_once("://"), config) {
             (None, _) => {
                 let root = std::path::absolute(paths::expand_home(place).map_err(wrong)?);
                 Arc::new(SharedDirectory::new(root.map_err(|error| wrong(error.to_string()))?))
@@ -86,7 +86,7 @@ impl Store {
         Ok(Self::with_backend(backend))
     }
 
-    fn with_backend(backend: Arc<dyn Backend>) -> Self {
+    fn with_backend(backend: Arc<dyn StoreBackend>) -> Self {
         Self {
             backend,
             downloads: Arc::new(Downloads::new()),
@@ -107,7 +107,7 @@ impl Store {
     pub(crate) async fn put(&self, cluster: ClusterId, file: FileRef, from: PathBuf) -> Result<(), StoreFault> {
         self.fault().map_or(Ok(()), Err)?;
         let key = format!("{cluster}/{}", name_of(file));
-        let upload = async { self.backend.put(key, Source::open(from, file).await?).await };
+        let upload = async { self.backend.put(key, CheckedSource::open(from, file).await?).await };
         match with_timeout(TIMEOUT + Duration::from_secs(file.bytes / RATE_MIN), upload).await {
             Err(error) if error.kind() == source::UNUSABLE => {
                 tracing::debug!(file = %file.id, %error, "a local file cannot be stored");
@@ -153,7 +153,7 @@ impl Store {
 
     /// Reads the next part from an open download. A failure does not count as a fault of the store, which may have
     /// closed the idle connection.
-    async fn resume(&self, file: FileRef, offset: u64) -> Option<(Bytes, Download)> {
+    async fn resume(&self, file: FileRef, offset: u64) -> Option<(Bytes, StoreDownload)> {
         with_timeout(TIMEOUT, self.downloads.take(file, offset)?.read_part()).await.ok()
     }
 
@@ -162,7 +162,7 @@ impl Store {
         &self,
         cluster: ClusterId,
         file: FileRef,
-        request: impl Fn(String) -> Pending<T>,
+        request: impl Fn(String) -> StoreFuture<T>,
     ) -> Result<Option<T>, StoreFault> {
         let name = name_of(file);
         let search = async {

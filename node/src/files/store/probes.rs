@@ -9,7 +9,7 @@ use tokio::sync::watch;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use super::source::Source;
+use super::source::CheckedSource;
 use super::{Store, StoreFault, TIMEOUT, with_timeout};
 
 impl Store {
@@ -39,7 +39,7 @@ impl Store {
         *self.other_clusters.lock() = None;
         let key = format!("{cluster}/{PROBE}{me}");
         let trial = async {
-            self.backend.put(key.clone(), Source::from_bytes(&[0; PROBE_BYTES])).await?;
+            self.backend.put(key.clone(), CheckedSource::from_bytes(&[0; PROBE_BYTES])).await?;
             self.backend.delete(vec![key]).await
         };
         if let Err(error) = with_timeout(TIMEOUT, trial).await {

@@ -30,22 +30,22 @@ use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::task::spawn_blocking;
 
-use super::backend::{Backend, Chunks, PAGE, Pages, Pending};
-use super::settings::{self, Setting, Variables};
-use super::source::Source;
+use super::backend::{Chunks, KeyPages, PAGE, StoreBackend, StoreFuture};
+use super::settings::{self, RoleVariables, Setting};
+use super::source::CheckedSource;
 use super::{RATE_MIN, TIMEOUT};
 
 pub(super) struct Bucket {
     name: String,
     prefix: Location,
     config: PathBuf,
-    variables: Variables,
+    variables: RoleVariables,
     client: Mutex<AmazonS3>,
 }
 
 impl Bucket {
     /// Returns the store at `BUCKET/PREFIX`. Reads the file with the settings, and sends nothing.
-    pub(super) fn new(path: &str, config: &Path, variables: Variables) -> Result<Self, String> {
+    pub(super) fn new(path: &str, config: &Path, variables: RoleVariables) -> Result<Self, String> {
         let (name, prefix) = path.split_once('/').unwrap_or((path, ""));
         if name.is_empty() || !name.chars().all(|letter| letter.is_ascii_alphanumeric() || ".-_".contains(letter)) {
             return Err(format!("`{name}` is not the name of a bucket"));
@@ -69,12 +69,12 @@ impl Bucket {
     }
 }
 
-impl Backend for Bucket {
-    fn put(&self, key: String, source: Source) -> Pending<()> {
+impl StoreBackend for Bucket {
+    fn put(&self, key: String, source: CheckedSource) -> StoreFuture<()> {
         Box::pin(upload(self.client(), self.locate(&key), source))
     }
 
-    fn length(&self, key: String) -> Pending<u64> {
+    fn length(&self, key: String) -> StoreFuture<u64> {
         let (client, location) = (self.client(), self.locate(&key));
         Box::pin(async move {
             match client.head(&location).await {
@@ -96,7 +96,7 @@ impl Backend for Bucket {
         response.try_flatten_stream().boxed()
     }
 
-    fn delete(&self, keys: Vec<String>) -> Pending<()> {
+    fn delete(&self, keys: Vec<String>) -> StoreFuture<()> {
         let locations: Vec<Location> = keys.iter().map(|key| self.locate(key)).collect();
         let deleted = self.client().delete_stream(stream::iter(locations).map(Ok).boxed());
         let results = deleted.map(|result| match result.map_err(failure) {
@@ -106,12 +106,12 @@ impl Backend for Bucket {
         Box::pin(results.try_collect::<()>())
     }
 
-    fn list(self: Arc<Self>, directory: String) -> Pages {
+    fn list(self: Arc<Self>, directory: String) -> KeyPages {
         let names = self.client().list(Some(&self.locate(&directory))).map_ok(|object| name_of(&object.location));
         names.try_chunks(PAGE).map_err(|error| failure(error.1)).boxed()
     }
 
-    fn directories(&self) -> Pending<Vec<String>> {
+    fn directories(&self) -> StoreFuture<Vec<String>> {
         let (client, prefix) = (self.client(), self.prefix.clone());
         Box::pin(async move {
             let listed = client.list_with_delimiter(Some(&prefix)).await.map_err(failure)?;
@@ -127,7 +127,7 @@ impl Backend for Bucket {
 }
 
 /// Returns a client, and a warning about its settings.
-fn client_for(bucket: &str, config: &Path, variables: &Variables) -> Result<(AmazonS3, Option<String>), String> {
+fn client_for(bucket: &str, config: &Path, variables: &RoleVariables) -> Result<(AmazonS3, Option<String>), String> {
     let wrong = |why: String| format!("{}: {why}", config.display());
     let text = File::open(config).and_then(|file| io::read_to_string(file.take(CONFIG_MAX)));
     let text = text.map_err(|error| wrong(error.to_string()))?;
@@ -143,7 +143,7 @@ fn client_for(bucket: &str, config: &Path, variables: &Variables) -> Result<(Ama
     Ok((client.map_err(|error| wrong(failure(error).to_string()))?, warning))
 }
 
-async fn upload(client: AmazonS3, location: Location, source: Source) -> io::Result<()> {
+async fn upload(client: AmazonS3, location: Location, source: CheckedSource) -> io::Result<()> {
     if source.remaining() <= PART {
         let (whole, _permit, _) = next_part(source, PART).await?;
         return client.put(&location, whole).await.map(drop).map_err(failure);
@@ -157,7 +157,7 @@ async fn upload(client: AmazonS3, location: Location, source: Source) -> io::Res
     sent
 }
 
-async fn send_parts(upload: &mut Box<dyn MultipartUpload>, mut source: Source) -> io::Result<()> {
+async fn send_parts(upload: &mut Box<dyn MultipartUpload>, mut source: CheckedSource) -> io::Result<()> {
     let length = PART.max(source.remaining().div_ceil(PARTS_MAX));
     while source.remaining() > 0 {
         let (part, _permit, rest) = next_part(source, length).await?;
@@ -168,7 +168,10 @@ async fn send_parts(upload: &mut Box<dyn MultipartUpload>, mut source: Source) -
 }
 
 /// Waits for memory, and returns at most `max` bytes, the permit for them, and the rest.
-async fn next_part(mut source: Source, max: u64) -> io::Result<(PutPayload, SemaphorePermit<'static>, Source)> {
+async fn next_part(
+    mut source: CheckedSource,
+    max: u64,
+) -> io::Result<(PutPayload, SemaphorePermit<'static>, CheckedSource)> {
     static BUFFERS: Semaphore = Semaphore::const_new(BUFFERS_MAX as usize);
     let length = source.remaining().min(max);
     let permit = BUFFERS.acquire_many(length.min(BUFFERS_MAX) as u32).await.map_err(io::Error::other)?;

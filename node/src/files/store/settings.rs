@@ -19,17 +19,17 @@ pub(super) struct Setting {
 }
 
 /// The variables with which a platform gives a role to a container, by the names of their settings.
-pub(super) type Variables = BTreeMap<&'static str, String>;
+pub(super) type RoleVariables = BTreeMap<&'static str, String>;
 
 /// Collects the variables with a function such as [`std::env::var`].
-pub(super) fn variables(value_of: impl Fn(&str) -> Option<String>) -> Variables {
+pub(super) fn variables(value_of: impl Fn(&str) -> Option<String>) -> RoleVariables {
     let value_of = |name: &str| value_of(&format!("AWS_{}", name.to_uppercase())).filter(|value| !value.is_empty());
     let names = ROLE_SOURCES.into_iter().flatten().chain([&SESSION_NAME]);
     names.filter_map(|name| Some((*name, value_of(name)?))).collect()
 }
 
 /// Returns the settings in the text of a file, and those that the variables add.
-pub(super) fn parse(text: &str, variables: &Variables) -> Result<Vec<Setting>, String> {
+pub(super) fn parse(text: &str, variables: &RoleVariables) -> Result<Vec<Setting>, String> {
     let lines = (1..).zip(text.trim_start_matches('\u{feff}').lines().map(str::trim));
     let mut settings = lines
         .filter(|(_, text)| !text.is_empty() && !text.starts_with('#'))
@@ -44,7 +44,7 @@ pub(super) fn parse(text: &str, variables: &Variables) -> Result<Vec<Setting>, S
 }
 
 /// Adds the settings that the file lacks. If the file names a source of a role, no other source is added.
-fn add_variables(settings: &mut Vec<Setting>, variables: &Variables) {
+fn add_variables(settings: &mut Vec<Setting>, variables: &RoleVariables) {
     let named = ROLE_SOURCES.into_iter().find(|source| source.iter().any(|name| has(settings, name)));
     for (name, value) in variables {
         if !has(settings, name) && named.is_none_or(|source| source.contains(name) || *name == SESSION_NAME) {
@@ -122,7 +122,7 @@ mod tests {
     const KEYS: &str = "access_key_id = id\nsecret_access_key = key";
 
     fn parse(text: &str) -> Result<Vec<Setting>, String> {
-        super::parse(text, &Variables::new())
+        super::parse(text, &RoleVariables::new())
     }
 
     /// Parses a file in an environment in which these variables have the value `set`.

@@ -22,9 +22,9 @@ use rustix::io::Errno;
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 
-use super::backend::{Backend, Chunks, PAGE, Pages, Pending};
+use super::backend::{Chunks, KeyPages, PAGE, StoreBackend, StoreFuture};
 use super::downloads::PART_MAX;
-use super::source::Source;
+use super::source::CheckedSource;
 
 /// The backend for a shared directory. Each object is a file below `root`.
 #[derive(Clone)]
@@ -39,7 +39,7 @@ impl SharedDirectory {
     }
 
     /// Calls `work` with the root on another thread, if the root exists.
-    fn run<T: Send + 'static>(&self, work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static) -> Pending<T> {
+    fn run<T: Send + 'static>(&self, work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static) -> StoreFuture<T> {
         let (root, threads) = (self.root.clone(), Arc::clone(&self.threads));
         Box::pin(async move {
             let thread = threads.acquire_owned().await;
@@ -55,12 +55,12 @@ impl SharedDirectory {
     }
 }
 
-impl Backend for SharedDirectory {
-    fn put(&self, key: String, source: Source) -> Pending<()> {
+impl StoreBackend for SharedDirectory {
+    fn put(&self, key: String, source: CheckedSource) -> StoreFuture<()> {
         self.run(move |root| write(root, &root.join(key), source))
     }
 
-    fn length(&self, key: String) -> Pending<u64> {
+    fn length(&self, key: String) -> StoreFuture<u64> {
         // Opening proves that this user may read the file, and makes NFS ask its server.
         self.run(move |root| Ok(File::open(root.join(key))?.metadata()?.len()))
     }
@@ -79,13 +79,13 @@ impl Backend for SharedDirectory {
         chunks.boxed()
     }
 
-    fn delete(&self, keys: Vec<String>) -> Pending<()> {
+    fn delete(&self, keys: Vec<String>) -> StoreFuture<()> {
         self.run(move |root| {
             keys.iter().try_for_each(|key| tolerate(ErrorKind::NotFound, fs::remove_file(root.join(key))))
         })
     }
 
-    fn list(self: Arc<Self>, directory: String) -> Pages {
+    fn list(self: Arc<Self>, directory: String) -> KeyPages {
         let next = move |rest: Option<ReadDir>| {
             let directory = directory.clone();
             self.run(move |root| match rest.map_or_else(|| fs::read_dir(root.join(directory)), Ok) {
@@ -100,7 +100,7 @@ impl Backend for SharedDirectory {
         stream::try_unfold(None, next).boxed()
     }
 
-    fn directories(&self) -> Pending<Vec<String>> {
+    fn directories(&self) -> StoreFuture<Vec<String>> {
         self.run(|root| {
             let entries = fs::read_dir(root)?.take(PAGE).collect::<io::Result<Vec<_>>>()?;
             Ok(entries.iter().filter(|entry| entry.path().is_dir()).map(name_of).collect())
@@ -110,7 +110,7 @@ impl Backend for SharedDirectory {
 
 /// Writes a temporary file, and renames it to `path`. Errors from setting permissions are ignored, because some file
 /// systems have none.
-fn write(root: &Path, path: &Path, mut source: Source) -> io::Result<()> {
+fn write(root: &Path, path: &Path, mut source: CheckedSource) -> io::Result<()> {
     let (directory, root_metadata) = (path.parent().unwrap_or(root), root.metadata()?);
     if !directory.exists() {
         tolerate(ErrorKind::AlreadyExists, fs::create_dir(directory))?;

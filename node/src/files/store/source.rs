@@ -9,14 +9,14 @@ use sha2::{Digest as _, Sha256};
 use tokio::task::spawn_blocking;
 
 /// A reader for content with a known length and hash. If the content differs from them, reading the last part fails.
-pub(super) struct Source {
+pub(super) struct CheckedSource {
     reader: Box<dyn Read + Send>,
     remaining: u64,
     hash: Sha256,
     expected: [u8; 32],
 }
 
-impl Source {
+impl CheckedSource {
     pub(super) async fn open(path: PathBuf, file: FileRef) -> io::Result<Self> {
         let reader = spawn_blocking(move || File::open(path)).await?.map_err(unusable)?;
         Ok(Self { reader: Box::new(reader), remaining: file.bytes, hash: Sha256::new(), expected: file.sha256 })

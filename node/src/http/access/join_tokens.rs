@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use api::access::join_tokens;
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::types::{JoinToken, Schema, WantedJoinToken};
 use axum::http::HeaderMap;
 use protocol::effects::Part;
@@ -19,13 +19,18 @@ use super::admission;
 use crate::cluster::node_access::Presence;
 use crate::http::HttpState;
 use crate::http::server::body;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(join_tokens::CREATE, create);
 }
 
-async fn create(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedJoinToken>) -> Answer<JoinToken> {
+async fn create(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<WantedJoinToken>,
+) -> HandlerResult<JoinToken> {
     let WantedJoinToken { role, ttl_ms } = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid request: {error}"))
             .hint(r#"send {"role": "worker", "ttl_ms": 600000}"#)

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use api::access::tokens;
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::types::{CreatedToken, NewToken, OwnAccess, RevokedToken, Schema, Token, Tokens};
 use axum::http::{HeaderMap, StatusCode};
 use protocol::access::{Access, ClientRole};
@@ -17,7 +17,7 @@ use super::admission;
 use crate::http::HttpState;
 use crate::http::server::body;
 use crate::http::server::problem::naming;
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(tokens::LIST, list);
@@ -30,8 +30,8 @@ async fn create(
     state: HttpState,
     headers: HeaderMap,
     (): (),
-    body: Body<NewToken>,
-) -> Answer<CustomResponse<CreatedToken>> {
+    body: UnparsedBody<NewToken>,
+) -> HandlerResult<CustomResponse<CreatedToken>> {
     let NewToken { name, role, prefix, ttl_ms } = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid token: {error}"))
             .hint(r#"send {"name": "grafana", "role": "observer"}"#)
@@ -45,18 +45,18 @@ async fn create(
     Ok(CustomResponse::new(created).status(StatusCode::CREATED))
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Tokens> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<Tokens> {
     let tokens = state.answer(state.client(&headers).tokens()).await?;
     Ok(Tokens { schema: Schema, tokens: tokens.into_iter().map(Token::from).collect() })
 }
 
 /// Returns the permissions of the client that asks.
-async fn own(_: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<OwnAccess> {
+async fn own(_: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult<OwnAccess> {
     let Access { role, prefix } = admission::own()?;
     Ok(OwnAccess { schema: Schema, token: admission::client_name(), role: role.to_string(), prefix })
 }
 
-async fn revoke(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<RevokedToken> {
+async fn revoke(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<RevokedToken> {
     let client = state.client(&headers);
     let revoked = state.answer(client.revoke_token_by(admission::client_name(), name.clone())).await;
     revoked.map_err(|why| naming("token", &name, why))?;

@@ -9,7 +9,7 @@ use axum::http::HeaderMap;
 
 use crate::http::HttpState;
 use crate::http::server::input::WantedPage;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(actor::LIST_KINDS, list_kinds);
@@ -18,21 +18,21 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(actor::REMOVE, remove);
 }
 
-async fn list_kinds(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<ActorKinds> {
+async fn list_kinds(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<ActorKinds> {
     let page = WantedPage::from(query);
     let found = state.answer(state.client(&headers).actor_kinds(&page.after, page.limit)).await?;
     let next = page.continues_after(&found).map(|last| last.name.to_string());
     Ok(ActorKinds { schema: Schema, kinds: found.into_iter().map(Into::into).collect(), next })
 }
 
-async fn list(state: HttpState, headers: HeaderMap, kind: Name, query: PageQuery) -> Answer<Actors> {
+async fn list(state: HttpState, headers: HeaderMap, kind: Name, query: PageQuery) -> HandlerResult<Actors> {
     let page = WantedPage::from(query);
     let found = state.answer(state.client(&headers).actors(&kind).list(&page.after, page.limit)).await?;
     let next = page.continues_after(&found).map(|last| last.key.to_string());
     Ok(Actors { schema: Schema, kind, actors: found.into_iter().map(Into::into).collect(), next })
 }
 
-async fn show(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (): ()) -> Answer<Actor> {
+async fn show(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (): ()) -> HandlerResult<Actor> {
     let view = state.answer(state.client(&headers).actors(&kind).inspect(&key)).await?;
     let (node, fence) = view.host.map(|(node, fence)| (node.to_string(), fence.0)).unzip();
     let timers = view.timers.iter().map(|(name, left)| ActorTimer { name: name.to_string(), left_ms: millis(*left) });
@@ -52,7 +52,12 @@ async fn show(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (
     })
 }
 
-async fn remove(state: HttpState, headers: HeaderMap, (kind, key): (Name, Name), (): ()) -> Answer<RemovedActor> {
+async fn remove(
+    state: HttpState,
+    headers: HeaderMap,
+    (kind, key): (Name, Name),
+    (): (),
+) -> HandlerResult<RemovedActor> {
     match state.answer(state.client(&headers).actors(&kind).remove(&key)).await {
         Err(error) if error.code == Code::NotFound => {
             let (kind, key) = (kind.escape_debug(), key.escape_debug());

@@ -1,7 +1,7 @@
 //! The routes under `/v1/dead-letters`.
 
 use api::actors::dead_letters;
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::pages::PageQuery;
 use api::types::{ChangedDeadLetters, DeadLetters, Schema, WantedDeadLetters};
 use axum::http::HeaderMap;
@@ -10,7 +10,7 @@ use protocol::MessageId;
 use crate::http::HttpState;
 use crate::http::server::body::{counted, shapes};
 use crate::http::server::input::{WantedPage, number, parsed};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(dead_letters::LIST, list);
@@ -18,7 +18,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(dead_letters::REMOVE, remove);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, kind: Name, query: PageQuery) -> Answer<DeadLetters> {
+async fn list(state: HttpState, headers: HeaderMap, kind: Name, query: PageQuery) -> HandlerResult<DeadLetters> {
     let page = WantedPage::from(query);
     let after = if page.after.is_empty() { MessageId(0) } else { id(&page.after)? };
     let found = state.answer(state.client(&headers).actors(&kind).dead_letters(after, page.limit)).await?;
@@ -31,8 +31,8 @@ async fn retry(
     state: HttpState,
     headers: HeaderMap,
     kind: Name,
-    body: Body<WantedDeadLetters>,
-) -> Answer<ChangedDeadLetters> {
+    body: UnparsedBody<WantedDeadLetters>,
+) -> HandlerResult<ChangedDeadLetters> {
     let count = state.answer(state.client(&headers).actors(kind).retry_dead(ids(body)?)).await?;
     Ok(ChangedDeadLetters { schema: Schema, count })
 }
@@ -41,17 +41,17 @@ async fn remove(
     state: HttpState,
     headers: HeaderMap,
     kind: Name,
-    body: Body<WantedDeadLetters>,
-) -> Answer<ChangedDeadLetters> {
+    body: UnparsedBody<WantedDeadLetters>,
+) -> HandlerResult<ChangedDeadLetters> {
     let count = state.answer(state.client(&headers).actors(kind).remove_dead(ids(body)?)).await?;
     Ok(ChangedDeadLetters { schema: Schema, count })
 }
 
-fn ids(body: Body<WantedDeadLetters>) -> Answer<Vec<MessageId>> {
+fn ids(body: UnparsedBody<WantedDeadLetters>) -> HandlerResult<Vec<MessageId>> {
     let wanted = parsed(counted(body, &shapes::DEAD_LETTERS)?, r#"{"ids": ["m42"]}"#)?;
     wanted.ids.iter().map(|text| id(text)).collect()
 }
 
-fn id(text: &str) -> Answer<MessageId> {
+fn id(text: &str) -> HandlerResult<MessageId> {
     number(text, 'm').map(MessageId)
 }

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 
 use api::actors::messages;
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::types::{ActorReply, NewMessage, Schema, SentMessage};
 use axum::http::{HeaderMap, StatusCode};
 use protocol::state::{
@@ -27,14 +27,19 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::idempotency_key;
 use crate::http::server::input::parsed;
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(messages::CALL, call);
     routes.add(messages::SEND, send);
 }
 
-async fn call(state: HttpState, headers: HeaderMap, path: (Name, Name), body: Body<NewMessage>) -> Answer<ActorReply> {
+async fn call(
+    state: HttpState,
+    headers: HeaderMap,
+    path: (Name, Name),
+    body: UnparsedBody<NewMessage>,
+) -> HandlerResult<ActorReply> {
     // With this header, a turn that fails frees the idempotency key, so that a repeated call runs again.
     let frees_key = headers.get(messages::FREE_KEY).is_some_and(|value| value == "1");
     let call = prepare(&state, &headers, path, body, ActorKind::call).await?.frees_key(frees_key);
@@ -51,8 +56,8 @@ async fn send(
     state: HttpState,
     headers: HeaderMap,
     path: (Name, Name),
-    body: Body<NewMessage>,
-) -> Answer<CustomResponse<SentMessage>> {
+    body: UnparsedBody<NewMessage>,
+) -> HandlerResult<CustomResponse<SentMessage>> {
     let id = state.answer(prepare(&state, &headers, path, body, ActorKind::send).await?).await?;
     Ok(CustomResponse::new(SentMessage { schema: Schema, id: id.to_string() }).status(StatusCode::ACCEPTED))
 }
@@ -62,9 +67,9 @@ async fn prepare<R>(
     state: &HttpState,
     headers: &HeaderMap,
     (kind, key): (Name, Name),
-    body: Body<NewMessage>,
+    body: UnparsedBody<NewMessage>,
     begin: fn(&ActorKind, &str, String) -> Call<R>,
-) -> Answer<Call<R>> {
+) -> HandlerResult<Call<R>> {
     let NewMessage { message, once, keep_ms } = parsed(body, r#"{"message": {"deposit": 5}}"#)?;
     let once = idempotency_key(headers).or(once);
     if keep_ms.is_some() && once.is_none() {

@@ -11,13 +11,13 @@ use sdk::error::Error;
 
 use crate::http::HttpState;
 use crate::http::server::input::WantedPage;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(singletons::LIST, list);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Singletons> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Singletons> {
     let (client, page) = (state.client(&headers), WantedPage::from(query));
     let found = state.answer(client.singletons(&page.after, page.limit)).await?;
     let next = page.continues_after(&found).map(|last| last.name.to_string());

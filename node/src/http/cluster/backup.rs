@@ -32,14 +32,14 @@ use tokio_util::sync::CancellationToken;
 use super::status::not_running;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 use crate::http::server::streams::StreamPermit;
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::BACKUP, save);
 }
 
-async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
+async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult {
     let permit = state.streams.take()?;
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;

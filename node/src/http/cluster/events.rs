@@ -24,7 +24,7 @@ use sdk::tasks::schedules::unix_time;
 use crate::cluster::node_access::{Member, name_of};
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 use crate::http::server::streams::named;
 use crate::http::tasks::task::WAIT_MAX;
 
@@ -37,7 +37,7 @@ async fn list(
     headers: HeaderMap,
     (): (),
     query: EventsQuery,
-) -> Answer<CustomResponse<ClusterEvents>> {
+) -> HandlerResult<CustomResponse<ClusterEvents>> {
     let after = start_position(&query, &headers)?;
     let prefix = query.prefix.unwrap_or_else(admission::name_prefix);
     let client = state.client(&headers);

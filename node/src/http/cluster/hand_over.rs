@@ -19,13 +19,13 @@ use super::roster::Aim;
 use crate::cluster::node_access::Presence;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(roster::HAND_OVER, hand_over);
 }
 
-async fn hand_over(state: HttpState, headers: HeaderMap, node: Name, query: HandOverQuery) -> Answer<HandOver> {
+async fn hand_over(state: HttpState, headers: HeaderMap, node: Name, query: HandOverQuery) -> HandlerResult<HandOver> {
     let node = state.find(&node, Aim::Removal, &headers).await?.node;
     let round = query.round.unwrap_or_else(rand::random);
     let (backlog, mut answer) = (state.backlog(node, round).await?, HandOver::default());
@@ -37,7 +37,7 @@ async fn hand_over(state: HttpState, headers: HeaderMap, node: Name, query: Hand
 
 impl HttpState {
     /// Lets a node hand its files over for a moment, and returns an error if any remain.
-    pub(super) async fn check_handed_over(&self, node: NodeId, round: Option<u32>) -> Answer<()> {
+    pub(super) async fn check_handed_over(&self, node: NodeId, round: Option<u32>) -> HandlerResult<()> {
         let (round, begin) = (round.unwrap_or_else(rand::random), Instant::now());
         let mut backlog = self.backlog(node, round).await?;
         while backlog.is_working && begin.elapsed() < WAIT {
@@ -68,7 +68,7 @@ impl HttpState {
 
     /// Like [`Self::ask_to_hand_over`], after checking that the client may remove the node. If the node does not
     /// respond, its last alarm supplies the number of files.
-    async fn backlog(&self, node: NodeId, round: u32) -> Answer<Backlog> {
+    async fn backlog(&self, node: NodeId, round: u32) -> HandlerResult<Backlog> {
         admission::allow_write(&Operation::Roster(RosterChange::Remove(node)))?;
         Ok(self.ask_to_hand_over(node, round).await.unwrap_or_else(|why| {
             let is_alive = self.node.members().iter().any(|it| it.node == node && it.presence == Presence::Alive);

@@ -16,7 +16,7 @@ use protocol::{Epoch, NodeId};
 use crate::cluster::node_access::name_of;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::MASTERS, list);
@@ -39,7 +39,7 @@ struct MasterTerm {
     has_ended: bool,
 }
 
-async fn list(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Masters> {
+async fn list(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult<Masters> {
     admission::allow(NodeRequest::Status)?;
     let (now, members) = (Instant::now(), state.node.members());
     let ago = |at: Instant| millis(now.saturating_duration_since(at));

@@ -3,7 +3,7 @@
 
 use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::types::{NewQuota, PrefixQuota, Quota};
 use axum::http::HeaderMap;
 use protocol::state::{Capacity, Query, Resource};
@@ -13,7 +13,7 @@ use security::audit;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::QUOTA, show);
@@ -22,7 +22,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::CLEAR_PREFIX_QUOTA, clear_prefix);
 }
 
-async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Quota> {
+async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<Quota> {
     let client = state.client(&headers);
     let mut quota = Quota::from(state.answer(client.quota()).await?);
     let all = state.answer(client.read_if_known::<Vec<Capacity>>(Query::Capacities)).await?;
@@ -33,28 +33,33 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Qu
     Ok(quota)
 }
 
-async fn set(state: HttpState, headers: HeaderMap, (): (), body: Body<NewQuota>) -> Answer<Quota> {
+async fn set(state: HttpState, headers: HeaderMap, (): (), body: UnparsedBody<NewQuota>) -> HandlerResult<Quota> {
     let bytes = size_in(body)?;
     state.answer(state.client(&headers).set_quota(bytes)).await?;
     audit::record(&audit::AuditEvent::QuotaSet { prefix: None, bytes: Some(bytes), by: admission::client_name() });
     show(state, headers, (), ()).await.map_err(|why| why.maybe_applied(true))
 }
 
-async fn set_prefix(state: HttpState, headers: HeaderMap, prefix: Name, body: Body<NewQuota>) -> Answer<Quota> {
+async fn set_prefix(
+    state: HttpState,
+    headers: HeaderMap,
+    prefix: Name,
+    body: UnparsedBody<NewQuota>,
+) -> HandlerResult<Quota> {
     change_prefix(state, headers, prefix, Some(size_in(body)?)).await
 }
 
-async fn clear_prefix(state: HttpState, headers: HeaderMap, prefix: Name, (): ()) -> Answer<Quota> {
+async fn clear_prefix(state: HttpState, headers: HeaderMap, prefix: Name, (): ()) -> HandlerResult<Quota> {
     change_prefix(state, headers, prefix, None).await
 }
 
-async fn change_prefix(state: HttpState, headers: HeaderMap, prefix: Name, bytes: Option<u64>) -> Answer<Quota> {
+async fn change_prefix(state: HttpState, headers: HeaderMap, prefix: Name, bytes: Option<u64>) -> HandlerResult<Quota> {
     state.answer(state.client(&headers).set_prefix_quota(prefix.clone(), bytes)).await?;
     audit::record(&audit::AuditEvent::QuotaSet { prefix: Some(prefix), bytes, by: admission::client_name() });
     show(state, headers, (), ()).await.map_err(|why| why.maybe_applied(true))
 }
 
-fn size_in(body: Body<NewQuota>) -> Answer<u64> {
+fn size_in(body: UnparsedBody<NewQuota>) -> HandlerResult<u64> {
     let NewQuota { quota_bytes } = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid quota: {error}")).hint(r#"send {"quota_bytes": 4294967296}"#)
     })?;

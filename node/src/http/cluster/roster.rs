@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 use api::cluster::roster;
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::types::{Founded, RemoveNodeQuery, RosterStatus, Schema, Seat, TransferTarget, Transferred, Without, short};
 use axum::http::HeaderMap;
 use protocol::access::NodeRequest;
@@ -35,7 +35,7 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 use crate::http::tasks::task;
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -50,23 +50,28 @@ pub(crate) fn routes(routes: &mut Routes) {
     });
 }
 
-async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<RosterStatus> {
+async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<RosterStatus> {
     let view = state.roster(&headers).await?;
     Ok(roster_status(&view, &state.voters(&headers).await?, &state.node.members()))
 }
 
-async fn promote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<RosterStatus> {
+async fn promote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> HandlerResult<RosterStatus> {
     let found = state.find(&node, Aim::LiveNode, &headers).await?;
     state.check_may_vote(found.node, &headers).await?;
     record_change(state, headers, found, "promote", RosterChange::Promote).await
 }
 
-async fn demote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<RosterStatus> {
+async fn demote(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> HandlerResult<RosterStatus> {
     let found = state.find(&node, Aim::Demotion, &headers).await?;
     record_change(state, headers, found, "demote", RosterChange::Demote).await
 }
 
-async fn remove(state: HttpState, headers: HeaderMap, node: Name, query: RemoveNodeQuery) -> Answer<RosterStatus> {
+async fn remove(
+    state: HttpState,
+    headers: HeaderMap,
+    node: Name,
+    query: RemoveNodeQuery,
+) -> HandlerResult<RosterStatus> {
     let found = state.find(&node, Aim::Removal, &headers).await?;
     // The refusal that `force` cannot lift comes first.
     let roster = state.check_change(RosterChange::Remove(found.node), &headers).await?;
@@ -83,7 +88,7 @@ async fn record_change(
     SelectedNode { node, note }: SelectedNode,
     verb: &str,
     change: fn(NodeId) -> RosterChange,
-) -> Answer<RosterStatus> {
+) -> HandlerResult<RosterStatus> {
     let change = change(node);
     state.check_change(change, &headers).await?;
     <()>::try_from(state.answer(state.client(&headers).write(Operation::Roster(change))).await?)
@@ -100,7 +105,12 @@ async fn record_change(
     Ok(RosterStatus { node: Some(node.to_string()), note: Some(note), ..roster })
 }
 
-async fn transfer(state: HttpState, headers: HeaderMap, (): (), body: Body<TransferTarget>) -> Answer<Transferred> {
+async fn transfer(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<TransferTarget>,
+) -> HandlerResult<Transferred> {
     let TransferTarget { to } = task::parsed_or_default(body)?;
     let to = match to {
         Some(name) => Some(state.find(&name, Aim::LiveNode, &headers).await?.node),
@@ -132,7 +142,7 @@ async fn transfer(state: HttpState, headers: HeaderMap, (): (), body: Body<Trans
 
 /// Creates the cluster without addresses that cannot respond. Only the node that waits to create the cluster acts on
 /// this request.
-async fn found(state: HttpState, _: HeaderMap, (): (), body: Body<Without>) -> Answer<Founded> {
+async fn found(state: HttpState, _: HeaderMap, (): (), body: UnparsedBody<Without>) -> HandlerResult<Founded> {
     admission::allow(NodeRequest::Found)?;
     let Without { without } = task::parsed(body::counted(body, &shapes::FOUNDING)?)?;
     let status = state.node.status().await.ok_or_else(not_running)?;

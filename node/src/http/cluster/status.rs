@@ -23,7 +23,7 @@ use crate::cluster::readiness;
 use crate::cluster::readiness::ReadinessCheck;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 use crate::http::server::streams::named;
 use crate::tasks::used_resources::UsedResources;
 
@@ -33,7 +33,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::MEMBERS, members);
 }
 
-async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status> {
+async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult<Status> {
     let identity = state.node.identity();
     let status = state.node.status().await.ok_or_else(not_running)?;
     let members = state.node.members();
@@ -93,7 +93,7 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Status
 }
 
 /// Returns the master that this node knows. No other node is asked.
-async fn master(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Master> {
+async fn master(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult<Master> {
     let status = state.node.status().await.ok_or_else(not_running)?;
     let members = state.node.members();
     let Some(master) = status.leader else {
@@ -194,7 +194,12 @@ fn counts(summary: &Summary, cancelled: u64) -> Counts {
     }
 }
 
-async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQuery) -> Answer<CustomResponse<Members>> {
+async fn members(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    query: MembersQuery,
+) -> HandlerResult<CustomResponse<Members>> {
     if query.watch {
         return watch_members(&state, state.client(&headers)).map(CustomResponse::other);
     }
@@ -250,7 +255,7 @@ async fn members(state: HttpState, headers: HeaderMap, (): (), query: MembersQue
 }
 
 /// Sends changes of the nodes' sessions as events.
-fn watch_members(state: &HttpState, client: Client) -> Answer {
+fn watch_members(state: &HttpState, client: Client) -> HandlerResult {
     let permit = state.streams.take()?;
     Ok(permit.respond(client.members().map(|event| match event {
         Ok(NodeEvent::Snapshot(all)) => {

@@ -8,13 +8,13 @@ use sdk::client::ClientInternals as _;
 use sdk::error::Error;
 
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(counters::LIST, list);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: CountersQuery) -> Answer<Counters> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: CountersQuery) -> HandlerResult<Counters> {
     let client = state.client(&headers);
     let limit = query.limit.unwrap_or(LIST_MAX).clamp(1, LIST_MAX);
     let query =

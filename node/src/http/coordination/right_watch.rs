@@ -41,13 +41,13 @@ use tokio::sync::{oneshot, watch};
 use super::rights::right_answer;
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::HandlerResult;
 use crate::http::server::stale;
 use crate::http::server::streams::{KEEP_ALIVE, UNBUFFERED, until_outage};
 
 /// Sends the state of the primitive now and after each change, as events whose ids are revisions. The stream ends after
 /// a problem.
-pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, form: EventFormat) -> Answer {
+pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, form: EventFormat) -> HandlerResult {
     let permit = state.streams.take()?;
     let events = state.right_readers.follow(state.client(headers), right, stale::is_requested(headers), form);
     let events = until_outage(events, state.outage(headers), |why| LatestEvents::problem(why).whole);

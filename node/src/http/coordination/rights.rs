@@ -17,7 +17,7 @@ use std::time::Duration;
 
 use api::coordination::rights::{self, ClaimQuery, OwnerQuery, RightQuery, RightsQuery};
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name, Upload};
+use api::endpoint::{Name, UnparsedBody, Upload};
 use api::types;
 use api::types::{
     Addition, Changed, Claim, Counter, Encoding, Holder, NewClaim, NewItem, Right, RightRow, Rights, Schema, Waiter,
@@ -42,7 +42,7 @@ use crate::http::HttpState;
 use crate::http::keys::idempotency::{self, IdempotencyKey};
 use crate::http::server::body;
 use crate::http::server::input::{number, parsed, session};
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(rights::GET, show);
@@ -65,8 +65,8 @@ async fn claim(
     state: HttpState,
     headers: HeaderMap,
     right: RightId,
-    body: Body<NewClaim>,
-) -> Answer<CustomResponse<Claim>> {
+    body: UnparsedBody<NewClaim>,
+) -> HandlerResult<CustomResponse<Claim>> {
     let new: NewClaim = parsed(body, r#"{"session": "s42", "wait_ms": 5000}"#)?;
     let session = session(&new.session)?;
     let mode = mode(right.kind, &new)?;
@@ -105,7 +105,7 @@ async fn claim_once(
     (client, headers): (&Client, &HeaderMap),
     key: IdempotencyKey,
     ClaimRequest { right, session, mode, value, timeout }: ClaimRequest,
-) -> Answer<(ClaimId, ClaimState)> {
+) -> HandlerResult<(ClaimId, ClaimState)> {
     let new = protocol::state::Claim { right: right.clone(), session, mode, value, wait: timeout != WaitLimit::None };
     let result = idempotency::execute(client, Some(key), IdempotentWrite::Right(RightOperation::Claim(new))).await?;
     // An earlier try has withdrawn the claim at its time limit.
@@ -143,19 +143,19 @@ async fn claim_once(
 }
 
 /// Returns the error for a claim whose wait has ended without a grant.
-async fn not_granted<T>(state: &HttpState, client: &Client, right: &RightId) -> Answer<T> {
+async fn not_granted<T>(state: &HttpState, client: &Client, right: &RightId) -> HandlerResult<T> {
     let newest = page(client, right, Fence(0)).await.ok().and_then(|mut view| view.holders.pop());
     let fence = newest.map_or(Fence(0), |holder| holder.fence);
     explained(state, client, right, Err(Error::Held { fence })).await
 }
 
 /// Waits for a grant, unless this node loses its contact with the master. The claim may then still be in the queue.
-async fn until_outage<T>(state: &HttpState, headers: &HeaderMap, grant: impl Future<Output = T>) -> Answer<T> {
+async fn until_outage<T>(state: &HttpState, headers: &HeaderMap, grant: impl Future<Output = T>) -> HandlerResult<T> {
     state.await_change(headers, grant.map(Ok)).await.map_err(|error| error.maybe_applied(true))
 }
 
 /// Lists all primitives that are in use, or the primitives of one kind.
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) -> Answer<Rights> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) -> HandlerResult<Rights> {
     let usage_error = |why: String| Diagnostic::new(Code::Usage, why);
     let kind = query.kind.as_deref().map(str::parse::<RightKind>).transpose().map_err(usage_error)?;
     let after =
@@ -175,7 +175,7 @@ async fn show(
     headers: HeaderMap,
     right: RightId,
     query: RightQuery,
-) -> Answer<CustomResponse<Right>> {
+) -> HandlerResult<CustomResponse<Right>> {
     if let Some(form) = EventFormat::from_query(&query)? {
         return right_watch::respond(&state, right, &headers, form).map(CustomResponse::other);
     }
@@ -223,7 +223,7 @@ async fn follow(
     headers: HeaderMap,
     (right, id): (RightId, Name),
     query: ClaimQuery,
-) -> Answer<Claim> {
+) -> HandlerResult<Claim> {
     let mut wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let claim = claim_id(&id)?;
     let client = state.client(&headers);
@@ -252,7 +252,7 @@ async fn set_value(
     headers: HeaderMap,
     (right, id): (RightId, Name),
     Upload { query, bytes }: Upload<OwnerQuery>,
-) -> Answer<Changed> {
+) -> HandlerResult<Changed> {
     let (session, claim, value) = (owner(query)?, claim_id(&id)?, bytes?);
     change(&state, &headers, RightOperation::SetValue { right, session, claim, value }).await
 }
@@ -262,7 +262,7 @@ async fn settle(
     headers: HeaderMap,
     (right, id): (RightId, Name),
     Upload { query, bytes }: Upload<OwnerQuery>,
-) -> Answer<Changed> {
+) -> HandlerResult<Changed> {
     let (session, claim, outcome) = (owner(query)?, claim_id(&id)?, bytes?);
     change(&state, &headers, RightOperation::Settle { right, session, claim, outcome }).await
 }
@@ -272,14 +272,14 @@ async fn release_claim(
     headers: HeaderMap,
     (right, id): (RightId, Name),
     query: OwnerQuery,
-) -> Answer<Claim> {
+) -> HandlerResult<Claim> {
     let (session, claim) = (owner(query)?, claim_id(&id)?);
     let client = state.client(&headers);
     explained(&state, &client, &right, release(&client, right.clone(), (session, claim)).await).await?;
     Ok(claim_answer(&right, claim, ClaimState::Gone))
 }
 
-async fn forget(state: HttpState, headers: HeaderMap, right: RightId, (): ()) -> Answer<Changed> {
+async fn forget(state: HttpState, headers: HeaderMap, right: RightId, (): ()) -> HandlerResult<Changed> {
     let client = state.client(&headers);
     let revision = explained(&state, &client, &right, forget_all(&client, &right).await).await?;
     Ok(changed_at(Some(&right), revision))
@@ -289,20 +289,20 @@ async fn push(
     state: HttpState,
     headers: HeaderMap,
     name: Name,
-    body: Body<NewItem>,
-) -> Answer<CustomResponse<Changed>> {
+    body: UnparsedBody<NewItem>,
+) -> HandlerResult<CustomResponse<Changed>> {
     let NewItem { value, value_encoding, priority } = parsed(body, r#"{"value": "img-42", "priority": 0}"#)?;
     let value = bytes(value, value_encoding.as_ref())?;
     let pushed = change(&state, &headers, RightOperation::Push { queue: name.into(), value, priority }).await?;
     Ok(CustomResponse::new(pushed).status(StatusCode::CREATED))
 }
 
-async fn count(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Counter> {
+async fn count(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Counter> {
     let question = Question::Counter(name.as_str().into());
     counter(name, state.answer(state.client(&headers).read(question)).await?)
 }
 
-async fn add(state: HttpState, headers: HeaderMap, name: Name, body: Body<Addition>) -> Answer<Counter> {
+async fn add(state: HttpState, headers: HeaderMap, name: Name, body: UnparsedBody<Addition>) -> HandlerResult<Counter> {
     let Addition { by, once } = parsed(body, r#"{"by": 1}"#)?;
     let once = body::idempotency_key(&headers).or(once);
     let add = Add { counter: name.as_str().into(), by, once: once.map(Into::into) };
@@ -310,7 +310,7 @@ async fn add(state: HttpState, headers: HeaderMap, name: Name, body: Body<Additi
     counter(name, state.answer(state.client(&headers).write(operation)).await?)
 }
 
-async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Changed> {
+async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Changed> {
     let missing = format!("no counter `{}`", name.escape_debug());
     let operation = Operation::Counter(CounterOperation::Remove(name.into()));
     let answer = state.answer(state.client(&headers).write(operation)).await;
@@ -321,7 +321,7 @@ async fn remove_counter(state: HttpState, headers: HeaderMap, name: Name, (): ()
     Ok(changed_at(None, written(answer)?))
 }
 
-async fn change(state: &HttpState, headers: &HeaderMap, operation: RightOperation) -> Answer<Changed> {
+async fn change(state: &HttpState, headers: &HeaderMap, operation: RightOperation) -> HandlerResult<Changed> {
     let (client, right) = (state.client(headers), operation.right());
     let key = IdempotencyKey::from_request(state, &client, headers).await?;
     let result = idempotency::execute(&client, key, IdempotentWrite::Right(operation)).await?;
@@ -337,7 +337,7 @@ fn changed_at(right: Option<&RightId>, revision: Revision) -> Changed {
     Changed { schema: Schema, right: right.map(RightId::to_string), revision: revision.0 }
 }
 
-fn counter(name: String, answer: StateAnswer) -> Answer<Counter> {
+fn counter(name: String, answer: StateAnswer) -> HandlerResult<Counter> {
     let Counted { value, revision, .. } = answer.try_into().map_err(Error::from)?;
     Ok(Counter { schema: Schema, counter: name, value, revision: revision.0 })
 }

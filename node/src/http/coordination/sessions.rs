@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use api::coordination::sessions::{self, EndSessionQuery, SessionsQuery};
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::keys::kv::CLUSTER_ID;
 use api::types::{
     EndedSession, NewSession, OpenedSession, Schema, Session, SessionKind, SessionState, Sessions, millis,
@@ -23,7 +23,7 @@ use crate::cluster::node_access::NodeAccess;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(sessions::LIST, list);
@@ -37,8 +37,8 @@ async fn open(
     state: HttpState,
     headers: HeaderMap,
     (): (),
-    body: Body<NewSession>,
-) -> Answer<CustomResponse<OpenedSession>> {
+    body: UnparsedBody<NewSession>,
+) -> HandlerResult<CustomResponse<OpenedSession>> {
     let new: NewSession = body::parsed(body, |error| {
         Diagnostic::new(Code::Usage, format!("invalid session: {error}"))
             .hint(r#"send {"ttl_ms": 6000, "label": "indexer"}"#)
@@ -62,7 +62,7 @@ async fn open(
         .headers(([("location", sessions::GET.path(&id))], cluster)))
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery) -> Answer<Sessions> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery) -> HandlerResult<Sessions> {
     let after = query.after.as_deref().map_or(Ok(SessionId(0)), parse)?;
     let limit = query.limit.unwrap_or(PAGE);
     let sessions = state.answer(state.client(&headers).sessions(after, limit)).await?;
@@ -70,12 +70,12 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: SessionsQuery
     Ok(Sessions { schema: Schema, sessions })
 }
 
-async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
+async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {
     let view = read_session(&state, &headers, parse(&id)?).await?;
     Ok(session(view, &*state.node))
 }
 
-async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<Session> {
+async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {
     let (asked, id) = (Instant::now(), parse(&id)?);
     state.answer(state.client(&headers).renew_session(id)).await?;
     let view = read_session(&state, &headers, id).await?;
@@ -85,7 +85,7 @@ async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer
     Ok(Session { left_ms, valid_for_ms, ..session(view, &*state.node) })
 }
 
-async fn end(state: HttpState, headers: HeaderMap, id: Name, query: EndSessionQuery) -> Answer<EndedSession> {
+async fn end(state: HttpState, headers: HeaderMap, id: Name, query: EndSessionQuery) -> HandlerResult<EndedSession> {
     let id = parse(&id)?;
     let cause = if query.own { ClientEnd::Closed } else { ClientEnd::Killed };
     state.answer(state.client(&headers).write(Operation::EndSession { session: id, cause })).await?;

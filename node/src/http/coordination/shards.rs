@@ -7,7 +7,7 @@
 //!   error.
 
 use api::coordination::shards::{self, ShardsQuery};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::pages::PageQuery;
 use api::types::{NewShardMember, ReleaseShards, Schema, ShardMembership, ShardSet, ShardSets};
 use axum::http::HeaderMap;
@@ -21,7 +21,7 @@ use super::rights::WAIT_MAX;
 use crate::http::HttpState;
 use crate::http::server::body::{counted, shapes};
 use crate::http::server::input::{WantedPage, parsed, session};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(shards::LIST, list);
@@ -33,14 +33,14 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(shards::DRAIN, |state, headers, path, ()| change(state, headers, path, ShardAction::Drain));
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<ShardSets> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<ShardSets> {
     let page = WantedPage::from(query);
     let found = state.answer(state.client(&headers).shard_sets(&page.after, page.limit)).await?;
     let next = page.continues_after(&found).map(|last| last.name.to_string());
     Ok(ShardSets { schema: Schema, sets: found.into_iter().map(Into::into).collect(), next })
 }
 
-async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ShardsQuery) -> Answer<ShardSet> {
+async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ShardsQuery) -> HandlerResult<ShardSet> {
     let (client, id) = (state.client(&headers), SetId::new(SetPurpose::Application, &*name));
     let set = poll(&state, &headers, query, |known| look(&client, &id, known)).await?;
     let members = set.members.into_iter().map(Into::into).collect();
@@ -52,7 +52,7 @@ async fn follow(
     headers: HeaderMap,
     path: (Name, Name),
     query: ShardsQuery,
-) -> Answer<ShardMembership> {
+) -> HandlerResult<ShardMembership> {
     let member = AddressedMember::new(state.client(&headers), path)?;
     poll(&state, &headers, query, |known| member.read(known)).await
 }
@@ -61,8 +61,8 @@ async fn join(
     state: HttpState,
     headers: HeaderMap,
     path: (Name, Name),
-    body: Body<NewShardMember>,
-) -> Answer<ShardMembership> {
+    body: UnparsedBody<NewShardMember>,
+) -> HandlerResult<ShardMembership> {
     let NewShardMember { count, value } = parsed(body, r#"{"count": 64, "value": "10.0.0.7:9000"}"#)?;
     change(state, headers, path, ShardAction::Join { count, value: value.into(), version: 0 }).await
 }
@@ -71,8 +71,8 @@ async fn release(
     state: HttpState,
     headers: HeaderMap,
     path: (Name, Name),
-    body: Body<ReleaseShards>,
-) -> Answer<ShardMembership> {
+    body: UnparsedBody<ReleaseShards>,
+) -> HandlerResult<ShardMembership> {
     let ReleaseShards { fences } = parsed(counted(body, &shapes::FENCES)?, r#"{"fences": [42]}"#)?;
     change(state, headers, path, ShardAction::Release(fences.into_iter().map(Fence).collect())).await
 }
@@ -83,7 +83,7 @@ async fn change(
     headers: HeaderMap,
     path: (Name, Name),
     action: ShardAction,
-) -> Answer<ShardMembership> {
+) -> HandlerResult<ShardMembership> {
     let member = AddressedMember::new(state.client(&headers), path)?;
     state.answer(member.write(action)).await?;
     state.answer(member.read(None)).await.map_err(|error| error.maybe_applied(true))
@@ -95,7 +95,7 @@ async fn poll<T, F: Future<Output = Result<T, Error>>>(
     headers: &HeaderMap,
     query: ShardsQuery,
     read: impl Fn(Option<Revision>) -> F,
-) -> Answer<T> {
+) -> HandlerResult<T> {
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     if query.after.is_some()
         && !wait.is_zero()
@@ -114,7 +114,7 @@ struct AddressedMember {
 }
 
 impl AddressedMember {
-    fn new(client: Client, (name, id): (Name, Name)) -> Answer<Self> {
+    fn new(client: Client, (name, id): (Name, Name)) -> HandlerResult<Self> {
         Ok(Self { client, set: SetId::new(SetPurpose::Application, name), session: session(&id)? })
     }
 

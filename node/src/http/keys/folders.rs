@@ -18,13 +18,13 @@ use sdk::error::Error;
 
 use super::kv::document;
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(folders::LIST, list);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: FoldersQuery) -> Answer<Level> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: FoldersQuery) -> HandlerResult<Level> {
     let client = state.client(&headers);
     // The response must arrive before the client gives up.
     let timeout = client.call_timeout() / 2;

@@ -18,13 +18,13 @@ use crate::compat::{has_idempotent_writes, ignores_idempotency_keys};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(idempotency::GET, show);
 }
 
-async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<Idempotency> {
+async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<Idempotency> {
     let (client, mut answer) = (state.client(&headers), Idempotency::default());
     if state.answer(has_idempotent_writes(&client)).await? {
         answer.since = Some(state.answer(client.status()).await?.revision.0);
@@ -40,7 +40,11 @@ pub(crate) struct IdempotencyKey {
 
 impl IdempotencyKey {
     /// Returns the key of a request. `None` if it has none, or if the cluster is too old to store it.
-    pub(crate) async fn from_request(state: &HttpState, client: &Client, headers: &HeaderMap) -> Answer<Option<Self>> {
+    pub(crate) async fn from_request(
+        state: &HttpState,
+        client: &Client,
+        headers: &HeaderMap,
+    ) -> HandlerResult<Option<Self>> {
         let usage_error = |why: String| Diagnostic::new(Code::Usage, why);
         let since = headers.get(SINCE).map(|value| {
             let number = value.to_str().ok().and_then(|text| text.parse().ok());
@@ -67,7 +71,7 @@ pub(crate) async fn execute(
     client: &Client,
     key: Option<IdempotencyKey>,
     write: IdempotentWrite,
-) -> Answer<Result<StateAnswer, Error>> {
+) -> HandlerResult<Result<StateAnswer, Error>> {
     let Some(IdempotencyKey { key, since }) = key else { return Ok(client.write(write.into()).await) };
     let mut request = Idempotent::new(admission::name_prefix().into(), key.into(), write);
     request.since = since;

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::keys::tree::{self, TreeQuery};
 use api::types::{
     Encoding, ImportedTreeKey, Schema, TreeAnswer, TreeImport, TreeImported, TreeKey, TreePath, TreeStepResult,
@@ -26,7 +26,7 @@ use crate::http::coordination::sessions;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
 use crate::http::server::problem::naming;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(tree::READ, read);
@@ -34,14 +34,19 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(tree::IMPORT, import);
 }
 
-async fn read(state: HttpState, headers: HeaderMap, (): (), query: TreeQuery) -> Answer<TreePath> {
+async fn read(state: HttpState, headers: HeaderMap, (): (), query: TreeQuery) -> HandlerResult<TreePath> {
     let [key, after] = [&query.key, &query.after].map(|text| text.as_deref().unwrap_or_default());
     let tree = tree(&state, &headers, query.admin);
     let view = state.answer(tree.read_after(key, after)).await.map_err(|why| naming("key", key, why))?;
     Ok(document(key, view))
 }
 
-async fn apply(state: HttpState, headers: HeaderMap, (): (), body: Body<TreeTransaction>) -> Answer<TreeAnswer> {
+async fn apply(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<TreeTransaction>,
+) -> HandlerResult<TreeAnswer> {
     let body = body::counted(body, &shapes::TREE_TRANSACTION)?;
     let request: TreeTransaction = body::parsed(body, |error| malformed(format!("invalid transaction: {error}")))?;
     let steps: Vec<TreeStep> = request.steps.into_iter().map(step).collect::<Result<_, _>>()?;
@@ -61,7 +66,12 @@ async fn apply(state: HttpState, headers: HeaderMap, (): (), body: Body<TreeTran
     Ok(TreeAnswer { schema: Schema, results: keys.into_iter().zip(done).map(result).collect() })
 }
 
-async fn import(state: HttpState, headers: HeaderMap, (): (), body: Body<TreeImport>) -> Answer<TreeImported> {
+async fn import(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<TreeImport>,
+) -> HandlerResult<TreeImported> {
     let body = body::counted(body, &shapes::IMPORT)?;
     let request: TreeImport =
         body::parsed(body, |error| Diagnostic::new(Code::Usage, format!("invalid import: {error}")))?;

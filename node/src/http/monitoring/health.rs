@@ -14,20 +14,20 @@ use crate::cluster::readiness::ReadinessCheck;
 use crate::cluster::readiness_state::DISK_MAX;
 use crate::compat;
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(monitoring::LIVE, livez);
     routes.add(monitoring::READY, readyz);
 }
 
-async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
+async fn livez(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> HandlerResult {
     let answers = state.node.status().await.is_some();
     let silent = || Diagnostic::new(Code::NoQuorum, "the control plane does not answer");
     Ok(render(&[ReadinessCheck::new("control", (!answers).then(silent))], query.verbose))
 }
 
-async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> Answer {
+async fn readyz(state: HttpState, _: HeaderMap, (): (), query: HealthQuery) -> HandlerResult {
     let checks = readiness::checks(&*state.node, DISK_MAX).await;
     if checks.iter().all(|check| check.failure.is_none()) {
         // A new cluster raises its version just after its first election. Give it a moment, so that a ready node has

@@ -18,7 +18,7 @@ use sdk::client::{ClientInternals as _, polling};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::status::{TIMEOUT, summary};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(history::GET, show);
@@ -36,7 +36,7 @@ struct MetricsSample {
     totals: Summary,
 }
 
-async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> Answer<Activity> {
+async fn show(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult<Activity> {
     admission::allow(NodeRequest::Status)?;
     let present = totals(&state).await;
     Ok(Activity { schema: Schema, samples: state.history.samples(Instant::now(), present) })

@@ -31,7 +31,7 @@ use super::{actor_metrics, problems, schedule_metrics};
 use crate::cluster::node_access::{Member, Presence};
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 use crate::http::server::stale;
 
 /// Installs the recorder of this process. Only for binaries.
@@ -45,7 +45,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(monitoring::METRICS, show);
 }
 
-async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
+async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult {
     let mut page = MetricsPage::new(RECORDER.render());
     let (status, stats) = tokio::join!(state.node.status(), state.node.stats());
     let has_master = status.as_ref().is_some_and(|status| status.master_fresh);

@@ -7,7 +7,7 @@ use axum::response::{IntoResponse as _, Redirect};
 use super::page;
 use crate::cluster::node_access::NodeIdentity;
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(monitoring::OVERVIEW, about);
@@ -15,7 +15,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 /// Returns a short overview of the port. A browser is sent to the web UI.
-async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
+async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult {
     let vary = [(header::VARY, "accept")];
     if page::is_browser(&headers) {
         // The address is relative, because a proxy may serve this node under a prefix.
@@ -39,6 +39,6 @@ async fn about(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
     Ok((vary, text).into_response())
 }
 
-async fn description(_: HttpState, _: HeaderMap, (): (), (): ()) -> Answer {
+async fn description(_: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult {
     Ok(([(header::CONTENT_TYPE, "application/json")], api::openapi::TEXT).into_response())
 }

@@ -19,7 +19,7 @@ use axum::response::{IntoResponse as _, Response};
 
 use crate::http::HttpState;
 use crate::http::access::origins;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(monitoring::PAGE, index);
@@ -30,7 +30,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 type StaticFile = (&'static str, &'static str, &'static str);
 
 /// Returns the HTML document. Its content security policy names the nodes to which it may move when this one has died.
-async fn index(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
+async fn index(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult {
     // A policy cannot name IPv6 addresses.
     let nodes = origins::addresses(&*state.node, &headers).filter(SocketAddr::is_ipv4).take(NODES_MAX);
     let nodes: Vec<String> = nodes.map(|address| address.to_string()).collect();
@@ -38,7 +38,7 @@ async fn index(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer {
 }
 
 /// Returns a file that the web UI needs.
-async fn file(_: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer {
+async fn file(_: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult {
     let file = FILES.into_iter().find(|(known, ..)| *known == name);
     let file =
         file.ok_or_else(|| Diagnostic::new(Code::NotFound, format!("no such path: /ui/{}", name.escape_debug())))?;

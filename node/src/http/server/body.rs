@@ -11,7 +11,7 @@ mod shape;
 pub(crate) mod shapes;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, unescaped_path};
+use api::endpoint::{UnparsedBody, unescaped_path};
 use api::keys::tree;
 use api::parse;
 use api::types::BODY_MAX;
@@ -42,7 +42,7 @@ pub(super) async fn whole(path: &str, body: axum::body::Body) -> Result<Bytes, D
 }
 
 /// Returns the body unchanged, unless one of its lists or maps has more entries than `shape` allows.
-pub(crate) fn counted<T>(body: Body<T>, shape: &'static Shape) -> Result<Body<T>, Diagnostic> {
+pub(crate) fn counted<T>(body: UnparsedBody<T>, shape: &'static Shape) -> Result<UnparsedBody<T>, Diagnostic> {
     if let Ok(bytes) = &body.bytes {
         shape.check(&parse::text_of_file(bytes))?;
     }
@@ -51,7 +51,7 @@ pub(crate) fn counted<T>(body: Body<T>, shape: &'static Shape) -> Result<Body<T>
 
 /// Parses a body. `invalid` returns the error for JSON that is malformed or is not a `T`.
 pub(crate) fn parsed<T: DeserializeOwned>(
-    body: Body<T>,
+    body: UnparsedBody<T>,
     invalid: impl FnOnce(serde_json::Error) -> Diagnostic,
 ) -> Result<T, Diagnostic> {
     from_json(&body.bytes?).map_err(invalid)

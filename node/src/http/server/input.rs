@@ -1,7 +1,7 @@
 //! Parts of requests that several groups of routes read in the same way: ids, small bodies and pages.
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::pages::PageQuery;
 use protocol::SessionId;
 use serde::de::DeserializeOwned;
@@ -30,7 +30,7 @@ impl From<PageQuery> for WantedPage {
 }
 
 /// Parses a body. The hint of an error shows the example.
-pub(crate) fn parsed<T: DeserializeOwned>(body: Body<T>, example: &str) -> Result<T, Diagnostic> {
+pub(crate) fn parsed<T: DeserializeOwned>(body: UnparsedBody<T>, example: &str) -> Result<T, Diagnostic> {
     body::parsed(body, |error| {
         Diagnostic::new(Code::Usage, format!("invalid request: {error}")).hint(format!("send {example}"))
     })

@@ -30,11 +30,11 @@ pub(super) struct RouteTarget {
     /// The kind of coordination primitive, such as a lock, if the route has a separate path for each kind.
     pub(super) kind: Option<RightKind>,
     pub(super) has_body: bool,
-    pub(super) handler: Handler,
+    pub(super) handler: RouteHandler,
 }
 
 /// A type-erased handler. It parses the parameters and the body of its endpoint itself.
-pub(super) type Handler = Arc<dyn Fn(RoutedRequest<'_>) -> HandlerFuture + Send + Sync>;
+pub(super) type RouteHandler = Arc<dyn Fn(RoutedRequest<'_>) -> HandlerFuture + Send + Sync>;
 
 /// The future of a handler, or the error for invalid parameters.
 pub(super) type HandlerFuture = Result<BoxFuture<'static, Result<Response, Diagnostic>>, Diagnostic>;

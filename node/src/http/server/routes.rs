@@ -21,7 +21,7 @@ use futures_util::{FutureExt as _, TryFutureExt as _};
 use protocol::sorting::CollectTree as _;
 use serde::Serialize;
 
-use super::router::{Handler, HandlerFuture, HttpRouter, RouteTarget, RoutedRequest};
+use super::router::{HandlerFuture, HttpRouter, RouteHandler, RouteTarget, RoutedRequest};
 use crate::http::HttpState;
 
 /// The routes that have a handler so far.
@@ -38,7 +38,7 @@ impl Routes {
         endpoint: Endpoint<P, I, A>,
         handler: impl Fn(HttpState, HeaderMap, P, I) -> F + Send + Sync + 'static,
     ) where
-        F: Future<Output = Answer<R>> + Send + 'static,
+        F: Future<Output = HandlerResult<R>> + Send + 'static,
     {
         // This function is compiled once for each endpoint, so all work but this closure is in the non-generic
         // `insert`.
@@ -55,7 +55,7 @@ impl Routes {
     /// Adds a fallback for a path such as `/v1/kinds/{kind}/{verb}`, which responds with `error` if no endpoint has the
     /// last segment, the verb.
     pub(crate) fn refuse_verbs(&mut self, path: &str, error: fn(name: &str, verb: &str) -> Diagnostic) {
-        let handler: Handler =
+        let handler: RouteHandler =
             Arc::new(move |call: RoutedRequest<'_>| -> HandlerFuture { Err(error(&call.names[0], &call.names[1])) });
         self.add_target(path, RouteTarget { method: const { &Method::POST }, kind: None, has_body: false, handler });
     }
@@ -74,7 +74,7 @@ impl Routes {
         HttpRouter::new(self.paths)
     }
 
-    fn insert(&mut self, route: Route, has_body: bool, handler: Handler) {
+    fn insert(&mut self, route: Route, has_body: bool, handler: RouteHandler) {
         for (path, kind) in route.paths() {
             self.add_target(&path, RouteTarget { method: route.method, kind, has_body, handler: handler.clone() });
         }
@@ -92,7 +92,7 @@ impl Routes {
 }
 
 /// The result of a handler.
-pub(crate) type Answer<T = Response> = Result<T, Diagnostic>;
+pub(crate) type HandlerResult<T = Response> = Result<T, Diagnostic>;
 
 /// A value with which a handler may respond at an endpoint whose declared response is `A`.
 pub(crate) trait RespondsWith<A> {

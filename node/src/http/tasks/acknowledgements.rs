@@ -1,6 +1,6 @@
 //! `POST /v1/tasks:acknowledge`: allows the records of finished tasks to be evicted when the quota is tight.
 
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::tasks::acknowledgements;
 use api::types::{AcknowledgeTasks, AcknowledgedTasks};
 use axum::http::HeaderMap;
@@ -8,7 +8,7 @@ use axum::http::HeaderMap;
 use super::task::{parsed, task_id};
 use crate::http::HttpState;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(acknowledgements::ACKNOWLEDGE, acknowledge);
@@ -18,8 +18,8 @@ async fn acknowledge(
     state: HttpState,
     headers: HeaderMap,
     (): (),
-    body: Body<AcknowledgeTasks>,
-) -> Answer<AcknowledgedTasks> {
+    body: UnparsedBody<AcknowledgeTasks>,
+) -> HandlerResult<AcknowledgedTasks> {
     let AcknowledgeTasks { tasks, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
         .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}"#))?;
     let ids = tasks.iter().map(|id| task_id(id)).collect::<Result<Vec<_>, _>>()?;

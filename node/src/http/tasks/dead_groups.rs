@@ -19,13 +19,13 @@ use sdk::tasks::details;
 use super::error_pattern::pattern_of;
 use super::task::task_id;
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(dead_groups::LIST, list);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQuery) -> Answer<DeadGroups> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: DeadGroupsQuery) -> HandlerResult<DeadGroups> {
     let (client, begin) = (state.client(&headers), Instant::now());
     let after = query.after.as_deref().filter(|after| !after.is_empty()).map(task_id).transpose()?;
     let mut wanted = DeadTasks { kind: query.kind, since: query.since, after, before: None, lost: true };

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::tasks::dead_tasks;
 use api::types::{DroppedTasks, LeftOutTask, RepeatedStep, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
 use axum::http::HeaderMap;
@@ -19,14 +19,19 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(dead_tasks::REPLAY, replay);
     routes.add(dead_tasks::DROP, drop);
 }
 
-async fn replay(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<ReplayedTasks> {
+async fn replay(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<WantedDeadTasks>,
+) -> HandlerResult<ReplayedTasks> {
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
     let changes = wanted.changes.clone().unwrap_or_default().with_resources(wanted.resources.clone())?;
@@ -92,7 +97,12 @@ fn warning(dead: TaskId, result: Replayed) -> Option<String> {
     ))
 }
 
-async fn drop(state: HttpState, headers: HeaderMap, (): (), body: Body<WantedDeadTasks>) -> Answer<DroppedTasks> {
+async fn drop(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<WantedDeadTasks>,
+) -> HandlerResult<DroppedTasks> {
     let client = state.client(&headers);
     let wanted = wanted_tasks(body)?;
     let fields = [
@@ -129,7 +139,7 @@ struct SelectedTasks {
     choice: ReplayChoice,
 }
 
-fn wanted_tasks(body: Body<WantedDeadTasks>) -> Result<WantedDeadTasks, Diagnostic> {
+fn wanted_tasks(body: UnparsedBody<WantedDeadTasks>) -> Result<WantedDeadTasks, Diagnostic> {
     parsed(body::counted(body, &shapes::DEAD_TASKS)?)
         .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}, or {"all": true}"#))
 }

@@ -20,7 +20,7 @@ use crate::cluster::node_access::{Presence, name_of};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::roster::{Aim, SelectedNode};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(kinds::DRAIN_NODE, drain);
@@ -28,7 +28,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 /// Drains the worker of a node. With `?wait=30s`, responds when its attempts have ended or the wait has expired.
-async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQuery) -> Answer<DrainedNode> {
+async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQuery) -> HandlerResult<DrainedNode> {
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let (found, label) = state.find_worker(&node, &headers).await?;
     let client = state.client(&headers);
@@ -50,7 +50,7 @@ async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQue
 }
 
 /// Gives the worker of a node attempts again.
-async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Answer<DrainedNode> {
+async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> HandlerResult<DrainedNode> {
     let (found, label) = state.find_worker(&node, &headers).await?;
     let client = state.client(&headers);
     state.answer(client.resume_worker(found.node)).await?;

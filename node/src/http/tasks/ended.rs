@@ -21,11 +21,11 @@ use sdk::tasks::details::OutcomeReader;
 use super::task;
 use super::task_answer::{self, Details};
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, json};
+use crate::http::server::routes::{HandlerResult, json};
 
 /// Responds shortly after one of the tasks has ended, or when the wait has expired, with all tasks that have ended by
 /// then.
-pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> Answer {
+pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait: Duration) -> HandlerResult {
     let ids: Vec<TaskId> = parse::list(ids).map(parse::task).collect::<Result<_, _>>().map_err(usage_error)?;
     if ids.len() > IDS_MAX {
         return Err(usage_error(format!("a request can name at most {IDS_MAX} tasks, not {}", ids.len())));
@@ -105,7 +105,7 @@ impl EndedAndMissing {
         self.size >= OUTPUTS_MAX
     }
 
-    async fn respond(self, state: &HttpState, client: &Client, begin: Instant) -> Answer {
+    async fn respond(self, state: &HttpState, client: &Client, begin: Instant) -> HandlerResult {
         let ended = join_all(self.ended.into_iter().map(|outcome| task::with_output(client, outcome, begin))).await;
         let calendar = state.calendar().await;
         let shown = |outcome| task_answer::task(outcome, Details::None, &*state.node, &calendar);

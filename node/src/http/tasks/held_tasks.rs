@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::tasks::held_tasks::{DROP, RELEASE};
 use api::types::{DecidedTasks, WantedHeldTasks};
 use axum::http::HeaderMap;
@@ -19,7 +19,7 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(RELEASE, |state, headers, (), body| decide(HeldVerdict::Release, state, headers, body));
@@ -30,8 +30,8 @@ async fn decide(
     verdict: HeldVerdict,
     state: HttpState,
     headers: HeaderMap,
-    body: Body<WantedHeldTasks>,
-) -> Answer<DecidedTasks> {
+    body: UnparsedBody<WantedHeldTasks>,
+) -> HandlerResult<DecidedTasks> {
     // This check uses an operation without tasks, so that a client without the role is refused even if none is held.
     admission::allow_write(&Operation::DecideHeld(verdict, [].into()))?;
     let WantedHeldTasks { tasks, kind, all, after, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::pages::PageQuery;
 use api::tasks::limits;
 use api::types::{Limit, Limits, NewLimit, Schema, millis};
@@ -13,7 +13,7 @@ use protocol::state::{self, LimitView, Rate};
 use crate::http::HttpState;
 use crate::http::server::body;
 use crate::http::server::problem::naming;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(limits::LIST, list);
@@ -22,7 +22,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(limits::REMOVE, remove);
 }
 
-async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewLimit>) -> Answer<Limit> {
+async fn set(state: HttpState, headers: HeaderMap, name: Name, body: UnparsedBody<NewLimit>) -> HandlerResult<Limit> {
     let invalid = |why: String| {
         Diagnostic::new(Code::Invalid, why)
             .hint(r#"send for example {"at_once": 5} or {"starts": 100, "per_ms": 60000}"#)
@@ -39,7 +39,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewLim
     Ok(answer(limit))
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Limits> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Limits> {
     let after = query.after.filter(|after| !after.is_empty());
     let count = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let found = state.answer(state.client(&headers).limits(after, count)).await?;
@@ -48,13 +48,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     Ok(Limits { schema: Schema, limits, next })
 }
 
-async fn show(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Limit> {
+async fn show(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Limit> {
     let limit = state.answer(state.client(&headers).limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
     Ok(answer(limit))
 }
 
 /// Removes a limit, and responds with its last state.
-async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Limit> {
+async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Limit> {
     let client = state.client(&headers);
     let limit = state.answer(client.limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
     state.answer(client.remove_limit(&name)).await.map_err(|why| naming("limit", &name, why))?;

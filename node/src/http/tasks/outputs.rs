@@ -16,21 +16,27 @@ use axum::body::Body;
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::IntoResponse as _;
 use futures_util::{StreamExt as _, stream};
-use sdk::handler::outputs::Stream;
+use sdk::handler::outputs::OutputStream;
 use sdk::tasks::output_reader::{self, OutputReader};
 
 use super::task::{naming_task, task_id};
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 use crate::http::server::streams::UNBUFFERED;
 
 pub(crate) fn routes(routes: &mut Routes) {
-    routes.add(outputs::STDOUT, |state, headers, id, query| send(state, headers, id, query, Stream::Stdout));
-    routes.add(outputs::STDERR, |state, headers, id, query| send(state, headers, id, query, Stream::Stderr));
-    routes.add(outputs::RETURNED, |state, headers, id, query| send(state, headers, id, query, Stream::Returned));
+    routes.add(outputs::STDOUT, |state, headers, id, query| send(state, headers, id, query, OutputStream::Stdout));
+    routes.add(outputs::STDERR, |state, headers, id, query| send(state, headers, id, query, OutputStream::Stderr));
+    routes.add(outputs::RETURNED, |state, headers, id, query| send(state, headers, id, query, OutputStream::Returned));
 }
 
-async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery, stream: Stream) -> Answer {
+async fn send(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    query: OutputQuery,
+    stream: OutputStream,
+) -> HandlerResult {
     let (id, client) = (task_id(&id)?, state.client(&headers));
     let mut reader =
         state.answer(output_reader::open(&client, id, stream)).await.map_err(|error| naming_task(id, error))?;
@@ -67,7 +73,7 @@ async fn send(state: HttpState, headers: HeaderMap, id: Name, query: OutputQuery
 }
 
 /// Reads `length` bytes before the response begins, so that each error reaches the client with its reason.
-async fn buffered_body(mut reader: OutputReader, length: usize) -> Answer<Body> {
+async fn buffered_body(mut reader: OutputReader, length: usize) -> HandlerResult<Body> {
     let mut piece = Vec::with_capacity(length);
     while piece.len() < length
         && let Some(part) = reader.next().await?
@@ -78,7 +84,7 @@ async fn buffered_body(mut reader: OutputReader, length: usize) -> Answer<Body> 
 }
 
 /// Returns a body that reads as fast as the client does. An error after its first part breaks the connection.
-async fn streamed_body(mut reader: OutputReader, state: &HttpState) -> Answer<Body> {
+async fn streamed_body(mut reader: OutputReader, state: &HttpState) -> HandlerResult<Body> {
     let permit = state.streams.take()?;
     let first = reader.next().await?;
     let others = stream::try_unfold((reader, permit), |(mut reader, permit)| async move {

@@ -10,7 +10,7 @@ use api::types::{ChangedKind, Kind, KindState, Kinds, Schema};
 use axum::http::HeaderMap;
 
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(kinds::LIST, list);
@@ -23,7 +23,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     });
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Kinds> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Kinds> {
     let after = query.after.filter(|after| !after.is_empty());
     let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let client = state.client(&headers);
@@ -41,17 +41,17 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     Ok(Kinds { schema: Schema, kinds, next })
 }
 
-async fn pause(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> Answer<ChangedKind> {
+async fn pause(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> HandlerResult<ChangedKind> {
     state.answer(state.client(&headers).pause_kind(&kind)).await?;
     Ok(ChangedKind { schema: Schema, kind, state: KindState::Paused })
 }
 
-async fn drain(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> Answer<ChangedKind> {
+async fn drain(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> HandlerResult<ChangedKind> {
     state.answer(state.client(&headers).drain_kind(&kind)).await?;
     Ok(ChangedKind { schema: Schema, kind, state: KindState::Draining })
 }
 
-async fn resume(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> Answer<ChangedKind> {
+async fn resume(state: HttpState, headers: HeaderMap, kind: Name, (): ()) -> HandlerResult<ChangedKind> {
     state.answer(state.client(&headers).resume_kind(&kind)).await?;
     Ok(ChangedKind { schema: Schema, kind, state: KindState::Open })
 }

@@ -6,7 +6,7 @@ mod settings;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::pages::PageQuery;
 use api::tasks::schedules::{self, ConfigureSchedule, ScheduleQuery};
 use api::types::{Missed, NewSchedule, Overlap, Schedule, Schedules, Schema, StartedTask, TaskOptions, millis};
@@ -27,7 +27,7 @@ use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::shapes;
 use crate::http::server::problem::naming;
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(schedules::LIST, list);
@@ -44,7 +44,12 @@ pub(crate) fn routes(routes: &mut Routes) {
     });
 }
 
-async fn set(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewSchedule>) -> Answer<Schedule> {
+async fn set(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: UnparsedBody<NewSchedule>,
+) -> HandlerResult<Schedule> {
     let body = body::counted(body, &shapes::SCHEDULE)?;
     let new: NewSchedule = body::parsed(body, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid schedule: {error}"))
@@ -78,8 +83,8 @@ async fn configure(
     state: HttpState,
     headers: HeaderMap,
     name: Name,
-    body: Body<ConfigureSchedule>,
-) -> Answer<Schedule> {
+    body: UnparsedBody<ConfigureSchedule>,
+) -> HandlerResult<Schedule> {
     let request: ConfigureSchedule = body::parsed(body::counted(body, &shapes::SCHEDULE_CHANGE)?, |error| {
         Diagnostic::new(Code::Invalid, format!("invalid settings: {error}"))
             .hint(r#"send for example {"set": {"cron": "0 3 * * *"}, "clear": ["on_failure"]}"#)
@@ -100,12 +105,12 @@ async fn configure(
 }
 
 /// Reads a schedule that this request has written.
-async fn written(state: &HttpState, client: &Client, name: &str) -> Answer<Schedule> {
+async fn written(state: &HttpState, client: &Client, name: &str) -> HandlerResult<Schedule> {
     let schedule = state.answer(named(client, name)).await.map_err(|why| why.maybe_applied(true))?;
     Ok(answer(&schedule, 1))
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Schedules> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Schedules> {
     let after = query.after.filter(|after| !after.is_empty());
     let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let client = reader(&state, &headers);
@@ -117,7 +122,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     Ok(Schedules { schema: Schema, schedules, next })
 }
 
-async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQuery) -> Answer<Schedule> {
+async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQuery) -> HandlerResult<Schedule> {
     let count = query.next.unwrap_or(1).min(NEXT_MAX);
     let client = reader(&state, &headers);
     let view = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
@@ -153,7 +158,7 @@ async fn add_last_states(
 }
 
 /// Removes a schedule, and responds with its last state and its tasks that still wait.
-async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
+async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Schedule> {
     let client = state.client(&headers);
     let schedule = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
     state.answer(client.remove_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
@@ -162,18 +167,18 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Ans
     Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..answer(&schedule, 0) })
 }
 
-async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<CustomResponse<StartedTask>> {
+async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<CustomResponse<StartedTask>> {
     let task =
         state.answer(state.client(&headers).run_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
     Ok(CustomResponse::new(StartedTask { schema: Schema, id: task.to_string() }).status(StatusCode::CREATED))
 }
 
-async fn pause(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
+async fn pause(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Schedule> {
     state.answer(state.client(&headers).pause_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
     show(state, headers, name, ScheduleQuery::default()).await.map_err(|why| why.maybe_applied(true))
 }
 
-async fn resume(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<Schedule> {
+async fn resume(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Schedule> {
     state.answer(state.client(&headers).resume_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
     show(state, headers, name, ScheduleQuery::default()).await.map_err(|why| why.maybe_applied(true))
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::tasks::definition::too_large;
 use api::tasks::task::{self, TaskQuery};
 use api::types::{
@@ -33,7 +33,7 @@ use super::task_answer::{self, Details};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::shapes;
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 use crate::http::server::{body, stale};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -46,7 +46,12 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(task::PURGE, purge);
 }
 
-async fn submit(state: HttpState, headers: HeaderMap, (): (), body: Body<NewTask>) -> Answer<CustomResponse<Recorded>> {
+async fn submit(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<NewTask>,
+) -> HandlerResult<CustomResponse<Recorded>> {
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let definition = state.definition(&task).await?;
@@ -72,8 +77,8 @@ async fn submit_batch(
     state: HttpState,
     headers: HeaderMap,
     (): (),
-    body: Body<NewTasks>,
-) -> Answer<CustomResponse<RecordedTasks>> {
+    body: UnparsedBody<NewTasks>,
+) -> HandlerResult<CustomResponse<RecordedTasks>> {
     let NewTasks { tasks } = parsed(body::counted(body, &shapes::BATCH)?)?;
     let definitions = state.definitions(tasks, |place| format!("task {place} of the batch")).await?;
     let (_, tasks) = state.submit(&headers, definitions).await?;
@@ -81,7 +86,7 @@ async fn submit_batch(
     Ok(CustomResponse::new(RecordedTasks { schema: Schema, tasks }).status(status))
 }
 
-async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) -> Answer<Task> {
+async fn show(state: HttpState, headers: HeaderMap, id: Name, query: TaskQuery) -> HandlerResult<Task> {
     let id = task_id(&id)?;
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let client = state.client(&headers);
@@ -113,7 +118,7 @@ async fn read_details(client: &Client, id: TaskId) -> Result<(TaskOutcome, Optio
     Ok((outcome, details.map(Box::new)))
 }
 
-async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<ExplainedTask> {
+async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<ExplainedTask> {
     let id = task_id(&id)?;
     let client = state.client(&headers);
     let mut facts = state.answer(ExplanationFacts::read(&client, id)).await.map_err(|error| naming_task(id, error))?;
@@ -136,7 +141,7 @@ pub(super) async fn with_output(client: &Client, mut outcome: TaskOutcome, begin
     outcome
 }
 
-async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: Body<CancelTask>) -> Answer<Task> {
+async fn cancel(state: HttpState, headers: HeaderMap, id: Name, body: UnparsedBody<CancelTask>) -> HandlerResult<Task> {
     let id = task_id(&id)?;
     let CancelTask { reason } = parsed_or_default(body)?;
     let client = state.client(&headers);
@@ -165,7 +170,12 @@ async fn with_replay(state: &HttpState, client: &Client, id: TaskId, error: Diag
 
 /// Removes waiting or ended tasks, for a limited time. The field `next` of the response is the start of the next
 /// request.
-async fn purge(state: HttpState, headers: HeaderMap, (): (), body: Body<PurgeTasks>) -> Answer<PurgedTasks> {
+async fn purge(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<PurgeTasks>,
+) -> HandlerResult<PurgedTasks> {
     let PurgeTasks { kind, since_ms, after, before, ended, all, reason } =
         parsed(body).map_err(|why| why.hint(r#"send for example {"kind": "tenure.echo"}, or {"all": true}"#))?;
     let after = after.as_deref().map(task_id).transpose()?.filter(|after| *after != TaskId(0));
@@ -209,7 +219,7 @@ impl HttpState {
         &self,
         headers: &HeaderMap,
         tasks: Vec<TaskDefinition>,
-    ) -> Answer<(Vec<Submitted>, Vec<RecordedTask>)> {
+    ) -> HandlerResult<(Vec<Submitted>, Vec<RecordedTask>)> {
         let keys = tasks.iter().map(|task| KeyUse::of(&task.spec)).collect();
         let submitted = self.record(headers, tasks).await?;
         let mut answers: Vec<_> = submitted.iter().map(task_answer::recorded).collect();
@@ -306,11 +316,11 @@ pub(super) fn check_payloads(tasks: &[TaskDefinition]) -> Result<(), Diagnostic>
 }
 
 /// Parses a body that may be empty.
-pub(crate) fn parsed_or_default<T: DeserializeOwned + Default>(body: Body<T>) -> Result<T, Diagnostic> {
+pub(crate) fn parsed_or_default<T: DeserializeOwned + Default>(body: UnparsedBody<T>) -> Result<T, Diagnostic> {
     if body.bytes.as_ref().is_ok_and(|bytes| bytes.is_empty()) { Ok(T::default()) } else { parsed(body) }
 }
 
-pub(crate) fn parsed<T: DeserializeOwned>(body: Body<T>) -> Result<T, Diagnostic> {
+pub(crate) fn parsed<T: DeserializeOwned>(body: UnparsedBody<T>) -> Result<T, Diagnostic> {
     body::parsed(body, |error| {
         let what = if error.is_data() { "invalid request" } else { "the body is not valid JSON" };
         let code = if error.is_data() { Code::Invalid } else { Code::MalformedJson };

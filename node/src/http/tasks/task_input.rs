@@ -13,13 +13,13 @@ use sdk::tasks::details;
 
 use super::task::{naming_task, task_id};
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(description::INPUT, input);
 }
 
-async fn input(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Answer<TaskInput> {
+async fn input(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<TaskInput> {
     let id = task_id(&id)?;
     let client = state.client(&headers);
     let task =

@@ -23,7 +23,7 @@
 use std::io;
 use std::time::Duration;
 
-use actors::links::cluster::{LogView, OutputQuestion, Stream};
+use actors::links::cluster::{LogView, OutputQuestion, OutputStream};
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::Name;
 use api::tasks::task::{self, LogsQuery};
@@ -43,14 +43,14 @@ use sdk::tasks::outside;
 use super::task::{WAIT_MAX, task_id};
 use crate::cluster::node_access::{Presence, name_of};
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 use crate::http::server::streams::{StreamPermit, UNBUFFERED};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(task::LOGS, show);
 }
 
-async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) -> Answer {
+async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) -> HandlerResult {
     let id = task_id(&id)?;
     let (offset, wait) = (query.offset.unwrap_or_default(), query.wait);
     let view = LogView::new(query.stream.as_deref().map(stream_named).transpose()?, query.tail_bytes);
@@ -73,10 +73,10 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, query: LogsQuery) 
     Ok((head, removal, UNBUFFERED, Body::from_stream(stream::try_unfold(sending, LogStream::step))).into_response())
 }
 
-fn stream_named(name: &str) -> Result<Stream, Diagnostic> {
+fn stream_named(name: &str) -> Result<OutputStream, Diagnostic> {
     match name {
-        "stdout" => Ok(Stream::Stdout),
-        "stderr" => Ok(Stream::Stderr),
+        "stdout" => Ok(OutputStream::Stdout),
+        "stderr" => Ok(OutputStream::Stderr),
         _ => Err(Diagnostic::new(Code::Usage, format!("`{}` is not a stream", name.escape_debug()))
             .hint("use `stdout` or `stderr`")),
     }
@@ -315,7 +315,7 @@ impl AttemptOutput {
 /// Output that is being sent.
 struct LogStream {
     source: AttemptOutput,
-    stream: Option<Stream>,
+    stream: Option<OutputStream>,
     /// The part to send next.
     part: Part,
     is_followed: bool,

@@ -8,7 +8,7 @@ use std::io::{self, ErrorKind};
 use std::sync::Arc;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name, Upload};
+use api::endpoint::{Name, UnparsedBody, Upload};
 use api::tasks::uploads::{self, UploadQuery};
 use api::types::{MissingUploads, NewUploads, UploadProgress};
 use axum::http::HeaderMap;
@@ -20,7 +20,7 @@ use sdk::handler::exec;
 use crate::files::{Copies, Files, records};
 use crate::http::HttpState;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 use crate::http::tasks::task::parsed;
 
 pub(super) fn routes(routes: &mut Routes) {
@@ -28,10 +28,15 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(uploads::SEND, take_part);
 }
 
-async fn announce(state: HttpState, headers: HeaderMap, (): (), body: Body<NewUploads>) -> Answer<MissingUploads> {
+async fn announce(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<NewUploads>,
+) -> HandlerResult<MissingUploads> {
     let NewUploads { uploads: named, owner, .. } = parsed(body::counted(body, &shapes::UPLOADS)?)?;
     let lengths = named.iter().map(|upload| Ok((uploads::hash(&upload.sha256)?, upload.bytes)));
-    let lengths = lengths.collect::<Answer<BTreeMap<_, _>>>()?;
+    let lengths = lengths.collect::<HandlerResult<BTreeMap<_, _>>>()?;
     let keys = Vec::from_iter(lengths.keys().copied().map(UploadKey::Hash));
     let announcement = Announcement::new(owner.unwrap_or_else(|| exec::KIND.to_owned()), lengths);
     let client = state.client(&headers);
@@ -52,7 +57,7 @@ async fn take_part(
     headers: HeaderMap,
     hash: Name,
     part: Upload<UploadQuery>,
-) -> Answer<UploadProgress> {
+) -> HandlerResult<UploadProgress> {
     let key = [UploadKey::Hash(uploads::hash(&hash)?)];
     let found = state.answer(records::uploads(&state.client(&headers), &key)).await?;
     let file = found.into_iter().flatten().next().ok_or_else(|| {
@@ -63,7 +68,7 @@ async fn take_part(
     files_of(&state)?.take_upload(file, transfer, offset, part.bytes?).await.map_err(|error| refusal(&error))
 }
 
-fn files_of(state: &HttpState) -> Answer<&Arc<Files>> {
+fn files_of(state: &HttpState) -> HandlerResult<&Arc<Files>> {
     state.node.files().ok_or_else(|| Diagnostic::new(Code::Invalid, "this node stores no files"))
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::tasks::task;
 use api::types::{WithdrawTasks, WithdrawnTasks};
 use axum::http::HeaderMap;
@@ -22,13 +22,18 @@ use super::task::{parsed, task_id};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(task::WITHDRAW, withdraw);
 }
 
-async fn withdraw(state: HttpState, headers: HeaderMap, (): (), body: Body<WithdrawTasks>) -> Answer<WithdrawnTasks> {
+async fn withdraw(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<WithdrawTasks>,
+) -> HandlerResult<WithdrawnTasks> {
     let WithdrawTasks { tasks, reason, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
         .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}"#))?;
     let ids: BTreeSet<TaskId> = tasks.iter().map(|id| task_id(id)).collect::<Result<_, _>>()?;

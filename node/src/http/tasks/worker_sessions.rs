@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::parse;
 use api::tasks::workers;
 use api::types::{
@@ -34,7 +34,7 @@ use crate::compat;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::{Answer, CustomResponse, Routes};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes};
 use crate::tasks::http_workers::{Move, RegistrationRequest, worker_id};
 use crate::tasks::used_resources::UsedResources;
 
@@ -43,7 +43,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::REGISTER, register);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Workers> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Workers> {
     let after = query.after.filter(|after| !after.is_empty()).map_or(Ok(0), |after| {
         u64::from_str_radix(&after, 16)
             .map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not the id of a worker", after.escape_debug())))
@@ -63,8 +63,8 @@ async fn register(
     state: HttpState,
     headers: HeaderMap,
     (): (),
-    body: Body<NewWorker>,
-) -> Answer<CustomResponse<RegisteredWorker>> {
+    body: UnparsedBody<NewWorker>,
+) -> HandlerResult<CustomResponse<RegisteredWorker>> {
     let body = body::counted(body, &shapes::WORKER)?;
     let NewWorker { kinds, slots, ttl_ms, name, host, pid, labels, resources, gpu_ids, defaults, can_move, resume } =
         read(body, r#"{"kinds": ["resize"], "slots": 4}"#)?;

@@ -11,7 +11,7 @@
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::parse;
 use api::tasks::workers;
 use api::types::{
@@ -44,7 +44,7 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body;
 use crate::http::server::body::{Completion, shapes};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 use crate::tasks::http_workers::{Poll, RelayedAttempt};
 
 pub(crate) fn routes(routes: &mut Routes) {
@@ -63,7 +63,12 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(workers::REMOVE, leave);
 }
 
-async fn poll(state: HttpState, headers: HeaderMap, id: Name, body: Body<PollTasks>) -> Answer<PolledTasks> {
+async fn poll(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<PollTasks>,
+) -> HandlerResult<PolledTasks> {
     let body = body::counted(body, &shapes::HELD)?;
     let PollTasks { max, wait_ms, held, waiting, parents, prefetch } =
         read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
@@ -93,8 +98,8 @@ async fn heartbeat(
     state: HttpState,
     headers: HeaderMap,
     id: Name,
-    body: Body<WorkerHeartbeat>,
-) -> Answer<WorkerOrders> {
+    body: UnparsedBody<WorkerHeartbeat>,
+) -> HandlerResult<WorkerOrders> {
     let body = body::counted(body, &shapes::HELD)?;
     let WorkerHeartbeat { held, stopping, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
     let workers = state.node.http_workers();
@@ -123,8 +128,8 @@ async fn complete(
     state: HttpState,
     headers: HeaderMap,
     id: Name,
-    body: Body<CompleteAttempt>,
-) -> Answer<RecordedAttempt> {
+    body: UnparsedBody<CompleteAttempt>,
+) -> HandlerResult<RecordedAttempt> {
     let refuse = state.refusal_recorder(&id, &body.bytes);
     let Completion { attempt, fence, output, output_encoding, effects, warning } =
         read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
@@ -148,8 +153,8 @@ async fn results(
     state: HttpState,
     headers: HeaderMap,
     id: Name,
-    body: Body<AttemptResults>,
-) -> Answer<RecordedResults> {
+    body: UnparsedBody<AttemptResults>,
+) -> HandlerResult<RecordedResults> {
     let example = r#"{"results": [{"attempt": "t42#1", "fence": 7, "output": "done"}]}"#;
     let AttemptResults { results, .. } = read(body::counted(body, &shapes::RESULTS)?, example)?;
     let parse = |AttemptResult { attempt, fence, output, output_encoding, .. }| {
@@ -171,7 +176,12 @@ async fn results(
     Ok(answer)
 }
 
-async fn release(state: HttpState, _: HeaderMap, id: Name, body: Body<ReleaseAttempt>) -> Answer<ChangedWorker> {
+async fn release(
+    state: HttpState,
+    _: HeaderMap,
+    id: Name,
+    body: UnparsedBody<ReleaseAttempt>,
+) -> HandlerResult<ChangedWorker> {
     let ReleaseAttempt { fence, message, .. } = read(body, r#"{"fence": 7, "message": "another task has crashed"}"#)?;
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
@@ -179,7 +189,12 @@ async fn release(state: HttpState, _: HeaderMap, id: Name, body: Body<ReleaseAtt
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
-async fn fail(state: HttpState, headers: HeaderMap, id: Name, body: Body<FailAttempt>) -> Answer<RecordedAttempt> {
+async fn fail(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<FailAttempt>,
+) -> HandlerResult<RecordedAttempt> {
     let refuse = state.refusal_recorder(&id, &body.bytes);
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
     let FailAttempt { attempt, fence, message, retry, retry_after_ms, output, output_encoding } =
@@ -203,8 +218,8 @@ async fn suspend(
     state: HttpState,
     headers: HeaderMap,
     id: Name,
-    body: Body<SuspendAttempt>,
-) -> Answer<RecordedAttempt> {
+    body: UnparsedBody<SuspendAttempt>,
+) -> HandlerResult<RecordedAttempt> {
     let refuse = state.refusal_recorder(&id, &body.bytes);
     let body = body::counted(body, &shapes::SUSPENSION).inspect_err(&refuse)?.read_as();
     let report: SuspensionReport =
@@ -227,7 +242,12 @@ async fn suspend(
 }
 
 /// Stores a checkpoint, even for an attempt that must stop. The log refuses it if another attempt may have begun.
-async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewCheckpoint>) -> Answer<ChangedWorker> {
+async fn checkpoint(
+    state: HttpState,
+    _: HeaderMap,
+    id: Name,
+    body: UnparsedBody<NewCheckpoint>,
+) -> HandlerResult<ChangedWorker> {
     let NewCheckpoint { fence, checkpoint, checkpoint_encoding } =
         read(body, r#"{"fence": 7, "checkpoint": "row 64"}"#)?;
     let workers = state.node.http_workers();
@@ -244,7 +264,12 @@ async fn checkpoint(state: HttpState, _: HeaderMap, id: Name, body: Body<NewChec
 }
 
 /// Records the task for which an attempt is waiting, or that it waits for none.
-async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<AttemptWait>) -> Answer<ChangedWorker> {
+async fn wait(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<AttemptWait>,
+) -> HandlerResult<ChangedWorker> {
     let AttemptWait { fence, task, .. } = read(body, r#"{"fence": 7, "task": "t43"}"#)?;
     state.node.http_workers().touch(&id, admission::token())?;
     let report = AttemptReport::Awaits(task.as_deref().map(task_id).transpose()?);
@@ -255,7 +280,12 @@ async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<Attempt
 
 /// Records a task that undoes a side effect if the attempt ends without a result. The token of the worker must allow
 /// submitting the task.
-async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo>) -> Answer<ChangedWorker> {
+async fn undo(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<NewUndo>,
+) -> HandlerResult<ChangedWorker> {
     let body = body::counted(body, &shapes::UNDO)?;
     let new: NewUndo = read(body, r#"{"fence": 7, "task": {"kind": "refund", "payload": 42}}"#)?;
     state.node.http_workers().touch(&id, admission::token())?;
@@ -266,7 +296,7 @@ async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewUndo
 }
 
 /// Adds output to the log of an attempt that runs.
-async fn log(state: HttpState, _: HeaderMap, id: Name, body: Body<NewOutput>) -> Answer<ChangedWorker> {
+async fn log(state: HttpState, _: HeaderMap, id: Name, body: UnparsedBody<NewOutput>) -> HandlerResult<ChangedWorker> {
     let NewOutput { fence, offset, output, output_encoding } =
         read(body, r#"{"fence": 7, "output": "42 of 64 rows\n"}"#)?;
     let workers = state.node.http_workers();
@@ -279,14 +309,14 @@ async fn log(state: HttpState, _: HeaderMap, id: Name, body: Body<NewOutput>) ->
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
-async fn drain(state: HttpState, _: HeaderMap, id: Name, (): ()) -> Answer<ChangedWorker> {
+async fn drain(state: HttpState, _: HeaderMap, id: Name, (): ()) -> HandlerResult<ChangedWorker> {
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
     workers.close(&id);
     Ok(ChangedWorker { schema: Schema, worker: id })
 }
 
-async fn leave(state: HttpState, _: HeaderMap, id: Name, (): ()) -> Answer<ChangedWorker> {
+async fn leave(state: HttpState, _: HeaderMap, id: Name, (): ()) -> HandlerResult<ChangedWorker> {
     let workers = state.node.http_workers();
     workers.touch(&id, admission::token())?;
     workers.remove(&id);
@@ -376,7 +406,7 @@ impl HttpState {
     }
 
     /// Returns the response to a result. If it is not recorded, the error has the reason from the history of the task.
-    fn recorded(&self, view: &TaskView, attempt: Attempt, is_recorded: bool) -> Answer<RecordedAttempt> {
+    fn recorded(&self, view: &TaskView, attempt: Attempt, is_recorded: bool) -> HandlerResult<RecordedAttempt> {
         let task = task_answer::from_view(view, &*self.node);
         if is_recorded {
             return Ok(RecordedAttempt { schema: Schema, attempt: attempt.to_string(), state: task.state });
@@ -468,7 +498,7 @@ fn not_held(what: &str, fence: u64) -> Diagnostic {
     Diagnostic::new(Code::Fenced, format!("the {what} was refused: this worker has no attempt with fence {fence}"))
 }
 
-pub(super) fn read<T: DeserializeOwned>(body: Body<T>, example: &str) -> Result<T, Diagnostic> {
+pub(super) fn read<T: DeserializeOwned>(body: UnparsedBody<T>, example: &str) -> Result<T, Diagnostic> {
     body::parsed(body, |error| invalid(format!("invalid request: {error}")).hint(format!("send for example {example}")))
 }
 

@@ -58,7 +58,7 @@ use sdk::client::{Backend, Client};
 use sdk::error::Error;
 use sdk::handler::task_cx::{TaskCx, TaskCxInternals as _};
 use sdk::handler::task_error::TaskError;
-use sdk::handler::task_logs::{Limits, TaskLogs};
+use sdk::handler::task_logs::{LogLimits, TaskLogs};
 use serde_json::{Value, json};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -513,7 +513,7 @@ fn toy_node(toy: &Arc<Toy>, http_workers: &Arc<HttpWorkers>) -> Arc<ToyNode> {
         is_observer: false,
     };
     let (toy, http_workers, readiness) = (toy.clone(), http_workers.clone(), Readiness::new(None, None));
-    let task_logs = TaskLogs::start(None, Limits::default(), ::actors::Fatal::default()).unwrap();
+    let task_logs = TaskLogs::start(None, LogLimits::default(), ::actors::Fatal::default()).unwrap();
     Arc::new(ToyNode { toy, http_workers, task_logs, readiness, identity })
 }
 

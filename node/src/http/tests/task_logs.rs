@@ -1,6 +1,6 @@
 //! Tests of the output of tasks.
 
-use sdk::handler::outputs::Stream;
+use sdk::handler::outputs::OutputStream;
 
 use super::*;
 
@@ -45,7 +45,8 @@ async fn a_client_reads_the_end_of_the_output_or_one_stream() {
     let fixture = fixture();
     let attempt = fixture.assigned().await;
     let log = fixture.task_logs.begin(attempt);
-    for (stream, text) in [(Stream::Stdout, b"ab"), (Stream::Stderr, b"XY"), (Stream::Stdout, b"cd")] {
+    for (stream, text) in [(OutputStream::Stdout, b"ab"), (OutputStream::Stderr, b"XY"), (OutputStream::Stdout, b"cd")]
+    {
         log.with_stream(Some(stream)).write_now(text);
     }
     log.close();

@@ -9,7 +9,7 @@ use protocol::master::Grant;
 use protocol::state::{
     ActorId, ActorQuery, Delivery, JobQuery, JobRef, List, RightId, SetId, SetPurpose, ShardQuery, TaskSpec,
 };
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 use sdk::handler::reports::Reports;
 
 use super::actors::host::Host;
@@ -182,7 +182,7 @@ impl Team {
             Grant { attempt, fence, session, kind, payload: payload.clone().into(), delivery, timeout, once_key: None };
         let handler = fixture.http_workers.handler_by_kind(&grant);
         let cx = TaskCx::new(
-            &Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Box::default() },
+            &RunOrder { grant, epoch: Epoch(1), options: Default::default(), allocation: Box::default() },
             "toy",
             CancellationToken::new(),
             unlimited(fixture),

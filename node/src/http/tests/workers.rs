@@ -2,7 +2,7 @@
 
 use protocol::master::Grant;
 use protocol::state::{Delivery, TaskPart};
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 use sdk::handler::reports::Reports;
 use tokio_util::sync::CancellationToken;
 
@@ -49,7 +49,7 @@ impl Fixture {
         let (handler, toy) = (self.http_workers.handler_by_kind(&grant), self.toy.clone());
         let reports = Reports::new(self.task_logs.begin(attempt));
         let cx = TaskCx::new(
-            &Run { grant, epoch: Epoch(1), options, allocation: Box::default() },
+            &RunOrder { grant, epoch: Epoch(1), options, allocation: Box::default() },
             "toy",
             CancellationToken::new(),
             client,

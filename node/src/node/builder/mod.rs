@@ -86,7 +86,7 @@ pub struct Builder {
     needs_token: bool,
     http_socket: Option<PathBuf>,
     zookeeper: Option<ZooKeeperPort>,
-    task_logs: task_logs::Limits,
+    task_logs: task_logs::LogLimits,
     history: HistorySettings,
     result_retention: Duration,
     store: Option<String>,
@@ -146,7 +146,7 @@ impl Builder {
             needs_token: false,
             http_socket: None,
             zookeeper: None,
-            task_logs: task_logs::Limits::default(),
+            task_logs: task_logs::LogLimits::default(),
             history: HistorySettings::default(),
             result_retention: RESULT_RETENTION,
             store: None,
@@ -449,7 +449,7 @@ impl Builder {
     /// The output is stored in the data directory. An ephemeral node retains at most 4 MiB and 64 MiB, in memory. See
     /// [`TaskCx::log`](crate::TaskCx::log).
     pub fn task_logs(mut self, attempt: u64, all: u64) -> Self {
-        self.task_logs = task_logs::Limits { attempt, node: all };
+        self.task_logs = task_logs::LogLimits { attempt, node: all };
         self
     }
 

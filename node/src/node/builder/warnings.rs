@@ -35,8 +35,8 @@ impl Builder {
             let why = format!("the node detects no CPUs, memory or GPUs, because it has {} labels", self.labels.len());
             warn(why, "remove labels: each resource counts as two of them");
         }
-        let task_logs::Limits { attempt, node } = self.task_logs;
-        if attempt > node && attempt != task_logs::Limits::default().attempt {
+        let task_logs::LogLimits { attempt, node } = self.task_logs;
+        if attempt > node && attempt != task_logs::LogLimits::default().attempt {
             let why =
                 format!("the output limit for one attempt ({attempt} bytes) exceeds that for all attempts ({node})");
             warn(why, "raise the limit for all attempts");

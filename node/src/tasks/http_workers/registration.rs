@@ -66,10 +66,10 @@ pub(super) struct WorkerStay {
 struct SignOfLife {
     ttl: Duration,
     /// Its number and the responses of the state machine. `None` for a share.
-    awaited: Option<(u64, Renewals)>,
+    awaited: Option<(u64, RenewalReceiver)>,
 }
 
-type Renewals = watch::Receiver<Result<u64, Refused>>;
+type RenewalReceiver = watch::Receiver<Result<u64, Refused>>;
 
 impl HttpWorkers {
     /// Registers a worker. Returns its secret id and its time to live, when its lease has begun.
@@ -275,7 +275,7 @@ impl HttpWorkers {
     }
 
     /// Drains a worker when its token was revoked, until its stay ends. Removes a share that was silent for too long.
-    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<Renewals>) {
+    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<RenewalReceiver>) {
         // This future never resolves, so that the watch continues after the revocation.
         let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
         let time_left =

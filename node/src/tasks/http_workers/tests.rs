@@ -5,7 +5,7 @@ use std::pin::pin;
 use futures_util::FutureExt as _;
 use protocol::master::Grant;
 use protocol::state::{Delivery, Program};
-use protocol::worker::{Allocation, ExternalWorkerEvent, Run, Share};
+use protocol::worker::{Allocation, ExternalWorkerEvent, RunOrder, Share};
 use protocol::{Attempt, Epoch, SessionId, TaskId};
 use sdk::handler::task::RawHandler;
 use sdk::handler::task_cx::TaskCx;
@@ -102,7 +102,7 @@ impl Fixture {
         tokio::spawn(async move { handler.run(&cx, run.grant.payload).await })
     }
 
-    fn run(&self, fence: u64, number: u32) -> Run {
+    fn run(&self, fence: u64, number: u32) -> RunOrder {
         let grant = Grant {
             attempt: Attempt { task: TaskId(fence), number },
             fence: Fence(fence),
@@ -113,7 +113,7 @@ impl Fixture {
             timeout: Duration::ZERO,
             once_key: None,
         };
-        Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Box::new(self.allocation.clone()) }
+        RunOrder { grant, epoch: Epoch(1), options: Default::default(), allocation: Box::new(self.allocation.clone()) }
     }
 
     async fn fetch(&self, id: &str, held: &[Fence]) -> Vec<Fence> {

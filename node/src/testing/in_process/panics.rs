@@ -10,9 +10,9 @@ use parking_lot::Mutex;
 
 /// The panics of one cluster.
 #[derive(Clone)]
-pub(super) struct Panics(Arc<Shared>);
+pub(super) struct Panics(Arc<SharedPanics>);
 
-struct Shared {
+struct SharedPanics {
     timeline: Timeline,
     /// True if a panic fails the test even if its node survives it.
     are_all_fatal: bool,
@@ -24,7 +24,7 @@ impl Panics {
     pub(super) fn new(timeline: Timeline, are_all_fatal: bool) -> Self {
         static INSTALL: Once = Once::new();
         INSTALL.call_once(install_hook);
-        Self(Arc::new(Shared { timeline, are_all_fatal, reported: Mutex::default(), fatal: OnceLock::new() }))
+        Self(Arc::new(SharedPanics { timeline, are_all_fatal, reported: Mutex::default(), fatal: OnceLock::new() }))
     }
 
     /// Reports the panics of the current thread as panics of this node.

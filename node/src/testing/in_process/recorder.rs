@@ -15,7 +15,7 @@ use parking_lot::Mutex;
 use protocol::client::{CallWork, Consistency};
 use protocol::state::{Answer, OpenSession, Operation, Outcome, Query, StepAction};
 use protocol::version::Version;
-use protocol::worker::{AbortCause, Run};
+use protocol::worker::{AbortCause, RunOrder};
 use protocol::{Attempt, Fence, SessionId};
 use sdk::client::Backend;
 use sdk::coordination::pause::Pause;
@@ -57,7 +57,7 @@ pub(super) struct CheckedCall {
 pub(super) struct AttemptStart {
     pub(super) index: usize,
     pub(super) at: u64,
-    pub(super) run: Run,
+    pub(super) run: RunOrder,
 }
 
 /// The end of an attempt that ended without being stopped. The log decides if its outcome counts.
@@ -176,7 +176,7 @@ impl<B: Backend> Backend for Recording<B> {
 }
 
 impl Executor for Recording<Handlers> {
-    fn start(&self, run: Run, done: ResultReporter) {
+    fn start(&self, run: RunOrder, done: ResultReporter) {
         let (index, attempt, recorder) = (self.index, run.grant.attempt, self.recorder.clone());
         recorder.seen.lock().starts.push(AttemptStart { index, at: recorder.now(), run: run.clone() });
         Handlers::start(&self.inner, run, Slot::new(done.lender()), move |outcome| {

@@ -95,7 +95,7 @@ pub(in crate::replica) struct GossipMember {
 
 /// The voters, the learners and the candidates of one check, as the leader sees them.
 #[derive(Default)]
-struct VoterFacts<'a> {
+struct CheckedNodes<'a> {
     voters: BTreeSet<NodeId>,
     learners: BTreeSet<NodeId>,
     /// Nodes that answer.
@@ -284,7 +284,7 @@ impl KnownNodes {
     }
 
     /// Keeps the best candidates for the next check. The newest come first, because [`Self::has_newcomer`] needs them.
-    fn update_shortlist(&mut self, facts: &VoterFacts<'_>, roster: &Roster, unreliable: &BTreeSet<NodeId>) {
+    fn update_shortlist(&mut self, facts: &CheckedNodes<'_>, roster: &Roster, unreliable: &BTreeSet<NodeId>) {
         let mut spare: Vec<NodeId> =
             facts.candidates.iter().copied().filter(|node| facts.may_get_vote(*node, roster)).collect();
         spare.sort_by_cached_key(|node| (unreliable.contains(node), Reverse(self.met.get(node).copied())));
@@ -294,7 +294,7 @@ impl KnownNodes {
 
     /// Returns true if a majority of the old and of the new voters has answered a message that was sent after this
     /// change was decided.
-    fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, facts: &VoterFacts<'_>) -> bool {
+    fn is_confirmed(&mut self, now: Nanos, voters: &BTreeSet<NodeId>, facts: &CheckedNodes<'_>) -> bool {
         let is_recent =
             |(since, decided): &(Nanos, _)| decided == voters && now < *since + self.profile.election_timeout;
         let Some((since, _)) = self.decided.as_ref().filter(|decided| is_recent(decided)) else {
@@ -353,14 +353,14 @@ impl KnownNodes {
         consensus: &Consensus,
         snapshot_sender: &SnapshotSender,
         (state, version): (&'a State, Version),
-    ) -> VoterFacts<'a> {
-        let Some(conf) = consensus.conf() else { return VoterFacts::default() };
-        let mut facts = VoterFacts {
+    ) -> CheckedNodes<'a> {
+        let Some(conf) = consensus.conf() else { return CheckedNodes::default() };
+        let mut facts = CheckedNodes {
             voters: conf.voters.iter().copied().collect(),
             learners: conf.learners.iter().copied().collect(),
             heard: BTreeSet::from([self.node]),
             acked: BTreeMap::from([(self.node, Nanos::NEVER)]),
-            ..VoterFacts::default()
+            ..CheckedNodes::default()
         };
         for follower in consensus.followers(now) {
             facts.acked.insert(follower.node, follower.acked);
@@ -393,7 +393,7 @@ impl KnownNodes {
     }
 
     /// Adds the zones and the barred nodes.
-    fn read_offers<'a>(&self, state: &'a State, facts: &mut VoterFacts<'a>) {
+    fn read_offers<'a>(&self, state: &'a State, facts: &mut CheckedNodes<'a>) {
         for &node in facts.voters.iter().chain(&facts.learners).chain(&facts.candidates) {
             let is_current = self.linked_run(node).is_none_or(|run| state.session_run(node) == Some(run));
             let offer = state.announced_by(node).filter(|_| is_current);
@@ -409,7 +409,7 @@ impl KnownNodes {
 
     /// Returns the ephemeral nodes, or none if one of them is a voter already. If all voters keep their data, a cluster
     /// that is restarted must not depend on ephemeral nodes.
-    fn unfit(&self, facts: &VoterFacts<'_>) -> BTreeSet<NodeId> {
+    fn unfit(&self, facts: &CheckedNodes<'_>) -> BTreeSet<NodeId> {
         let is_ephemeral = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_ephemeral);
         if self.is_ephemeral || facts.voters.iter().any(is_ephemeral) {
             return BTreeSet::new();
@@ -419,14 +419,14 @@ impl KnownNodes {
 
     /// Returns the observers. A leader gets no gossip about itself, so it does not count itself. The next leader
     /// corrects that.
-    fn observers(&self, facts: &VoterFacts<'_>) -> BTreeSet<NodeId> {
+    fn observers(&self, facts: &CheckedNodes<'_>) -> BTreeSet<NodeId> {
         let all = facts.voters.iter().chain(&facts.learners).chain(&facts.candidates);
         all.filter(|node| self.members.get(node).is_some_and(|known| known.is_observer)).copied().collect()
     }
 
     /// Returns the nodes that are given up. They did not answer or keep up for too long, or another node has taken
     /// their place (F27).
-    fn lost(&mut self, now: Nanos, facts: &VoterFacts<'_>, roster: &Roster) -> BTreeSet<NodeId> {
+    fn lost(&mut self, now: Nanos, facts: &CheckedNodes<'_>, roster: &Roster) -> BTreeSet<NodeId> {
         let members: BTreeSet<NodeId> = facts.voters.union(&facts.learners).copied().collect();
         self.silent.retain(|node, _| members.contains(node) && !facts.heard.contains(node));
         let mut lost = BTreeSet::new();
@@ -449,7 +449,7 @@ impl KnownNodes {
     /// replaces one machine after another has started that node as the replacement, and waits until it votes before
     /// removing the next voter. A node that restarts with its data is not new, and a voter that only reboots gets its
     /// vote back.
-    fn has_newcomer(&self, node: NodeId, silent_since: Nanos, facts: &VoterFacts<'_>, roster: &Roster) -> bool {
+    fn has_newcomer(&self, node: NodeId, silent_since: Nanos, facts: &CheckedNodes<'_>, roster: &Roster) -> bool {
         let disconnected_at = self.disconnected_at.get(&node).copied().unwrap_or(silent_since).min(silent_since);
         let may_get_vote = |other: &&NodeId| facts.may_get_vote(**other, roster);
         facts
@@ -509,7 +509,7 @@ impl KnownNodes {
     }
 }
 
-impl VoterFacts<'_> {
+impl CheckedNodes<'_> {
     /// Returns true if this node may get a vote without an operator's order.
     fn may_get_vote(&self, node: NodeId, roster: &Roster) -> bool {
         !self.unfit.contains(&node) && !self.barred.contains(&node) && !roster.excluded.contains(&node)

@@ -14,7 +14,7 @@ use protocol::effects::Role;
 use protocol::message::Body;
 use protocol::replica::Replica;
 use protocol::state::Delivery;
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 use protocol::{ClusterId, Epoch, Fence, Index, LogId, Nanos, NodeId, Profile};
 
 use crate::checks::oracle::{Oracle, room};
@@ -331,7 +331,7 @@ impl Checker {
 
     /// Checks that an attempt is started once, after its grant is committed and with the fence of that grant. An
     /// at-most-once task is started once in the whole cluster (I5).
-    pub fn an_attempt_starts_once(&mut self, node: NodeId, run: &Run) -> Verdict {
+    pub fn an_attempt_starts_once(&mut self, node: NodeId, run: &RunOrder) -> Verdict {
         let (attempt, fence) = (run.grant.attempt, run.grant.fence);
         if let Some(other) = self.started.insert(fence, node) {
             return Err(format!("I5 {attempt} under {fence} was started by {other} and by {node}"));

@@ -1,7 +1,7 @@
 //! The laws of resources: for the grants in the log (M1), for the handlers that run (M2), and for progress (M4, M5).
 
 use protocol::state::{ClusterChange, Depth, MasterView, NodeSession, Query, Requirements, Resources, State};
-use protocol::worker::{Allocation, Run};
+use protocol::worker::{Allocation, RunOrder};
 use protocol::{Epoch, Fence, SessionId};
 
 use crate::checks::check::Verdict;
@@ -32,7 +32,7 @@ pub fn grant_fits(change: &ClusterChange, state: &State) -> Verdict {
 impl Holder {
     /// Returns the holder for an attempt that starts, and checks that it fits beside the others of its worker.
     pub fn start<'a>(
-        run: &Run,
+        run: &RunOrder,
         others: impl Iterator<Item = &'a Self>,
         (mut free, mut gpu_ids): (Resources, Vec<String>),
     ) -> (Self, Verdict) {

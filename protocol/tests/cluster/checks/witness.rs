@@ -18,7 +18,7 @@ use protocol::linearizability::{
 };
 use protocol::state::{Answer, Delivery, Expect, Refused, TaskState, TaskView};
 use protocol::types::Fence;
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 
 use crate::calls::work::Kind;
 use crate::checks::locks::Locks;
@@ -118,7 +118,7 @@ impl Witness {
     }
 
     /// Records that a worker starts an attempt.
-    pub fn started(&mut self, at: u64, run: &Run) {
+    pub fn started(&mut self, at: u64, run: &RunOrder) {
         let (attempt, fence) = (run.grant.attempt, run.grant.fence);
         // No client has submitted the tasks of schedules and actors.
         if run.grant.payload.is_empty() {

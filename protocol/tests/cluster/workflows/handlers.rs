@@ -11,7 +11,7 @@ use protocol::state::{
     Answer, JobTask, NewChildren, Operation, Outcome, Query, RefusalCode, Refused, StepAction, StepKind, StepOutcome,
     StepQuery, StepRecord, Suspension, TaskDefinition, When,
 };
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 use protocol::{Fence, TaskId};
 
 use super::ToWorkflows;
@@ -79,7 +79,7 @@ impl Handler {
 
 impl World {
     /// Starts the handler of a workflow.
-    pub fn begin_workflow(&mut self, at: usize, run: &Run) {
+    pub fn begin_workflow(&mut self, at: usize, run: &RunOrder) {
         let (task, fence) = (run.grant.attempt.task, run.grant.fence);
         let verdict = self.laws().may_begin(task, fence, run.options.restarts);
         self.judge(verdict);

@@ -82,7 +82,7 @@ impl World {
     }
 
     /// Checks an attempt that begins on a node or in a program.
-    pub(super) fn check_start(&mut self, worker: NodeId, run: &worker::Run) {
+    pub(super) fn check_start(&mut self, worker: NodeId, run: &worker::RunOrder) {
         let verdict = self.check.an_attempt_starts_once(worker, run);
         self.judge(verdict);
         let verdict = self.starts_after_the_stop(run.grant.attempt.task);
@@ -90,7 +90,7 @@ impl World {
         self.history.witness.started(self.time, run);
     }
 
-    pub(super) fn begin_attempt(&mut self, at: usize, run: worker::Run) {
+    pub(super) fn begin_attempt(&mut self, at: usize, run: worker::RunOrder) {
         self.check_start(self.hosts[at].id, &run);
         let fence = run.grant.fence;
         let offered = resources::offered(self.options.has_resources, self.hosts[at].run);

@@ -1,14 +1,14 @@
 //! The attempts that a node holds for programs, and the law for their losses (D47).
 
 use protocol::state::{Answer, HistoryEvent, Outcome, Query, ReleaseCause};
-use protocol::worker::{Handout, HandoutInput, Input, Run, Unreported};
+use protocol::worker::{Handout, HandoutInput, Input, RunOrder, Unreported};
 use protocol::{Attempt, Fence};
 
 use super::World;
 
 impl World {
     /// Queues an attempt for a program.
-    pub(super) fn new_handout(&self, run: &Run) -> Handout {
+    pub(super) fn new_handout(&self, run: &RunOrder) -> Handout {
         let tries = run.grant.attempt.number - self.released_before(run.grant.attempt, ReleaseCause::HandedBack);
         Handout::new(run.grant.fence, tries, !run.allocation.resources.is_empty())
     }

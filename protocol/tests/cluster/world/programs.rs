@@ -12,7 +12,7 @@ use protocol::profile::shortened;
 use protocol::state::{self, Answer, Offer, Outcome, Query};
 use protocol::version::Version;
 use protocol::worker::{
-    AbortCause, Address, ExternalWorkerEvent, Handout, HandoutInput, Input, Moved, OutsideInput, PollFacts, Run,
+    AbortCause, Address, ExternalWorkerEvent, Handout, HandoutInput, Input, Moved, OutsideInput, PollFacts, RunOrder,
     WorkerRegistration,
 };
 use protocol::{Fence, Incarnation, NodeId, TaskId};
@@ -61,7 +61,7 @@ struct Held {
 /// An attempt that a node holds for a program.
 pub struct Relayed {
     pub(super) address: Address,
-    pub(super) run: Run,
+    pub(super) run: RunOrder,
     pub(super) handout: Handout,
     /// The time at which it came, if it has found no free slot.
     pub(super) queued_at: Option<u64>,
@@ -360,7 +360,7 @@ impl World {
         let others = self.programs[index].held.values().filter(|held| held.outcome.is_none()).map(|held| &held.holder);
         let (holder, verdict) = Holder::start(&run, others, offered(self.options.has_resources, address.moves.0));
         self.judge(verdict);
-        let Run { grant, options, .. } = run;
+        let RunOrder { grant, options, .. } = run;
         if let Some(seen) = &mut self.seen {
             seen.push(Seen::Fetched(grant.attempt, at));
         }

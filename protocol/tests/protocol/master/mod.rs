@@ -22,7 +22,7 @@ mod steps;
 use std::time::Duration;
 
 use bytes::Bytes;
-use protocol::effects::{Effects, LocalInput, Outgoing};
+use protocol::effects::{Effects, LocalInput, OutgoingMessage};
 use protocol::master::inspection::UNDER_WAY_MAX;
 use protocol::master::*;
 use protocol::master::{Lease, WorkerRenewal};
@@ -222,7 +222,7 @@ impl Bench {
     fn said(&mut self) -> Vec<(NodeId, ToWorker)> {
         std::mem::take(&mut self.effects.send)
             .into_iter()
-            .map(|Outgoing { to, body, .. }| match body {
+            .map(|OutgoingMessage { to, body, .. }| match body {
                 Body::ToWorker(message) => (to, message),
                 other => panic!("a master speaks to workers alone: {other:?}"),
             })

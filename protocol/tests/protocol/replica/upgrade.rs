@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use protocol::client::{Denied, Origin, Request, RequestBody, Response};
 use protocol::durable::{Ballot, Durable, Genesis, Persist};
-use protocol::effects::{Effects, Event, LocalInput, Outgoing};
+use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage};
 use protocol::image::ImageWork;
 use protocol::message::Body;
 use protocol::profile::Profile;
@@ -206,7 +206,7 @@ impl Fleet {
                 }
                 _ => None,
             }));
-            self.wires.extend(effects.send.into_iter().map(|Outgoing { to, body, .. }| (node, to.0, body)));
+            self.wires.extend(effects.send.into_iter().map(|OutgoingMessage { to, body, .. }| (node, to.0, body)));
             for event in effects.publish {
                 if let Event::Fatal(why) = event {
                     self.stopped.insert(node, why);

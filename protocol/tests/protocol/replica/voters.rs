@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
 use protocol::durable::Durable;
-use protocol::effects::{Effects, Event, LocalInput, Outgoing, Part};
+use protocol::effects::{Effects, Event, LocalInput, OutgoingMessage, Part};
 use protocol::message::Body;
 use protocol::profile::Profile;
 use protocol::replica::{Compaction, Config, Input, Replica, inspection};
@@ -200,7 +200,7 @@ impl Town {
                 }
             }
             let leaves = effects.send.into_iter().filter(|outgoing| !hangs || outgoing.after.is_none());
-            self.wires.extend(leaves.map(|Outgoing { to, body, .. }| (node, to.0, body)));
+            self.wires.extend(leaves.map(|OutgoingMessage { to, body, .. }| (node, to.0, body)));
         }
     }
 

@@ -57,7 +57,7 @@ pub struct Progress {
 
 /// The reports of all tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(in crate::tasks) struct Reports {
+pub(in crate::tasks) struct TaskReports {
     /// The checkpoints, each with the revision of its write.
     checkpoints: OrdMap<TaskId, (Revision, Bytes)>,
     progress: OrdMap<TaskId, Progress>,
@@ -128,7 +128,7 @@ impl Progress {
     }
 }
 
-impl Reports {
+impl TaskReports {
     /// Returns the size of the checkpoint of a task and of its output until it was cancelled, in bytes.
     pub(in crate::tasks) fn attached_bytes(&self, task: TaskId) -> u64 {
         let checkpoint = self.checkpoints.get(&task).map(|(_, state)| state);

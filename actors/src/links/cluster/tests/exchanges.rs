@@ -6,7 +6,7 @@ use protocol::files::{FileId, FileKind};
 use protocol::{Attempt, TaskId};
 
 use super::*;
-use crate::links::cluster::exchange::{Request, connect};
+use crate::links::cluster::exchange::{ExchangeRequest, connect};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_and_responses_keep_their_released_bytes() {
@@ -20,7 +20,7 @@ async fn requests_and_responses_keep_their_released_bytes() {
 
     let attempt = Attempt { task: TaskId(1), number: 2 };
     let log = OutputQuestion { attempt, offset: 3, wait: Duration::from_secs(4) };
-    let view = LogView::new(Some(Stream::Stderr), None);
+    let view = LogView::new(Some(OutputStream::Stderr), None);
     let file = FileQuestion::Read { file: FileId { attempt, kind: FileKind::Log }, offset: 3 };
     // A frame has its length, the format byte 1, and then the value.
     let nodes = (&*caller.0, &*server.0);
@@ -35,7 +35,7 @@ async fn requests_and_responses_keep_their_released_bytes() {
 
 /// Checks that a caller encodes a request as these bytes, and that a node responds to them with the bytes of
 /// `response`.
-async fn check<R: Request>(
+async fn check<R: ExchangeRequest>(
     (caller, server): (&ClusterLinks, &ClusterLinks),
     request: R,
     magic: &[u8; 4],

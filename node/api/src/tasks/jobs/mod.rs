@@ -7,7 +7,7 @@ use std::time::Duration;
 
 pub use self::answers::*;
 pub use self::requests::*;
-use crate::endpoint::{Body, Name};
+use crate::endpoint::{Name, UnparsedBody};
 use crate::pages::PageQuery;
 
 endpoints! {
@@ -20,7 +20,7 @@ endpoints! {
     GET: Endpoint<Name, JobQuery, Job> = GET "/v1/jobs/{name}", "getJob";
 
     /// Create a job. If the job already exists, it is compared with the request and left unchanged.
-    OPEN: Endpoint<Name, Body<NewJob>, Job> = PUT "/v1/jobs/{name}", "openJob", repeatable {
+    OPEN: Endpoint<Name, UnparsedBody<NewJob>, Job> = PUT "/v1/jobs/{name}", "openJob", repeatable {
         .optional_body()
     };
 
@@ -28,24 +28,24 @@ endpoints! {
     REMOVE: Endpoint<Name, JobIdQuery, Job> = DELETE "/v1/jobs/{name}", "removeJob";
 
     /// Change settings of a job.
-    CONFIGURE: Endpoint<Name, Body<ConfigureJob>, Job> = POST "/v1/jobs/{name}/settings", "configureJob", repeatable;
+    CONFIGURE: Endpoint<Name, UnparsedBody<ConfigureJob>, Job> = POST "/v1/jobs/{name}/settings", "configureJob", repeatable;
 
     /// Add tasks to a job atomically. Tasks that the job already has are compared with the request instead of being
     /// added again.
-    ADD: Endpoint<Name, Body<NewJobTasks>, Job> = POST "/v1/jobs/{name}/tasks", "addJobTasks", repeatable {
+    ADD: Endpoint<Name, UnparsedBody<NewJobTasks>, Job> = POST "/v1/jobs/{name}/tasks", "addJobTasks", repeatable {
         .with(super::parent::document)
     };
 
     /// Close a job, which declares that all its tasks have been added.
-    CLOSE: Endpoint<Name, Body<CloseJob>, Job> = POST "/v1/jobs/{name}/close", "closeJob", repeatable;
+    CLOSE: Endpoint<Name, UnparsedBody<CloseJob>, Job> = POST "/v1/jobs/{name}/close", "closeJob", repeatable;
 
     /// Run the failed and cancelled tasks of a job again.
-    RETRY: Endpoint<Name, Body<RetryJob>, RetriedJob> = POST "/v1/jobs/{name}/retry", "retryJob" {
+    RETRY: Endpoint<Name, UnparsedBody<RetryJob>, RetriedJob> = POST "/v1/jobs/{name}/retry", "retryJob" {
         .optional_body()
     };
 
     /// Cancel the unfinished tasks of a job.
-    CANCEL: Endpoint<Name, Body<CancelJob>, Job> = POST "/v1/jobs/{name}/cancel", "cancelJob", repeatable {
+    CANCEL: Endpoint<Name, UnparsedBody<CancelJob>, Job> = POST "/v1/jobs/{name}/cancel", "cancelJob", repeatable {
         .optional_body()
     };
 
@@ -62,7 +62,7 @@ endpoints! {
     OUTPUTS: Endpoint<Name, (), JobOutputs> = GET "/v1/jobs/{name}/outputs", "getJobOutputs";
 
     /// Declare that the outputs of tasks have been saved elsewhere, so that their files can be evicted.
-    DELIVER: Endpoint<Name, Body<DeliverJobTasks>, Job> = POST "/v1/jobs/{name}/deliver", "deliverJobTasks", repeatable;
+    DELIVER: Endpoint<Name, UnparsedBody<DeliverJobTasks>, Job> = POST "/v1/jobs/{name}/deliver", "deliverJobTasks", repeatable;
 }
 
 rows!(Jobs<Job> in jobs, next |page, _| page.next.as_deref());

@@ -9,7 +9,7 @@ use serde_json::json;
 
 use crate::cluster::fleet::{self, FleetFilterArgs, RowSelection};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 
@@ -32,7 +32,7 @@ impl Args {
     }
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if args.watch {
         return watch::run(&args, frame).await;
     }

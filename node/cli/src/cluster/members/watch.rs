@@ -23,17 +23,17 @@ use serde_json::json;
 use super::{Args, failure, show};
 use crate::cluster::fleet;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint};
 use crate::shell::signals::until_stopped;
 
 /// Prints changes until the user interrupts it, the reader closes the pipe, or no node has answered for as long as
 /// `--timeout` says.
-pub(super) async fn run(args: &Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(args: &Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     until_stopped(follow(args, frame)).await
 }
 
-async fn follow(args: &Args, frame: &Frame) -> Result<Infallible, Diagnostic> {
+async fn follow(args: &Args, frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
     let (output, cluster) = (&frame.output, frame.cluster()?);
     let mut known = list(&cluster).await?;
     if output.is_json() {

@@ -15,18 +15,18 @@ use api::types::{ClusterProblems, Document, Member, Status};
 use super::{lines, read_members};
 use crate::cluster::{fleet, problems};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::live_screen::{can_redraw, replace};
 use crate::shell::output::{Format, Output, or_dash};
 use crate::shell::signals::until_stopped;
 
 /// Prints the status until the user interrupts it, the reader closes the pipe, or no node has answered for as long as
 /// `--timeout` says.
-pub(super) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     until_stopped(follow(frame)).await
 }
 
-async fn follow(frame: &Frame) -> Result<Infallible, Diagnostic> {
+async fn follow(frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
     let (output, mut cluster) = (&frame.output, frame.cluster()?);
     let is_in_place = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
     let (mut drawn_lines, mut last, mut pause) = (0, None, PAUSE);

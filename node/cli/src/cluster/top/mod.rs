@@ -22,7 +22,7 @@ use view::TopView;
 
 use crate::cluster::fleet;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::live_screen;
 use crate::shell::live_screen::{KeyPress, LiveScreen};
 use crate::shell::output::{Format, Output};
@@ -44,7 +44,7 @@ enum ViewUpdate {
     Explained(Vec<String>),
 }
 
-pub(crate) async fn run(frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (output, cluster) = (&frame.output, frame.cluster()?);
     let answers = NodeDocuments::read(&cluster).await?;
     match output.format() {

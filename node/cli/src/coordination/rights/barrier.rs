@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use super::claim::{FOREVER, claim_once, myself};
 use crate::coordination::held_session::HeldSession;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 
 /// `tenure barrier NAME PARTIES`
@@ -22,7 +22,7 @@ pub struct Args {
     parties: u32,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let session = HeldSession::open(&cluster, None, "barrier").await?;
     let claim = NewClaim { parties: Some(args.parties), value: myself(), ..NewClaim::default() };

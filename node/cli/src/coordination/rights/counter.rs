@@ -7,7 +7,7 @@ use api::types::{Addition, CountersQuery};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 
 /// The verbs under `counter`.
@@ -50,7 +50,7 @@ pub enum Verb {
     },
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let request = match verb {
         Verb::Add { name, by, once } => {
             let addition = Addition { by, once };
@@ -77,7 +77,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn list(query: CountersQuery, limit: u32, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn list(query: CountersQuery, limit: u32, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut list = frame.output.list("counters", &["COUNTER", "VALUE"]);
     let mut pages = cluster.pages(counters::LIST.rows(), query, limit);

@@ -8,7 +8,7 @@ use protocol::state::{RightId, RightKind};
 use super::claim::{FOREVER, myself};
 use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// `tenure elect NAME -- CMD`
 #[derive(Debug, clap::Args)]
@@ -23,7 +23,7 @@ pub struct Args {
     under: Under,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let claim = NewClaim { value: args.value.unwrap_or_else(myself), ..NewClaim::default() };
     run_under(frame, RightId::new(RightKind::Election, args.name), claim, FOREVER, args.under, &OnSuccess::Release)
         .await

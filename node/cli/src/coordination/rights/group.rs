@@ -17,7 +17,7 @@ use crate::coordination::guardian::{GuardedCommand, GuardedEnd, GuardianWatch};
 use crate::coordination::held_session::signals;
 use crate::coordination::terminal::Terminal;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// The verbs under `group`.
 #[derive(Debug, clap::Subcommand)]
@@ -53,7 +53,7 @@ pub enum Verb {
     },
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Join { name, value, rejoin, health, under } if rejoin || health.is_checked() => {
             let group = RightId::new(RightKind::Group, name);
@@ -79,7 +79,7 @@ async fn run_registered(
     registration: &mut GroupRegistration<'_>,
     health: &HealthCheck,
     under: &Under,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let mut signals = signals()?;
     // The session and the fencing token can change while the command runs.

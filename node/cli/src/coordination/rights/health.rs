@@ -59,7 +59,7 @@ async fn check(script: &OsStr, timeout: Duration) -> Result<(), String> {
     command.arg("-c").arg(script).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).process_group(0);
     let mut shell = command.spawn().map_err(|error| format!("cannot start `sh`: {error}"))?;
     let leader = Pid::from_raw(shell.id().expect("the shell has not been awaited").cast_signed());
-    let group = KillOnDrop(leader);
+    let group = KillGroupOnDrop(leader);
     let status = tokio::time::timeout(timeout, shell.wait()).await;
     drop(group);
     let _ = tokio::time::timeout(REAP_TIMEOUT, reap(&mut shell, leader)).await;
@@ -80,9 +80,9 @@ async fn reap(shell: &mut tokio::process::Child, group: Pid) {
 }
 
 /// A process group that is killed when this value is dropped.
-struct KillOnDrop(Pid);
+struct KillGroupOnDrop(Pid);
 
-impl Drop for KillOnDrop {
+impl Drop for KillGroupOnDrop {
     fn drop(&mut self) {
         let _ = killpg(self.0, Signal::SIGKILL); // It may be empty.
     }

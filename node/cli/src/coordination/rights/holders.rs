@@ -14,7 +14,7 @@ use protocol::Revision;
 use protocol::state::RightId;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::shell::retry::reconnecting;
 use crate::shell::signals::until_stopped;
@@ -43,11 +43,11 @@ pub(super) fn print(primitive: &PrimitiveWithHolders, output: &Output) {
 }
 
 /// Prints the holders now and whenever they change, until the user interrupts it or closes the pipe.
-pub(super) async fn watch(id: &RightId, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn watch(id: &RightId, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     until_stopped(follow(id, frame)).await
 }
 
-async fn follow(id: &RightId, frame: &Frame) -> Result<Infallible, Diagnostic> {
+async fn follow(id: &RightId, frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut primitive = cluster.holders(id).await?;
     loop {
@@ -62,7 +62,7 @@ async fn next_holders(
     id: &RightId,
     shown: &PrimitiveWithHolders,
     cluster: &Cluster,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<PrimitiveWithHolders, Diagnostic> {
     let mut revision = shown.revision;
     loop {

@@ -10,7 +10,7 @@ use protocol::state::{RightId, RightKind};
 use super::claim::myself;
 use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// `tenure lock NAME -- CMD`
 #[derive(Debug, clap::Args)]
@@ -29,7 +29,7 @@ pub struct Args {
     under: Under,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let wait = args.wait.unwrap_or_default();
     let claim = NewClaim { shared: args.shared, value: myself(), ..NewClaim::default() };
     let result =

@@ -8,7 +8,7 @@ use protocol::state::{RightId, RightKind};
 use super::claim::{FOREVER, myself};
 use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// `tenure once KEY -- CMD`
 #[derive(Debug, clap::Args)]
@@ -20,7 +20,7 @@ pub struct Args {
     under: Under,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     // The library records the same outcome for work that returns nothing.
     let done = OnSuccess::Settle("null");
     let claim = NewClaim { value: myself(), ..NewClaim::default() };

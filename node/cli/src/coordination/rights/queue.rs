@@ -13,7 +13,7 @@ use serde_json::json;
 use super::claim::FOREVER;
 use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::shell::value::{ByteSource, ShortForms, shown};
 
@@ -57,7 +57,7 @@ pub enum Verb {
     Ls,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Push { name, value, file, priority } => {
             let item = ByteSource::of(value.as_deref(), file.as_deref(), ShortForms::None)
@@ -87,7 +87,7 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
 }
 
-async fn list(frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn list(frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut list = frame.output.list("queues", &["QUEUE", "ITEMS", "TAKEN", "WAITING"]);
     let query = RightsQuery { kind: Some(RightKind::Queue.to_string()), ..RightsQuery::default() };

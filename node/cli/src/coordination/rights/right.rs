@@ -9,7 +9,7 @@ use serde_json::json;
 
 use super::holders;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::or_dash;
 
 /// The verbs under `right`.
@@ -39,7 +39,7 @@ pub enum Verb {
     },
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls { kind, after, limit } => list(frame, kind, after, limit).await,
         Verb::Show { kind, name, watch: true } => holders::watch(&RightId::new(kind, name), frame).await,
@@ -56,7 +56,12 @@ pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
     }
 }
 
-async fn list(frame: &Frame, kind: Option<RightKind>, after: Option<RightId>, limit: u32) -> Result<Exit, Diagnostic> {
+async fn list(
+    frame: &CommandFrame,
+    kind: Option<RightKind>,
+    after: Option<RightId>,
+    limit: u32,
+) -> Result<Exit, Diagnostic> {
     let (kind, after) = (kind.map(|kind| kind.to_string()), after.map(|right| right.to_string()));
     let columns = &["KIND", "NAME", "HOLDERS", "SESSION", "FENCE", "WAITING", "ITEMS", "SETTLED"];
     let mut list = frame.output.list("rights", columns);

@@ -8,7 +8,7 @@ use protocol::state::{RightId, RightKind};
 use super::claim::{FOREVER, myself};
 use super::under::{OnSuccess, Under, run_under};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// `tenure sem NAME LIMIT -- CMD`
 #[derive(Debug, clap::Args)]
@@ -25,7 +25,7 @@ pub struct Args {
     under: Under,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (count, limit) = (Some(args.count), Some(args.limit));
     let claim = NewClaim { count, limit, value: myself(), ..NewClaim::default() };
     run_under(frame, RightId::new(RightKind::Semaphore, args.name), claim, FOREVER, args.under, &OnSuccess::Release)

@@ -22,7 +22,7 @@ use crate::coordination::guardian::Variable;
 use crate::coordination::held_session::{HeldSession, supervise};
 use crate::coordination::item::QueueItemFile;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::retry::reconnecting;
 
 /// The command that runs under a right or session, and the settings of the session.
@@ -86,7 +86,7 @@ pub(super) enum OnSuccess {
 
 /// Claims a primitive, waits at most `wait` for it, and runs the command while it is held. Then closes the session.
 pub(super) async fn run_under(
-    frame: &Frame,
+    frame: &CommandFrame,
     right: RightId,
     claim: NewClaim,
     wait: Duration,
@@ -126,7 +126,7 @@ pub(super) async fn run_under(
 }
 
 async fn run_granted(
-    frame: &Frame,
+    frame: &CommandFrame,
     session: &mut HeldSession,
     right: &RightId,
     grant: &Claim,

@@ -26,10 +26,15 @@ use super::shard_session::{MemberReport, ShardSession};
 use crate::coordination::held_session::signals;
 use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// Joins a set, and runs the commands until a signal or an error ends the membership.
-pub(super) async fn run(set: &str, new: &NewShardMember, under: &Under, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(
+    set: &str,
+    new: &NewShardMember,
+    under: &Under,
+    frame: &CommandFrame,
+) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?.stale(false);
     let label = shards::GET.path(set);
     let (mut session, grace) = under.open(&cluster, &label[..label.floor_char_boundary(LABEL_MAX)]).await?;

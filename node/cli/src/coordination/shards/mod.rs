@@ -13,7 +13,7 @@ use protocol::state::bounds::MAX_SHARDS;
 use super::rights::claim::myself;
 use super::rights::under::Under;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// `tenure shards [NAME [--watch | --key KEY | --count N -- CMD]]`
 #[derive(Debug, clap::Args)]
@@ -44,7 +44,7 @@ pub struct Args {
     under: Under,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let Some(name) = &args.name else { return view::list(frame).await };
     match args.count {
         Some(count) => {

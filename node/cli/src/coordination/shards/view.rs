@@ -13,13 +13,13 @@ use protocol::state::shard_of;
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, or_dash};
 use crate::shell::retry::reconnecting;
 use crate::shell::signals::until_stopped;
 
 /// Prints all sets that have members.
-pub(super) async fn list(frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn list(frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut list = frame.output.list("sets", &["NAME", "SHARDS", "MEMBERS", "HELD", "MOVING"]);
     let mut pages = cluster.pages(shards::LIST.rows(), PageQuery::default(), u32::MAX);
@@ -35,7 +35,7 @@ fn set_row(ShardSetRow { name, count, members, held, revoked, .. }: &ShardSetRow
 }
 
 /// Prints the holders of a set, or only the holder of one key.
-pub(super) async fn show(name: &str, key: Option<&str>, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn show(name: &str, key: Option<&str>, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let set = frame.cluster()?.call(shards::GET.document(), name, &ShardsQuery::default()).await?;
     if set.members.is_empty() {
         let why = format!("the set of shards `{}` has no members", name.escape_debug());
@@ -66,11 +66,11 @@ fn print_holder(set: &ShardSet, key: &str, output: &Output) -> Result<(), Diagno
 }
 
 /// Prints the holders after each change, until the user interrupts it or no node responds.
-pub(super) async fn watch(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn watch(name: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     until_stopped(follow(name, frame)).await
 }
 
-async fn follow(name: &str, frame: &Frame) -> Result<Infallible, Diagnostic> {
+async fn follow(name: &str, frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut set = cluster.call(shards::GET.document(), name, &ShardsQuery::default()).await?;
     loop {

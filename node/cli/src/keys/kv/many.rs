@@ -9,7 +9,7 @@ use api::{escaping, parse};
 use serde_json::{Value, json};
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, or_dash};
 use crate::shell::value::{ByteSource, ShortForms, cell};
 
@@ -30,7 +30,7 @@ pub struct Ls {
     folders: bool,
 }
 
-pub(super) async fn list(args: Ls, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn list(args: Ls, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if args.folders {
         return list_level(args, frame).await;
     }
@@ -49,7 +49,7 @@ pub(super) async fn list(args: Ls, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn list_level(args: Ls, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn list_level(args: Ls, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut list = frame.output.list("entries", &["NAME", "KEYS"]);
     let after = Some(args.after).filter(|after| !after.is_empty());
@@ -68,7 +68,7 @@ fn level_row(entry: &LevelEntry) -> Vec<String> {
 }
 
 /// Carries out a transaction from a file. Exits with 6 if the conditions did not hold.
-pub(super) async fn transact(file: &Path, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn transact(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let source = ByteSource::of(None, Some(file), ShortForms::None).expect("a file was named");
     let body = source.read_within(api::types::BODY_MAX)?;
     let request =

@@ -14,7 +14,7 @@ use api::types::{Document, PutQuery, WrittenKey, encoded};
 use serde_json::json;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::shell::value::{ByteSource, ShortForms};
 
@@ -87,7 +87,7 @@ pub enum Verb {
     },
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Get { key } => get(&key, frame).await,
         Verb::Put { key, value, file, if_version, if_absent, session, ttl, seq } => {
@@ -119,7 +119,7 @@ enum ExpectArg {
     Revision(u64),
 }
 
-async fn get(key: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn get(key: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let reply = frame.cluster()?.send(kv::GET.at(key)).await?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
@@ -140,7 +140,12 @@ async fn get(key: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(Exit::OK)
 }
 
-async fn write(key: &str, expect: ExpectArg, request: Request<WrittenKey>, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn write(
+    key: &str,
+    expect: ExpectArg,
+    request: Request<WrittenKey>,
+    frame: &CommandFrame,
+) -> Result<Exit, Diagnostic> {
     if key.is_empty() {
         return Err(Diagnostic::new(Code::Usage, "a key must not be empty"));
     }
@@ -161,7 +166,7 @@ async fn write(key: &str, expect: ExpectArg, request: Request<WrittenKey>, frame
 }
 
 /// Returns the value for a key from the argument, the file or stdin.
-fn given(word: Option<OsString>, file: Option<PathBuf>, frame: &Frame) -> Result<Vec<u8>, Diagnostic> {
+fn given(word: Option<OsString>, file: Option<PathBuf>, frame: &CommandFrame) -> Result<Vec<u8>, Diagnostic> {
     // The short form `-` means stdin, except after `--`, where the argument is taken literally.
     let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::Stdin };
     ByteSource::of(word.as_deref(), file.as_deref(), short).map_or(Ok(Vec::new()), ByteSource::read)

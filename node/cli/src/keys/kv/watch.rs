@@ -16,7 +16,7 @@ use api::types::{Document, KeyChange, KeyChanges, KeysQuery};
 use serde_json::{Value, json};
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::shell::retry::reconnecting;
 use crate::shell::signals::unread;
@@ -41,7 +41,7 @@ pub struct WatchArgs {
 }
 
 /// Prints changes until as many are shown as the user asked for, or the reader closes the pipe.
-pub(super) async fn watch(args: WatchArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn watch(args: WatchArgs, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let watcher = WatchPrinter { args, cluster: frame.cluster()?, output: &frame.output };
     tokio::select! {
         result = watcher.follow() => result,

@@ -20,7 +20,7 @@ use zookeeper::wire::{self, Request};
 
 use crate::keys::zookeeper::client::ZooKeeper;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// The systems that `import` reads.
 #[derive(Debug, clap::Subcommand)]
@@ -83,7 +83,7 @@ struct CopySummary {
     ephemerals_left_out: u64,
 }
 
-pub(crate) async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn import(verb: Import, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let Import::Zookeeper { place, data, dry_run } = verb;
     let cluster = if dry_run { None } else { Some(frame.cluster()?) };
     let kinds = kinds::read(&data)?;
@@ -95,7 +95,7 @@ pub(crate) async fn import(verb: Import, frame: &Frame) -> Result<Exit, Diagnost
     Ok(Exit::OK)
 }
 
-pub(crate) async fn export(verb: ExportTarget, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn export(verb: ExportTarget, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (ExportTarget::Zookeeper(place), cluster) = (verb, frame.cluster()?);
     export::run(&cluster, &place.key, &mut place.connect().await?).await?.show("exported", frame);
     Ok(Exit::OK)
@@ -139,7 +139,7 @@ impl CopySummary {
         self.with_ttl += u64::from(has_ttl);
     }
 
-    fn show(&self, verb: &str, frame: &Frame) {
+    fn show(&self, verb: &str, frame: &CommandFrame) {
         if frame.output.is_json() {
             return frame.output.json(self);
         }

@@ -72,7 +72,7 @@ use work::{LineSubmitter, OpenTasks};
 
 use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
 use crate::tasks::attached::WaitingSession;
 use crate::tasks::hooks::HookArgs;
@@ -166,7 +166,7 @@ finished line, including lines that come after an unfinished line.";
 /// # Errors
 ///
 /// If the input cannot be read or the cluster refuses the tasks. Failed lines are no error, but make the exit code 1.
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let is_dry_run = args.input.dry_run;
     let task = args.options.task()?;
     let hook = args.hook.task_for(&task, &args.input.command_options)?;

@@ -16,7 +16,7 @@ use tokio::sync::Semaphore;
 use super::counts::LineCounts;
 use super::ended::EndedLine;
 use super::work::SubmittedLine;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint};
 use crate::tasks::cut;
 use crate::tasks::outputs::{CopiedPrefix, OutputError, OutputFetcher, ResultsDirectory};
@@ -42,7 +42,11 @@ pub(super) struct LinePrinter {
 
 impl LinePrinter {
     /// Creates a printer that waits for an unreachable cluster for `outage_max`, or without a limit.
-    pub(super) fn new(args: &ResultsArgs, frame: &Frame, outage_max: Option<Duration>) -> Result<Self, Diagnostic> {
+    pub(super) fn new(
+        args: &ResultsArgs,
+        frame: &CommandFrame,
+        outage_max: Option<Duration>,
+    ) -> Result<Self, Diagnostic> {
         Ok(Self {
             outputs: OutputFetcher::new(frame.cluster()?, &frame.output, outage_max),
             folder: args.results.as_deref().map(ResultsDirectory::create).transpose()?,

@@ -4,7 +4,7 @@ use api::diagnostic::{Code, Diagnostic};
 use api::types::{Task, TaskState};
 use sdk::compat::cuts;
 use sdk::handler::exec::{self, Cut, Report};
-use sdk::handler::outputs::{OutputFiles, Stream};
+use sdk::handler::outputs::{OutputFiles, OutputStream};
 
 use super::OutputError;
 
@@ -98,21 +98,21 @@ impl CommandOutput {
     }
 
     /// Returns the part of a stream that the report has.
-    pub(super) fn inline(&self, stream: Stream) -> &[u8] {
+    pub(super) fn inline(&self, stream: OutputStream) -> &[u8] {
         match stream {
-            Stream::Stdout => &self.report.stdout,
-            Stream::Stderr => &self.report.stderr,
-            Stream::Returned => &[],
+            OutputStream::Stdout => &self.report.stdout,
+            OutputStream::Stderr => &self.report.stderr,
+            OutputStream::Returned => &[],
         }
     }
 
     /// Replaces the file of a stream by its content.
-    pub(super) fn complete(&mut self, stream: Stream, whole: Vec<u8>) {
+    pub(super) fn complete(&mut self, stream: OutputStream, whole: Vec<u8>) {
         let Self { report, cut, files, .. } = self;
         match stream {
-            Stream::Stdout => (report.stdout, cut.stdout_bytes, files.stdout_file) = (whole, 0, None),
-            Stream::Stderr => (report.stderr, cut.stderr_bytes, files.stderr_file) = (whole, 0, None),
-            Stream::Returned => {}
+            OutputStream::Stdout => (report.stdout, cut.stdout_bytes, files.stdout_file) = (whole, 0, None),
+            OutputStream::Stderr => (report.stderr, cut.stderr_bytes, files.stderr_file) = (whole, 0, None),
+            OutputStream::Returned => {}
         }
     }
 }

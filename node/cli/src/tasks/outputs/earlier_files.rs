@@ -6,7 +6,7 @@ use std::path::Path;
 use std::{fmt, fs, io};
 
 use api::text::counted;
-use sdk::handler::outputs::Stream;
+use sdk::handler::outputs::OutputStream;
 
 /// The files of earlier runs, without those that this run has confirmed as its own.
 #[derive(Debug, Default)]
@@ -68,8 +68,8 @@ impl ResultFileName {
         names.into_iter().find(|name| name.to_string() == text)
     }
 
-    pub(super) fn stream(self) -> Stream {
-        if self.ending == Ending::Err { Stream::Stderr } else { Stream::Stdout }
+    pub(super) fn stream(self) -> OutputStream {
+        if self.ending == Ending::Err { OutputStream::Stderr } else { OutputStream::Stdout }
     }
 }
 

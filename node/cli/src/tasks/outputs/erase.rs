@@ -16,14 +16,14 @@ use protocol::TaskId;
 use protocol::access::HIDDEN;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::PAUSE;
 use crate::tasks::past_tasks;
 use crate::tasks::task_name::TaskName;
 
-pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn tasks(names: &[TaskName], frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut erasure = EraseCommand::new(frame)?;
     // An unknown key is an error before anything is erased.
     let newest = TaskName::ids(names, &erasure.cluster).await?;
@@ -40,7 +40,7 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &Frame) -> Result<Exit, Dia
 }
 
 /// Removes a job, and erases its tasks and the tasks of all earlier jobs with this name.
-pub(crate) async fn job(name: &str, is_forced: bool, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn job(name: &str, is_forced: bool, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut erasure = EraseCommand::new(frame)?;
     // An empty request tests whether the token's role and the cluster version allow erasure. If they do not, the job
     // must not be removed.
@@ -82,7 +82,7 @@ struct EraseCommand<'a> {
 }
 
 impl<'a> EraseCommand<'a> {
-    fn new(frame: &'a Frame) -> Result<Self, Diagnostic> {
+    fn new(frame: &'a CommandFrame) -> Result<Self, Diagnostic> {
         Ok(Self {
             cluster: frame.cluster()?,
             output: &frame.output,

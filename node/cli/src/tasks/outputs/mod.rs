@@ -33,7 +33,7 @@ pub(crate) use command_output::CommandOutput;
 pub(crate) use copied::CopiedPrefix;
 use parking_lot::Mutex;
 pub(crate) use results_directory::ResultsDirectory;
-use sdk::handler::outputs::{OutputFile, Stream};
+use sdk::handler::outputs::{OutputFile, OutputStream};
 
 use self::absences::{ABSENCE_MAX, Absences};
 use self::destination::Destination;
@@ -88,7 +88,7 @@ impl OutputFetcher {
             self.output.bytes(bytes);
             Ok(())
         };
-        self.copy(command, Stream::Stdout, copied, sink).await
+        self.copy(command, OutputStream::Stdout, copied, sink).await
     }
 
     /// Prints the stderr of a command to the stderr of this process.
@@ -103,12 +103,12 @@ impl OutputFetcher {
     /// Reads small output files from their nodes into `command`. Many calls can run concurrently, ahead of the
     /// printing.
     pub(crate) async fn load(&self, command: &mut CommandOutput) -> Result<(), OutputError> {
-        for stream in [Stream::Stdout, Stream::Stderr] {
+        for stream in [OutputStream::Stdout, OutputStream::Stderr] {
             let Some(file) = command.files.of(stream).filter(|file| file.bytes <= LOAD_MAX) else { continue };
             // The contacted node checks the hash of a file that fits into one piece.
             let whole = self.piece(file, request(command, stream, 0, LOAD_MAX)).await;
             match whole {
-                Err(OutputError::Missing(_)) if stream == Stream::Stderr => {}
+                Err(OutputError::Missing(_)) if stream == OutputStream::Stderr => {}
                 whole => command.complete(stream, whole?.to_vec()),
             }
         }
@@ -117,7 +117,7 @@ impl OutputFetcher {
 
     /// Returns an error unless the whole stdout and the returned files are stored. Reads only their beginnings.
     pub(crate) async fn check(&self, command: &CommandOutput) -> Result<(), OutputError> {
-        for stream in [Stream::Stdout, Stream::Returned] {
+        for stream in [OutputStream::Stdout, OutputStream::Returned] {
             if let Some(file) = command.files.of(stream) {
                 self.piece(file, request(command, stream, 0, 1)).await?;
             }
@@ -128,7 +128,7 @@ impl OutputFetcher {
     /// Passes stderr to `sink`. If its file is lost, it warns and passes on only the end that the task's result has,
     /// because a lost stderr is no reason to run the command again.
     async fn copy_stderr(&self, command: &CommandOutput, sink: Sink<'_>) -> Result<(), OutputError> {
-        let copied = self.copy(command, Stream::Stderr, &mut CopiedPrefix::default(), &mut *sink).await;
+        let copied = self.copy(command, OutputStream::Stderr, &mut CopiedPrefix::default(), &mut *sink).await;
         let Err(OutputError::Missing(why) | OutputError::Incomplete(why)) = &copied else { return copied };
         self.output.warning(&why.message);
         sink(&command.report.stderr).map_err(OutputError::Other)
@@ -138,7 +138,7 @@ impl OutputFetcher {
     async fn copy(
         &self,
         command: &CommandOutput,
-        stream: Stream,
+        stream: OutputStream,
         copied: &mut CopiedPrefix,
         sink: Sink<'_>,
     ) -> Result<(), OutputError> {
@@ -209,11 +209,11 @@ impl OutputFetcher {
     }
 }
 
-fn request(command: &CommandOutput, stream: Stream, offset: u64, limit: u64) -> Request {
+fn request(command: &CommandOutput, stream: OutputStream, offset: u64, limit: u64) -> Request {
     let endpoint = match stream {
-        Stream::Stdout => STDOUT,
-        Stream::Stderr => STDERR,
-        Stream::Returned => RETURNED,
+        OutputStream::Stdout => STDOUT,
+        OutputStream::Stderr => STDERR,
+        OutputStream::Returned => RETURNED,
     };
     endpoint.request(command.task.as_str(), &OutputQuery { offset: Some(offset), limit: Some(limit) }).waits(RELAY_WAIT)
 }

@@ -13,7 +13,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use api::diagnostic::{Code, Diagnostic};
-use sdk::handler::outputs::Stream;
+use sdk::handler::outputs::OutputStream;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 use tokio::task::coop::consume_budget;
@@ -127,16 +127,16 @@ impl ResultsDirectory {
         &self,
         outputs: &OutputFetcher,
         command: &CommandOutput,
-        stream: Stream,
+        stream: OutputStream,
     ) -> Result<NamedTempFile, OutputError> {
         let failed = |error: io::Error| unwritable(&self.path, &error);
         let mut draft = self.draft().map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| draft.write_all(bytes).map_err(failed);
         match stream {
-            Stream::Stdout | Stream::Returned => {
+            OutputStream::Stdout | OutputStream::Returned => {
                 outputs.copy(command, stream, &mut CopiedPrefix::default(), sink).await?
             }
-            Stream::Stderr => outputs.copy_stderr(command, sink).await?,
+            OutputStream::Stderr => outputs.copy_stderr(command, sink).await?,
         }
         Ok(draft)
     }

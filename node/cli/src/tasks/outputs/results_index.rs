@@ -18,7 +18,7 @@ use tempfile::NamedTempFile;
 use super::earlier_files::ResultFileName;
 
 #[derive(Serialize, Deserialize)]
-struct Entry {
+struct ResultsIndexLine {
     line: u64,
     file: String,
     input: Option<String>,
@@ -28,7 +28,8 @@ struct Entry {
 /// Appends the entry for a file.
 pub(super) fn add(directory: &Path, name: ResultFileName, input: &[u8]) -> io::Result<()> {
     let (input, input_encoding) = encoded(input);
-    let mut text = serde_json::to_vec(&Entry { line: name.line, file: name.to_string(), input, input_encoding })?;
+    let mut text =
+        serde_json::to_vec(&ResultsIndexLine { line: name.line, file: name.to_string(), input, input_encoding })?;
     text.push(b'\n');
     File::options().create(true).append(true).open(directory.join(NAME))?.write_all(&text)
 }
@@ -41,7 +42,7 @@ pub(super) fn sort(directory: &Path, mut draft: NamedTempFile) -> io::Result<()>
     }
     let (old, mut entries) = (fs::read(&path)?, BTreeMap::new());
     for text in old.split_inclusive(|byte| *byte == b'\n') {
-        if let Ok(Entry { line, file, .. }) = serde_json::from_slice(text) {
+        if let Ok(ResultsIndexLine { line, file, .. }) = serde_json::from_slice(text) {
             entries.insert((line, file), text);
         }
     }

@@ -16,7 +16,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::diagnostic::{Code, Diagnostic};
 use parking_lot::Mutex;
-use sdk::handler::outputs::Stream;
+use sdk::handler::outputs::OutputStream;
 use sdk::handler::tarball::Staging;
 use tokio::task::spawn_blocking;
 
@@ -63,7 +63,7 @@ impl OutputFetcher {
         }
         let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
-        self.copy(command, Stream::Returned, &mut CopiedPrefix::default(), sink).await?;
+        self.copy(command, OutputStream::Returned, &mut CopiedPrefix::default(), sink).await?;
         let (destination, unpacking) = (self.destination.clone(), Arc::<Unpacking>::default());
         let _stop = StopOnDrop(unpacking.clone());
         let unpacked = spawn_blocking(move || unpacking.run(archive, &origin, &destination)).await;

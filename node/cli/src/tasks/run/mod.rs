@@ -27,7 +27,7 @@ use self::files::RuleFiles;
 use self::printer::{Printing, TaskPrinter};
 use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::shell::signals::{Interrupts, exit_if_insisted, unread};
 use crate::tasks::attached::WaitingSession;
@@ -77,10 +77,10 @@ impl Args {
 }
 
 /// Runs a command, and returns its exit code.
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     // `--timeout` limits the whole run, and not each request.
     let mut expiry = pin!(expired(frame.timeout));
-    let frame = &Frame { timeout: None, ..frame.clone() };
+    let frame = &CommandFrame { timeout: None, ..frame.clone() };
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let (task, is_live) = tokio::select! {
         task = args.task(&cluster, output) => task?,

@@ -17,11 +17,11 @@ use api::types::{ReasonCode, Task, TaskState};
 use futures_util::FutureExt as _;
 use protocol::TaskId;
 use sdk::handler::exec::Cut;
-use sdk::handler::outputs::Stream;
+use sdk::handler::outputs::OutputStream;
 use tokio::sync::oneshot;
 
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::tasks::outputs::{CommandOutput, CopiedPrefix, OutputFetcher};
 use crate::tasks::task_logs::{LogCursor, LogPart, LogReader};
@@ -36,7 +36,7 @@ pub(super) struct TaskPrinter {
     pub(super) is_live: bool,
     /// True if the user has asked for retries, and expects the output of several attempts.
     pub(super) may_repeat: bool,
-    pub(super) frame: Frame,
+    pub(super) frame: CommandFrame,
 }
 
 /// The result of a printer. An `Err` has the exit code of an error that was already printed. The task may then still be
@@ -121,8 +121,8 @@ impl TaskPrinter {
         while reader.begins(attempt).await == Ok(true) {
             let known = if printed.attempt > 0 { reader.task(Duration::ZERO).await.ok() } else { None };
             self.move_to(attempt, known.as_ref(), &mut printed);
-            let [stdout, stderr] =
-                [Stream::Stdout, Stream::Stderr].map(|stream| reader.log(attempt, 0).only(stream).until_end());
+            let [stdout, stderr] = [OutputStream::Stdout, OutputStream::Stderr]
+                .map(|stream| reader.log(attempt, 0).only(stream).until_end());
             let stdout = self.follow_stdout(stdout, &mut printed.stdout);
             let stderr = self.follow_stderr(stderr, &mut printed.stderr_bytes);
             tokio::try_join!(stdout, stderr.map(Ok::<(), Exit>))?;

@@ -17,7 +17,7 @@ use super::sources::{self, FoundCrontab};
 use super::view::note_removal;
 use super::{Choices, own_zone, show};
 use crate::compat::{for_older_nodes, knows_places};
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::tasks::options::{CommandOptions, command_task, note_short_keep};
 
@@ -62,7 +62,7 @@ pub struct Args {
 
 /// Adds or replaces a schedule for each job. Then removes the schedules that earlier releases created for the same jobs
 /// under other names and, with `--prune`, the schedules whose jobs are no longer in the crontab.
-pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
     note_short_keep(args.choices.options.keep, output);
@@ -213,7 +213,7 @@ async fn add(
     schedule: &NewSchedule,
     is_paused: bool,
     cluster: &Cluster,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<(), Diagnostic> {
     let mut added = cluster.call(schedules::SET.document(), &job.name, schedule).await?;
     if is_paused {

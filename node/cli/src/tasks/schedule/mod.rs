@@ -20,7 +20,7 @@ use protocol::state::{JobSettings, When};
 use self::view::{list, show, show_details};
 use crate::compat::KnownFields;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::tasks::hooks::HookArgs;
 use crate::tasks::options::{CommandOptions, TaskOptionArgs, command_task, headings, note_short_keep};
@@ -155,7 +155,7 @@ pub struct Choices {
     hook: HookArgs,
 }
 
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     match verb {
         Verb::Add(add) => {

@@ -19,7 +19,7 @@ use serde_json::value::to_raw_value;
 
 use super::view::show;
 use super::{Choices, RETURNED_KEEP, changes, own_zone};
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::tasks::options::{CommandOptions, command_task, headings, note_short_keep};
 use crate::tasks::sending::CommandFiles;
 
@@ -60,7 +60,7 @@ pub struct Args {
     command: Vec<OsString>,
 }
 
-pub(super) async fn run(args: Args, cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let old = cluster.fetch(schedules::GET.at(&args.name)).await?;
     note_short_keep(args.choices.options.keep, &frame.output);
     let cleared = FLAGS.iter().filter(|(flag, _)| args.clear.iter().any(|named| named == flag));

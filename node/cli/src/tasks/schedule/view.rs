@@ -8,14 +8,14 @@ use api::types::{Document, PageQuery, Schedule, Task};
 use jiff::Timestamp;
 use serde_json::json;
 
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 use crate::tasks::past_tasks::{show_runs, with_runs};
 use crate::tasks::shown_options::options_in_words;
 use crate::tasks::states;
 
-pub(super) async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn list(cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let mut list = frame.output.list("schedules", COLUMNS);
     let mut pages = cluster.pages(schedules::LIST.rows(), PageQuery::default(), u32::MAX);
     while let Some(page) = pages.next().await? {
@@ -25,7 +25,7 @@ pub(super) async fn list(cluster: &Cluster, frame: &Frame) -> Result<(), Diagnos
     Ok(())
 }
 
-pub(super) fn show(schedule: &Document<Schedule>, frame: &Frame) {
+pub(super) fn show(schedule: &Document<Schedule>, frame: &CommandFrame) {
     let output = &frame.output;
     if output.is_json() {
         return output.json(schedule);

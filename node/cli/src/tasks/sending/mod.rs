@@ -20,7 +20,7 @@ use sdk::handler::word::Word;
 use serde_json::{Value, json};
 
 pub(crate) use self::packed::Packed;
-pub(crate) use self::sent_path::{SentPath, Source};
+pub(crate) use self::sent_path::{SentPath, UnreadPath};
 pub(crate) use self::uploader::Uploader;
 use crate::compat::KnownFields;
 use crate::shell::output::Output;
@@ -81,7 +81,8 @@ impl FileOptions {
     ) -> Result<CommandFiles, Diagnostic> {
         let returned = self.returned.iter().map(|path| returned_path(path.into()).map_err(usage));
         let returned = returned.collect::<Result<_, _>>()?;
-        let (sent, packed) = Packed::read(self.send.iter().map(|path| Source::new(path)).collect::<Result<_, _>>()?)?;
+        let (sent, packed) =
+            Packed::read(self.send.iter().map(|path| UnreadPath::new(path)).collect::<Result<_, _>>()?)?;
         let are_named = self.check(cluster).await?;
         Uploader::new(cluster.clone(), owner, packed, output).ensure(&Vec::from_iter(&sent)).await?;
         Ok(CommandFiles::new(&sent, are_named, returned))
@@ -90,7 +91,7 @@ impl FileOptions {
     /// Sends the files of a job's retry, each of which replaces its name as a whole. Returns their hashes.
     pub(crate) async fn upload_replacements(
         &self,
-        mut sources: Vec<Source>,
+        mut sources: Vec<UnreadPath>,
         job: &str,
         cluster: &Cluster,
         output: &Output,

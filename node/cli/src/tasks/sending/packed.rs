@@ -12,7 +12,7 @@ use std::sync::Arc;
 use api::diagnostic::Diagnostic;
 use protocol::state::UploadHash;
 
-use super::sent_path::{SentPath, Source};
+use super::sent_path::{SentPath, UnreadPath};
 
 /// The stored archives. The file is removed with the last clone.
 #[derive(Clone, Default)]
@@ -27,7 +27,7 @@ struct BestEffortWriter<'a>(Option<BufWriter<&'a File>>);
 
 impl Packed {
     /// Reads paths, and stores their archives. Refuses paths that would overwrite each other.
-    pub(crate) fn read(sources: Vec<Source>) -> Result<(Vec<SentPath>, Self), Diagnostic> {
+    pub(crate) fn read(sources: Vec<UnreadPath>) -> Result<(Vec<SentPath>, Self), Diagnostic> {
         for (index, source) in sources.iter().enumerate() {
             sources[..index].iter().try_for_each(|earlier| source.check_apart(earlier))?;
         }
@@ -42,7 +42,7 @@ impl Packed {
         self.file.clone().zip(self.offsets.get(&path.sha256).copied())
     }
 
-    fn add(&mut self, source: Source) -> Result<SentPath, Diagnostic> {
+    fn add(&mut self, source: UnreadPath) -> Result<SentPath, Diagnostic> {
         let (listing, end) = (source.list()?, SeekFrom::Start(self.end));
         let file = self.file.as_deref().and_then(|mut file| file.seek(end).is_ok().then_some(file));
         let mut out = BestEffortWriter(file.map(|file| BufWriter::with_capacity(WRITE_BYTES, file)));

@@ -17,7 +17,7 @@ use super::{shown, usage};
 
 /// A path for `--send` that has not been read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Source {
+pub(crate) struct UnreadPath {
     path: Word,
     /// The name under which it arrives, unless that is the path itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -30,7 +30,7 @@ pub(crate) struct Source {
 /// A path for `--send` that has been read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SentPath {
-    pub(super) source: Source,
+    pub(super) source: UnreadPath,
     pub(super) sha256: UploadHash,
     /// The length of the archive.
     pub(super) bytes: u64,
@@ -47,7 +47,7 @@ enum Times {
     Archive(UploadHash),
 }
 
-impl Source {
+impl UnreadPath {
     /// Names a path. A path that is absolute or contains `..` keeps only its last part.
     pub(crate) fn new(path: &Path) -> Result<Self, Diagnostic> {
         let source = Self { path: Word(path.into()), other_name: None, replaces: false };
@@ -144,7 +144,7 @@ impl SentPath {
         if let Times::Archive(plain) = &self.times { hex(plain) } else { self.hash() }
     }
 
-    pub(crate) fn source(&self) -> &Source {
+    pub(crate) fn source(&self) -> &UnreadPath {
         &self.source
     }
 

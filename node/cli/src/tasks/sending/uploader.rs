@@ -274,12 +274,12 @@ mod tests {
     use super::*;
     use crate::shell::output::{Color, Format};
     use crate::tasks::mock_node::MockNode;
-    use crate::tasks::sending::Source;
+    use crate::tasks::sending::UnreadPath;
 
     #[tokio::test]
     async fn an_upload_is_announced_again_after_its_lease_and_moves_on_from_a_full_node() {
         let (file, [full, other]) = (tempfile::NamedTempFile::new().unwrap(), [(); 2].map(|()| MockNode::bind()));
-        let (paths, packed) = Packed::read(vec![Source::new(file.path()).unwrap()]).unwrap();
+        let (paths, packed) = Packed::read(vec![UnreadPath::new(file.path()).unwrap()]).unwrap();
         drop(file);
         let cluster = Cluster::new([full.address(), other.address()]).timeout(Duration::from_secs(60));
         let missing = format!(r#"{{"schema":"tenure/v1","missing":["{}"]}}"#, paths[0].hash());

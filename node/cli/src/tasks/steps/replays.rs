@@ -26,7 +26,7 @@ pub(crate) async fn announce(
     for request in requests {
         check_kept_steps(cluster, request).await?;
     }
-    let Preview { repeated, kept_in_children } = preview(cluster, requests).await?;
+    let CombinedPreview { repeated, kept_in_children } = preview(cluster, requests).await?;
     if !kept_in_children.is_empty() {
         output.note(note_on_kept_steps(&kept_in_children));
     }
@@ -75,7 +75,7 @@ async fn check_kept_steps(cluster: &Cluster, request: &WantedDeadTasks) -> Resul
 
 /// The previews of all requests.
 #[derive(Default)]
-struct Preview {
+struct CombinedPreview {
     /// The tasks that would repeat each step. The key is the step's name, and true if the step belongs to a child task
     /// or a further descendant.
     repeated: BTreeMap<(String, bool), Vec<String>>,
@@ -94,8 +94,8 @@ fn note_on_kept_steps(paths: &BTreeSet<String>) -> String {
 
 /// Asks the cluster which steps the replays would repeat, without replaying anything. An old node refuses such a
 /// preview as invalid, and the result then lacks that request.
-async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Preview, Diagnostic> {
-    let mut preview = Preview::default();
+async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<CombinedPreview, Diagnostic> {
+    let mut preview = CombinedPreview::default();
     for request in requests {
         let mut request = WantedDeadTasks { preview: true, ..request.clone() };
         loop {

@@ -8,7 +8,7 @@ use api::types::ResumeTask;
 use protocol::wire::MAX_VALUE;
 
 use super::signals::{confirm, read_value};
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::value::ShortForms;
 use crate::tasks::task_name::TaskName;
 use crate::tasks::task_name::misses::Misses;
@@ -57,7 +57,7 @@ impl Args {
 }
 
 /// Resumes the tasks one by one. A task that is not paused is an error, but the others are still resumed.
-pub(crate) async fn run(args: &Args, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn run(args: &Args, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (request, cluster, mut misses) = (args.request()?, frame.cluster()?, Misses::default());
     let fact = if args.result.is_some() { "is done" } else { "is resumed" };
     for task in &args.tasks {

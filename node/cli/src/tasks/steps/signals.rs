@@ -15,7 +15,7 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::timeline::read_without_values;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::shell::value::{ByteSource, ShortForms, shown};
 use crate::tasks::task_name::TaskName;
@@ -88,7 +88,7 @@ impl NamedTask {
     }
 }
 
-pub(crate) async fn signal(args: &SignalArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn signal(args: &SignalArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::StdinAndFile };
     let (text, encoding) = read_value(args.value.as_deref(), short, MAX_STEP_VALUE)?;
     let (text, cluster, name) = (text.unwrap_or_default(), frame.cluster()?, &args.name);
@@ -155,7 +155,7 @@ async fn missed_wait(cluster: &Cluster, task: &str, signal: &Step) -> Option<Str
     (wait.state != StepState::Pending && !was_taken_since).then(|| wait.name.clone())
 }
 
-pub(crate) async fn skip(args: &SkipArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn skip(args: &SkipArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, mut skip) = (frame.cluster()?, SkipStep::default());
     skip.name.clone_from(&args.name);
     let id = args.task.id(&cluster).await?;

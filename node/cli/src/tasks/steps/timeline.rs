@@ -13,13 +13,13 @@ use protocol::state::bounds::MAX_TASK_STEPS;
 use serde_json::json;
 
 use super::signals::NamedTask;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 use crate::shell::value::cell;
 use crate::tasks::past_tasks;
 
-pub(crate) async fn list(task: &NamedTask, frame: &Frame) -> Result<(), Diagnostic> {
+pub(crate) async fn list(task: &NamedTask, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let id = task.id(&cluster).await?;
     let steps = match read(&cluster, &id).await {

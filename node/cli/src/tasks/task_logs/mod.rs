@@ -18,7 +18,7 @@ use serde_json::json;
 pub(crate) use self::log_subject::LogSubject;
 pub(super) use self::reader::{LogCursor, LogPart, LogReader};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::shell::signals::unread;
 use crate::tasks::task_name::TaskName;
@@ -60,7 +60,7 @@ pub(crate) struct LogSelection {
 
 pub(crate) async fn run(
     Args { task, job, number, schedule, reading }: Args,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let member = job.map(|job| LogSubject::Job(job, number));
     let source = task.map(LogSubject::Task).or(member).or(schedule.map(LogSubject::Schedule));
@@ -68,14 +68,14 @@ pub(crate) async fn run(
 }
 
 /// Prints the output of a task. Ends early if the reader closes the pipe.
-pub(crate) async fn print(source: LogSubject, reading: LogSelection, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn print(source: LogSubject, reading: LogSelection, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     tokio::select! {
         result = print_attempts(source, reading, frame) => result.map(|()| Exit::OK),
         exit = unread() => Ok(exit),
     }
 }
 
-async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &Frame) -> Result<(), Diagnostic> {
+async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let task = source.task(&cluster, output).await?;
     let (last, is_following) = match cluster.fetch(task::GET.at(&task)).await {

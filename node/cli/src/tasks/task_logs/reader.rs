@@ -8,7 +8,7 @@ use api::tasks::task;
 use api::types::{LogsQuery, Task, TaskQuery};
 use bytes::Bytes;
 use protocol::TaskId;
-use sdk::handler::outputs::Stream;
+use sdk::handler::outputs::OutputStream;
 
 use crate::shell::output::{Color, Format, Output};
 use crate::shell::retry::reconnecting;
@@ -94,7 +94,7 @@ impl LogCursor<'_> {
     }
 
     /// Reads only one stream of a command that keeps them apart.
-    pub(crate) fn only(mut self, stream: Stream) -> Self {
+    pub(crate) fn only(mut self, stream: OutputStream) -> Self {
         self.query.stream = Some(stream.to_string());
         self
     }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use serde_json::json;
 
 use crate::compat;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output};
 use crate::tasks::task::show;
 use crate::tasks::task_list::origin;
@@ -44,7 +44,7 @@ pub struct Args {
     reason: String,
 }
 
-pub(super) async fn run(args: Args, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn run(args: Args, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let Args { tasks, kind, job, schedule, all, reason } = args;
     let (cluster, output, request) = (&frame.cluster()?, &frame.output, &CancelTask { reason });
     if !all && kind.is_none() && job.is_none() && schedule.is_none() {

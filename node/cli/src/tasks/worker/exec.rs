@@ -35,7 +35,7 @@ use super::offer::OfferArgs;
 use super::running::{Added, RunningAttempts};
 use super::{attempt, temporary_files};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::retry::PAUSE;
 use crate::shell::signals::Interrupts;
 use crate::tasks::options::headings;
@@ -65,7 +65,7 @@ pub struct ExecArgs {
     command: Vec<OsString>,
 }
 
-pub(super) async fn run(args: ExecArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) async fn run(args: ExecArgs, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let ExecArgs { kind, slots, ttl, name, labels, offer, command } = args;
     let (resources, gpu_ids) = offer.resolve()?;
     let program = Program::new(command)

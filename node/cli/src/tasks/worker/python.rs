@@ -13,7 +13,7 @@ use api::diagnostic::{Code, Diagnostic};
 
 use crate::shell::context::set;
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 
 /// Flags of `worker python`.
 #[derive(Debug, clap::Args)]
@@ -24,7 +24,7 @@ pub struct PythonArgs {
 }
 
 /// Replaces this process with the worker. Returns only if that fails.
-pub(super) fn run(args: PythonArgs, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(super) fn run(args: PythonArgs, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let python = interpreter()?;
     let nodes = frame.nodes.iter().flat_map(|nodes| ["--node", nodes]);
     let mut worker = Command::new(&python);

@@ -1,4 +1,4 @@
-//! Benchmark of durable actors. Every call adds 1 to a [`Counter`].
+//! Benchmark of durable actors. Every call adds 1 to a [`CounterActor`].
 //!
 //! | figure | meaning |
 //! |---|---|
@@ -27,7 +27,7 @@ use super::load::Load;
 use super::primitives::transactions;
 use super::rig::{NODES, Rig};
 use super::usage::Memory;
-use crate::actors::Counter;
+use crate::actors::CounterActor;
 
 /// Measures all figures: each fault `rounds` times, and the memory with `count` actors.
 pub(super) async fn measure(
@@ -79,12 +79,12 @@ async fn memory(rig: &Rig, count: u32) -> Result<Figure, Diagnostic> {
 
 /// Adds 1 to the counter with this number.
 async fn call(client: &Client, actor: u32) -> Result<(), Error> {
-    client.actor::<Counter>(actor.to_string()).call(1).await.map(drop)
+    client.actor::<CounterActor>(actor.to_string()).call(1).await.map(drop)
 }
 
 /// Waits until a node hosts counters, and returns the number of one of them.
 async fn hosted_by(rig: &Rig, index: usize) -> Result<u32, Diagnostic> {
-    let (label, counters, begin) = (rig.own()?.label(index), rig.client.actors(Counter::KIND), Instant::now());
+    let (label, counters, begin) = (rig.own()?.label(index), rig.client.actors(CounterActor::KIND), Instant::now());
     while begin.elapsed() < TIMEOUT {
         let actor = rand::random_range(0..ACTORS);
         if counters.inspect(&actor.to_string()).await?.host.is_some_and(|(node, _)| *node == *label) {

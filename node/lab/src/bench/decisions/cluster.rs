@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use protocol::effects::{Effects, LocalInput, Outgoing};
+use protocol::effects::{Effects, LocalInput, OutgoingMessage};
 use protocol::master::{Input, Mastership, ToWorker};
 use protocol::message::Body;
 use protocol::state::bounds::Quota;
@@ -105,7 +105,7 @@ impl FrozenCluster {
     /// Takes the grants from the messages to the workers, and returns their number.
     pub(super) fn collect_grants(&mut self) -> usize {
         let before = self.running();
-        for Outgoing { to, body, .. } in self.effects.send.drain(..) {
+        for OutgoingMessage { to, body, .. } in self.effects.send.drain(..) {
             if let Body::ToWorker(ToWorker::Dispatch { grant, .. } | ToWorker::DispatchWith { grant, .. }) = body {
                 self.running.push_back((to, grant.attempt.task, grant.fence));
             }

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
 use cli::shell::exit::Exit;
-use cli::shell::frame::Frame;
+use cli::shell::frame::CommandFrame;
 use cli::shell::output::{Output, ms};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
@@ -47,7 +47,7 @@ pub const VERB: &str = "hold";
 /// # Errors
 ///
 /// If the session or the lock is refused.
-pub(crate) async fn hold(args: HoldArgs, Frame { output, .. }: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn hold(args: HoldArgs, CommandFrame { output, .. }: &CommandFrame) -> Result<Exit, Diagnostic> {
     let HoldArgs { cluster, links: nodes, insecure, .. } = args;
     let settings = ClientSettings { cluster, nodes, profile: Profile::LAN, insecure };
     let client = rig::open(settings).await?;

@@ -133,25 +133,25 @@ pub enum NoAnswer {}
 /// A message of a turn of the actor `A`, before its method is known.
 pub struct Outgoing<'t, A> {
     effects: &'t mut TurnEffects,
-    route: Route,
+    route: MessageRoute,
     asker: PhantomData<fn(A)>,
 }
 
-pub(super) enum Route {
+pub(super) enum MessageRoute {
     Actor(ActorId),
     Timer(Arc<str>, Duration),
 }
 
 impl<'t, A> Outgoing<'t, A> {
-    pub(super) fn new(effects: &'t mut TurnEffects, route: Route) -> Self {
+    pub(super) fn new(effects: &'t mut TurnEffects, route: MessageRoute) -> Self {
         Self { effects, route, asker: PhantomData }
     }
 
     /// Adds the message to the turn.
     pub fn send<X>(self, message: Invocation<impl Serialize>) -> Pending<'t, A, X> {
         self.effects.push(encode("message", &message).map(|body| match self.route {
-            Route::Actor(to) => TurnEffect::Send(to, body),
-            Route::Timer(name, after) => TurnEffect::SetTimer { name, after, body },
+            MessageRoute::Actor(to) => TurnEffect::Send(to, body),
+            MessageRoute::Timer(name, after) => TurnEffect::SetTimer { name, after, body },
         }));
         Pending::last_of(self.effects)
     }

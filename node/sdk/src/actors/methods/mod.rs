@@ -9,7 +9,7 @@ use std::time::Duration;
 use protocol::state::ActorId;
 
 pub use self::call::MethodCall;
-use self::expansion::{NoAnswer, Outgoing, Route};
+use self::expansion::{MessageRoute, NoAnswer, Outgoing};
 use super::{Address, DurableActor, Pending, Turn};
 use crate::client::Client;
 
@@ -40,7 +40,7 @@ impl Client {
 impl<A: DurableActor> Turn<A> {
     /// Begins a message to an actor, as in `turn.to::<Account>("bob").deposit(5)`.
     pub fn to<B: ActorMethods>(&mut self, key: impl AsRef<str>) -> B::Sender<'_, A> {
-        Outgoing::new(&mut self.effects, Route::Actor(ActorId::durable(B::KIND, key.as_ref()))).into()
+        Outgoing::new(&mut self.effects, MessageRoute::Actor(ActorId::durable(B::KIND, key.as_ref()))).into()
     }
 
     /// Does the same as [`set_timer`](Self::set_timer) for a method, as in `turn.timer("due", delay).expire()`.
@@ -48,7 +48,7 @@ impl<A: DurableActor> Turn<A> {
     where
         A: ActorMethods,
     {
-        Outgoing::new(&mut self.effects, Route::Timer(name.as_ref().into(), after)).into()
+        Outgoing::new(&mut self.effects, MessageRoute::Timer(name.as_ref().into(), after)).into()
     }
 }
 

@@ -14,9 +14,9 @@ pub(in crate::actors) fn kill(actor: &ActorCell) {
 }
 
 /// Kills the descendants of an actor when it is dropped, which also happens if a callback of the actor is interrupted.
-pub(super) struct KillOnDrop(pub(super) Option<ActorCell>);
+pub(super) struct KillDescendantsOnDrop(pub(super) Option<ActorCell>);
 
-impl Drop for KillOnDrop {
+impl Drop for KillDescendantsOnDrop {
     fn drop(&mut self) {
         self.0.iter().for_each(|actor| kill_all(actor.get_children()));
     }

@@ -15,7 +15,7 @@ use protocol::state::SetPurpose;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, SupervisionEvent};
 
 use super::ActorCx;
-use super::family::KillOnDrop;
+use super::family::KillDescendantsOnDrop;
 use super::life::{ActorLifecycle, CURRENT};
 use crate::actors::host::HostSession;
 use crate::coordination::guard::run_under;
@@ -55,7 +55,7 @@ impl<A> GuardedActor<A> {
         callback: impl Future<Output = GuardedOutcome<T>>,
     ) -> GuardedOutcome<T> {
         // The actor's children are killed if the callback fails or is dropped. Success disarms the guard.
-        let mut children = KillOnDrop(Some(myself));
+        let mut children = KillDescendantsOnDrop(Some(myself));
         self.run_guarded(false, callback).await.inspect(|_| children.0 = None)
     }
 
@@ -125,7 +125,7 @@ impl<A: Actor> Actor for GuardedActor<A> {
     }
 
     async fn post_stop(&self, myself: ActorRef<A::Msg>, state: &mut A::State) -> GuardedOutcome<()> {
-        let _children = KillOnDrop(Some(myself.get_cell()));
+        let _children = KillDescendantsOnDrop(Some(myself.get_cell()));
         self.end();
         self.run_guarded(true, async { self.actor.post_stop(myself, state).await }).await?;
         self.life.has_stopped_in_order.store(true, Ordering::Release);

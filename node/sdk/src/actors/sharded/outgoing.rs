@@ -39,7 +39,7 @@ pub(super) struct OutgoingMessages {
     set: SetId,
     version: u32,
     port: Port,
-    state: Mutex<State>,
+    state: Mutex<OutgoingState>,
     /// Notified when messages have left the buffers.
     progress: Notify,
     /// Notified when the sender has an earlier deadline.
@@ -49,7 +49,7 @@ pub(super) struct OutgoingMessages {
 }
 
 #[derive(Default)]
-struct State {
+struct OutgoingState {
     sender: ShardSender,
     /// The receivers of the calls in progress, by the id that the sender has given each message.
     callers: HashMap<u64, OutcomeReceiver>,
@@ -95,7 +95,7 @@ impl OutgoingMessages {
             set,
             version,
             port,
-            state: Mutex::new(State { sender: ShardSender::new(version), ..State::default() }),
+            state: Mutex::new(OutgoingState { sender: ShardSender::new(version), ..OutgoingState::default() }),
             progress: Notify::new(),
             awake: Notify::new(),
             buffered_metric: metrics::gauge!("tenure_sharded_buffered_messages", &labels),
@@ -187,7 +187,7 @@ impl OutgoingMessages {
         self.count_dropped(&mut self.state.lock(), key, why);
     }
 
-    fn count_dropped(&self, state: &mut State, key: &str, why: &Error) {
+    fn count_dropped(&self, state: &mut OutgoingState, key: &str, why: &Error) {
         state.dropped += 1;
         self.dropped_metric.increment(1);
         if state.drop_log.is_due(Instant::now(), LOG_INTERVAL) {
@@ -223,7 +223,7 @@ impl OutgoingMessages {
         error
     }
 
-    fn explain(&self, state: &State, key: &str, failure: DeliveryFailure, waited: Duration) -> Error {
+    fn explain(&self, state: &OutgoingState, key: &str, failure: DeliveryFailure, waited: Duration) -> Error {
         let Self { set: SetId { name, .. }, version, .. } = self;
         let named = |why: &str| format!("{why} (kind `{}`, key `{}`)", name.escape_debug(), key.escape_debug());
         let actor = |failure| match failure {
@@ -305,7 +305,7 @@ impl OutgoingMessages {
         state.sender.next_deadline()
     }
 
-    fn warn_of_missing_host(&self, state: &mut State, now: Nanos) {
+    fn warn_of_missing_host(&self, state: &mut OutgoingState, now: Nanos) {
         if !state.sender.has_no_host() || state.sender.messages() == 0 {
             state.without_host_since = None;
         } else if now.since(*state.without_host_since.get_or_insert(now)) >= NO_HOST_LOG_INTERVAL {
@@ -315,7 +315,7 @@ impl OutgoingMessages {
     }
 
     /// Carries out the sender's orders. The caller holds the lock, so requests leave in the order of their ids.
-    fn carry_out(&self, state: &mut State, orders: Vec<SenderOrder>) {
+    fn carry_out(&self, state: &mut OutgoingState, orders: Vec<SenderOrder>) {
         for order in orders {
             // A caller that has stopped waiting needs no outcome.
             match order {
@@ -338,7 +338,7 @@ impl OutgoingMessages {
     }
 
     /// Updates the gauge of buffered messages by the difference, because several clients of a process may share it.
-    fn update_metric(&self, state: &mut State) {
+    fn update_metric(&self, state: &mut OutgoingState) {
         let shown = std::mem::replace(&mut state.shown_messages, state.sender.messages());
         self.buffered_metric.increment(state.shown_messages as f64 - shown as f64);
     }

@@ -13,9 +13,9 @@ use super::handler::ReportFiles;
 use crate::handler::task_error::TaskError;
 
 /// The files of one attempt on a node. They are removed when this is dropped.
-pub(super) struct AttemptFiles(Option<ReportFiles>);
+pub(super) struct ExecAttemptFiles(Option<ReportFiles>);
 
-impl AttemptFiles {
+impl ExecAttemptFiles {
     /// Creates the files in this data directory. Declines the attempt if that takes longer than [`CREATION_TIMEOUT`].
     pub(super) async fn create(data: Option<PathBuf>) -> Result<Self, TaskError> {
         let creation = spawn_blocking(move || ReportFiles::create(data.as_deref()).map(|files| Self(Some(files))));
@@ -38,7 +38,7 @@ impl AttemptFiles {
     }
 }
 
-impl Drop for AttemptFiles {
+impl Drop for ExecAttemptFiles {
     fn drop(&mut self) {
         if let (Some(files), Ok(runtime)) = (self.0.take(), Handle::try_current()) {
             runtime.spawn_blocking(move || drop(files));

@@ -24,7 +24,7 @@ use super::leader::{GroupLeader, OutputPipes};
 use super::peak_usage::{MemoryExcess, PeakUsage};
 use super::working_directory::WorkingDirectory;
 use super::written::{CapturedOutput, Written};
-use crate::handler::outputs::Stream;
+use crate::handler::outputs::OutputStream;
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
@@ -92,7 +92,7 @@ impl ProcessGroup {
         };
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
-        let (stdout_log, stderr_log) = (log_of(Stream::Stdout), log_of(Stream::Stderr));
+        let (stdout_log, stderr_log) = (log_of(OutputStream::Stdout), log_of(OutputStream::Stderr));
         // A client that reads only stdout and stderr must also see the note about a missing directory.
         let note = self.place.note.as_deref().filter(|_| self.is_split).unwrap_or_default();
         let stdout = written.stdout.read(&mut outputs.stdout, &stdout_log, &self.leader);

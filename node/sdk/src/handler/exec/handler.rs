@@ -17,11 +17,11 @@ use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use nix::errno::Errno;
 use nix::fcntl::OFlag;
-use platform::Command;
+use platform::LaunchCommand;
 use protocol::TaskId;
 use serde::Deserialize;
 
-use super::attempt_files::AttemptFiles;
+use super::attempt_files::ExecAttemptFiles;
 use super::group::Io;
 use super::peak_usage::PeakUsage;
 use super::runner::CommandRunner;
@@ -102,10 +102,10 @@ impl ExecHandler {
         exec: &ExecPayload,
         variables: Variables,
         files: &ReportFiles,
-    ) -> Result<Command, TaskError> {
+    ) -> Result<LaunchCommand, TaskError> {
         let (program, args) =
             exec.command.split_first().ok_or_else(|| TaskError::fatal("`command` needs at least a program"))?;
-        let mut command = Command::new(&program.0, args.iter().map(|word| &word.0));
+        let mut command = LaunchCommand::new(&program.0, args.iter().map(|word| &word.0));
         // Remove inherited variables. Only the node may send notifications to its service manager, and the last two
         // variables describe another attempt.
         for name in ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", STEP_KEY, WORKER_NODES] {
@@ -139,7 +139,7 @@ impl ExecHandler {
         cx.need_time();
         let files = tokio::select! {
             biased;
-            files = AttemptFiles::create(self.data.clone()) => {
+            files = ExecAttemptFiles::create(self.data.clone()) => {
                 files.map_err(|error| decline_if_unprepared(error, may_pass_on))?
             }
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use nix::sys::wait::waitpid;
 use nix::unistd::Pid;
 use parking_lot::Mutex;
-use platform::{Abort, Command, InnerSession, Launch, ProcessMark, ProcessSession};
+use platform::{Abort, InnerSession, Launch, LaunchCommand, ProcessMark, ProcessSession};
 use rustix::process::{WaitId, WaitIdOptions, waitid};
 use tokio::net::unix::pipe::Receiver;
 
@@ -52,7 +52,7 @@ impl GroupLeader {
     /// Starts a command, and returns it with its pipes. On Linux, the command is killed when the calling thread ends.
     /// If it holds resources, its inner sessions end with it, because they would keep using those resources.
     pub(super) fn start(
-        command: Command,
+        command: LaunchCommand,
         has_resources: bool,
         janitor: Option<Arc<Janitor>>,
         abort: Abort,

@@ -151,7 +151,7 @@ mod tests {
 
     use protocol::master::Grant;
     use protocol::state::Delivery;
-    use protocol::worker::Run;
+    use protocol::worker::RunOrder;
     use protocol::{Attempt, Epoch, Fence, SessionId, TaskId};
     use serde_json::json;
     use tokio_util::sync::CancellationToken;
@@ -173,7 +173,7 @@ mod tests {
             timeout: Duration::ZERO,
             once_key: None,
         };
-        let run = Run { grant, epoch: Epoch(1), options: Default::default(), allocation: Default::default() };
+        let run = RunOrder { grant, epoch: Epoch(1), options: Default::default(), allocation: Default::default() };
         TaskCx::new(&run, "test", cancel, crate::fixtures::idle_client())
     }
 

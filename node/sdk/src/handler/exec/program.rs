@@ -20,7 +20,7 @@ use super::variables::Variables;
 use super::written::Written;
 use super::{ExecPayload, WORKER_NODES};
 use crate::handler::task_error::TaskError;
-use crate::handler::task_logs::{AttemptLog, Limits, TaskLogs};
+use crate::handler::task_logs::{AttemptLog, LogLimits, TaskLogs};
 use crate::handler::word::Word;
 
 /// A program and its arguments.
@@ -85,7 +85,7 @@ impl Program {
     /// If the system cannot start a thread.
     #[doc(hidden)]
     pub fn new(command: Vec<OsString>) -> io::Result<Self> {
-        let logs = TaskLogs::start(None, Limits::default(), actors::Fatal::default())?;
+        let logs = TaskLogs::start(None, LogLimits::default(), actors::Fatal::default())?;
         Ok(Self { command, handler: ExecHandler::new(true, None, None)?, logs, authority: None, nodes: String::new() })
     }
 

@@ -17,7 +17,7 @@ use std::time::Duration;
 use api::escaping;
 use nix::errno::Errno;
 use parking_lot::Mutex;
-use platform::{Abort, Command};
+use platform::{Abort, LaunchCommand};
 use protocol::state::FailureCause;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
@@ -79,7 +79,7 @@ impl CommandRunner {
     pub(super) async fn execute(
         self: &Arc<Self>,
         exec: ExecPayload,
-        command: Command,
+        command: LaunchCommand,
         io: Io,
         stop: impl Future<Output = Duration> + Send,
     ) -> Result<GroupEnd, TaskError> {
@@ -110,7 +110,7 @@ impl CommandRunner {
     async fn run(
         self: Arc<Self>,
         exec: ExecPayload,
-        command: Command,
+        command: LaunchCommand,
         mut io: Io,
         stop: impl Future<Output = StopRequest>,
         dropped: CancellationToken,
@@ -135,7 +135,7 @@ impl CommandRunner {
     async fn start(
         self: &Arc<Self>,
         exec: ExecPayload,
-        command: Command,
+        command: LaunchCommand,
         has_resources: bool,
         may_pass_on: bool,
         log: AttemptLog,
@@ -158,7 +158,7 @@ impl CommandRunner {
     fn launch(
         &self,
         exec: &ExecPayload,
-        mut command: Command,
+        mut command: LaunchCommand,
         has_resources: bool,
         may_pass_on: bool,
         log: &AttemptLog,

@@ -6,12 +6,12 @@
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
 
-use platform::Command;
+use platform::LaunchCommand;
 
 use crate::handler::{allocation, gpus};
 
 /// Adds the settings that follow from an attempt's allocated resources, which are given as environment variables.
-pub(super) fn configure(command: &mut Command, allocation: &BTreeMap<String, String>) {
+pub(super) fn configure(command: &mut LaunchCommand, allocation: &BTreeMap<String, String>) {
     let memory = allocation.get(allocation::MEMORY).and_then(|bytes| bytes.parse().ok());
     if let Some(bytes) = memory {
         command.advised_memory = Some(usable(bytes));
@@ -33,7 +33,7 @@ fn usable(memory: u64) -> u64 {
 ///
 /// If `JAVA_TOOL_OPTIONS` is set, Java prints it before anything else, which breaks launchers that parse Java's
 /// version. So an empty value removes the variable, and a request for CPUs alone does not create it.
-fn configure_java(command: &mut Command, memory: Option<u64>, cpus: Option<&str>) {
+fn configure_java(command: &mut LaunchCommand, memory: Option<u64>, cpus: Option<&str>) {
     let given = command.variables.remove(OsStr::new(JAVA_OPTIONS));
     // The variable stays removed if it was empty, or if it was unset and the task requests no memory.
     if given.as_ref().map_or(memory.is_none(), |given| given.is_empty()) {
@@ -48,7 +48,7 @@ fn configure_java(command: &mut Command, memory: Option<u64>, cpus: Option<&str>
     command.set([(JAVA_OPTIONS, options.join(OsStr::new(" ")))]);
 }
 
-fn configure_gpus(command: &mut Command, ids: &str, has_inherited_ids: bool) {
+fn configure_gpus(command: &mut LaunchCommand, ids: &str, has_inherited_ids: bool) {
     // By default, CUDA numbers GPUs from the fastest card, whereas `nvidia-smi` uses the order of the PCI bus.
     // Inherited ids must keep their meaning, so the order is only changed without them.
     if !has_inherited_ids {
@@ -61,7 +61,7 @@ fn configure_gpus(command: &mut Command, ids: &str, has_inherited_ids: bool) {
 }
 
 /// Sets a variable, unless the task or the environment of the worker has it.
-fn set_default(command: &mut Command, name: &str, value: &str) {
+fn set_default(command: &mut LaunchCommand, name: &str, value: &str) {
     command.variables.entry(name.into()).or_insert_with(|| value.into());
 }
 
@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     fn java_options(given: Option<&str>, mib: Option<u64>, cpus: Option<&str>) -> Option<String> {
-        let mut command = Command::default();
+        let mut command = LaunchCommand::default();
         configure_java(command.set(given.map(|given| (JAVA_OPTIONS, given))), mib.map(|mib| mib << 20), cpus);
         command.variables.into_values().next().map(|options| options.into_string().unwrap())
     }
@@ -97,7 +97,7 @@ mod tests {
 
     #[test]
     fn inherited_gpus_keep_their_order() {
-        let mut command = Command::default();
+        let mut command = LaunchCommand::default();
         configure_gpus(&mut command, "1", true);
         assert!(command.variables.is_empty());
     }

@@ -8,7 +8,7 @@ use tokio::io::{AsyncRead, AsyncReadExt as _};
 use tokio_util::sync::CancellationToken;
 
 use super::leader::GroupLeader;
-use crate::handler::outputs::{OutputFile, OutputSpool, Stream};
+use crate::handler::outputs::{OutputFile, OutputSpool, OutputStream};
 use crate::handler::task_error::TaskError;
 use crate::handler::task_logs::AttemptLog;
 
@@ -80,7 +80,7 @@ impl Tail {
 
     /// Returns the end of the stream that fits into `size_max` bytes, and the number of bytes before it. If any are
     /// missing, the first line says so.
-    pub(super) fn within(&self, size_max: usize, stream: Stream) -> (Vec<u8>, u64) {
+    pub(super) fn within(&self, size_max: usize, stream: OutputStream) -> (Vec<u8>, u64) {
         if self.earlier == 0 && self.bytes.len() <= size_max {
             return (self.bytes.clone(), 0);
         }

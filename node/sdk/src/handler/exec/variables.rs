@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use api::tasks::parent;
 use api::trace_context::Span;
 use api::types::{PolledTask, PreviousAttempt};
-use platform::Command;
+use platform::LaunchCommand;
 use serde_json::{Value, json};
 
 use super::{ExecPayload, STEP_PREFIX, runtimes};
@@ -63,7 +63,7 @@ impl Variables {
 
     /// Tells a command its resources, except in variables that the task sets itself. A task cannot choose its GPUs,
     /// because other attempts may hold them.
-    pub(super) fn set_resource_variables(&self, command: &mut Command, exec: &ExecPayload) {
+    pub(super) fn set_resource_variables(&self, command: &mut LaunchCommand, exec: &ExecPayload) {
         command.set(self.allocation.iter().filter(|&(name, _)| name == gpus::VARIABLE || !exec.env.contains_key(name)));
         runtimes::configure(command, &self.allocation);
     }

@@ -15,7 +15,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use nix::unistd::{AccessFlags, access};
-use platform::Command;
+use platform::LaunchCommand;
 
 use super::targets::OpenTargets;
 use super::{ExecPayload, TargetFiles};
@@ -149,7 +149,7 @@ impl NodeDirectories {
 
 impl WorkingDirectory {
     /// Sets the working directory and `HOME` of a command.
-    pub(super) fn apply(&self, command: &mut Command) {
+    pub(super) fn apply(&self, command: &mut LaunchCommand) {
         if let Some(folder) = &self.folder {
             // Shells and other programs take the name of their directory from `PWD`, if that path leads to it.
             command.set([("PWD", folder)]).folder = Some(folder.clone());

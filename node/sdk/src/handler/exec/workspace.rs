@@ -28,7 +28,9 @@ use super::ExecPayload;
 use super::contents::{DirectoryContents, NamedUpload};
 use super::written::{CapturedOutput, with_returned};
 use crate::client::ClientInternals as _;
-use crate::handler::outputs::{OutputFile, OutputSpool, OutputStore, ScratchDirectory, Stream, TemporaryDirectory};
+use crate::handler::outputs::{
+    OutputFile, OutputSpool, OutputStore, OutputStream, ScratchDirectory, TemporaryDirectory,
+};
 use crate::handler::reports::store_detail;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -139,7 +141,7 @@ impl Workspace {
             return Ok(None);
         }
         let store = store.ok_or_else(|| TaskError::fatal("this worker cannot return files"))?;
-        OutputSpool::of_attempt(store, cx, Stream::Returned).fill(move |out| listing.write(out)).await.map(Some)
+        OutputSpool::of_attempt(store, cx, OutputStream::Returned).fill(move |out| listing.write(out)).await.map(Some)
     }
 }
 

@@ -13,7 +13,7 @@ use serde_json::{Map, Value, json};
 
 use super::tail::{NOTE_MAX, OUTPUT_MAX, Tail};
 use super::{Cut, ExecPayload, Report, Usage};
-use crate::handler::outputs::{OutputFile, OutputFiles, OutputSpool, OutputStore, Stream};
+use crate::handler::outputs::{OutputFile, OutputFiles, OutputSpool, OutputStore, OutputStream};
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
 
@@ -48,8 +48,8 @@ impl Written {
     pub(super) fn stored_in(store: &Arc<OutputStore>, cx: &TaskCx, exec: &ExecPayload) -> Self {
         let spool = |stream| OutputSpool::of_attempt(store, cx, stream);
         Self {
-            stdout: Tail::new(Some(spool(Stream::Stdout))),
-            stderr: Tail::new(cx.is_member.then(|| spool(Stream::Stderr))),
+            stdout: Tail::new(Some(spool(OutputStream::Stdout))),
+            stderr: Tail::new(cx.is_member.then(|| spool(OutputStream::Stderr))),
             is_member: cx.is_member,
             has_short_result: exec.short_result,
             returns_files: !exec.returned.is_empty(),
@@ -105,8 +105,9 @@ impl Written {
         (stdout_max, stderr_max): (usize, usize),
         cut: &mut Cut,
     ) -> Report {
-        let (stdout, stdout_bytes) = self.stdout.within(stdout_max, Stream::Stdout);
-        let (stderr, stderr_bytes) = self.stderr.within(stderr_max.min(OUTPUT_MAX - stdout.len()), Stream::Stderr);
+        let (stdout, stdout_bytes) = self.stdout.within(stdout_max, OutputStream::Stdout);
+        let (stderr, stderr_bytes) =
+            self.stderr.within(stderr_max.min(OUTPUT_MAX - stdout.len()), OutputStream::Stderr);
         *cut = Cut { stdout_bytes, stderr_bytes, ..*cut };
         Report { exit_code, signal, stdout, stderr }
     }

@@ -18,7 +18,7 @@ mod spool;
 mod store;
 mod temporary;
 
-pub use actors::links::cluster::{StoredAnswer, StoredQuestion, Stream};
+pub use actors::links::cluster::{OutputStream, StoredAnswer, StoredQuestion};
 pub use dirs::LocalFile;
 pub use protocol::files::OutputDir;
 use protocol::files::{FileId, FileRef};
@@ -67,22 +67,26 @@ impl OutputFiles {
 
     /// Returns the file of a stream.
     #[must_use]
-    pub fn of(&self, stream: Stream) -> Option<&OutputFile> {
+    pub fn of(&self, stream: OutputStream) -> Option<&OutputFile> {
         match stream {
-            Stream::Stdout => self.stdout_file.as_ref(),
-            Stream::Stderr => self.stderr_file.as_ref(),
-            Stream::Returned => self.returned_file.as_ref(),
+            OutputStream::Stdout => self.stdout_file.as_ref(),
+            OutputStream::Stderr => self.stderr_file.as_ref(),
+            OutputStream::Returned => self.returned_file.as_ref(),
         }
     }
 
     /// Returns the valid files that this result of `task` names, each with the node that has written it.
     #[must_use]
     pub fn refs(&self, task: TaskId) -> Vec<(NodeId, FileRef)> {
-        let named = [Stream::Stdout, Stream::Stderr, Stream::Returned].into_iter().filter_map(|stream| {
-            let file = self.of(stream)?;
-            let id = FileId { attempt: Attempt { task, number: file.attempt }, kind: stream.into() };
-            Some((file.holder()?, FileRef { id, bytes: file.bytes, sha256: from_hex(&file.sha256)?.try_into().ok()? }))
-        });
+        let named =
+            [OutputStream::Stdout, OutputStream::Stderr, OutputStream::Returned].into_iter().filter_map(|stream| {
+                let file = self.of(stream)?;
+                let id = FileId { attempt: Attempt { task, number: file.attempt }, kind: stream.into() };
+                Some((
+                    file.holder()?,
+                    FileRef { id, bytes: file.bytes, sha256: from_hex(&file.sha256)?.try_into().ok()? },
+                ))
+            });
         named.collect()
     }
 }

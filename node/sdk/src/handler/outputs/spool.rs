@@ -12,7 +12,7 @@ use protocol::{Attempt, NodeId};
 use sha2::{Digest as _, Sha256};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::{FILE_MAX, OutputFile, OutputStore, Stream};
+use super::{FILE_MAX, OutputFile, OutputStore, OutputStream};
 use crate::client::ClientInternals as _;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -30,19 +30,19 @@ pub(crate) struct PartialFile {
     store: Arc<OutputStore>,
     node: NodeId,
     attempt: Attempt,
-    stream: Stream,
+    stream: OutputStream,
     file: Option<File>,
     bytes: u64,
     hash: Sha256,
 }
 
 impl OutputSpool {
-    pub(crate) fn new(store: Arc<OutputStore>, node: NodeId, attempt: Attempt, stream: Stream) -> Self {
+    pub(crate) fn new(store: Arc<OutputStore>, node: NodeId, attempt: Attempt, stream: OutputStream) -> Self {
         Self::Idle(Box::new(PartialFile { store, node, attempt, stream, file: None, bytes: 0, hash: Sha256::new() }))
     }
 
     /// Returns the spool for a stream of the attempt that runs with this context.
-    pub(crate) fn of_attempt(store: &Arc<OutputStore>, cx: &TaskCx, stream: Stream) -> Self {
+    pub(crate) fn of_attempt(store: &Arc<OutputStore>, cx: &TaskCx, stream: OutputStream) -> Self {
         let node = cx.client().backend().host().map_or(NodeId(0), |host| host.node);
         Self::new(store.clone(), node, cx.attempt(), stream)
     }
@@ -169,7 +169,7 @@ mod tests {
     async fn a_stream_beyond_the_limit_fails_permanently_and_leaves_no_file() {
         let store = Arc::new(OutputStore::new(None));
         let attempt = Attempt { task: TaskId(7), number: 1 };
-        let mut spool = OutputSpool::new(store.clone(), NodeId(1), attempt, Stream::Stdout).write(vec![0]);
+        let mut spool = OutputSpool::new(store.clone(), NodeId(1), attempt, OutputStream::Stdout).write(vec![0]);
         spool.settle().await;
         let OutputSpool::Idle(draft) = &mut spool else { panic!("the write has failed") };
         draft.bytes = FILE_MAX;

@@ -25,7 +25,7 @@ use tokio::sync::Notify;
 use super::bounds::{CopyBound, LogBound};
 use super::dirs::{LocalFile, OutputDirs};
 use super::incoming_transfers::{IncomingTransfers, invalid};
-use super::{FILE_MAX, OutputDir, Stream, temporary};
+use super::{FILE_MAX, OutputDir, OutputStream, temporary};
 use crate::handler::task_logs::Part;
 
 /// The files on the disk of a node. The methods block on the disk. Any file may be evicted at any time if disk space
@@ -213,11 +213,11 @@ impl OutputStore {
     /// Frees disk space for `adding` more bytes of an output of this node, or returns `StorageFull`. Stderr fails
     /// immediately, because it may be truncated. The loss of another stream fails the attempt, so its writer first
     /// waits for other outputs to become evictable.
-    pub(super) fn make_room(&self, stream: Stream, adding: u64) -> io::Result<()> {
+    pub(super) fn make_room(&self, stream: OutputStream, adding: u64) -> io::Result<()> {
         let (begin, root) = (Instant::now(), self.dirs.root()?);
         while !spare::make_room(&root, adding + spare::headroom(&root), Worth::Log) {
             self.shortage.notify_one();
-            if stream == Stream::Stderr || begin.elapsed() >= SPACE_TIMEOUT {
+            if stream == OutputStream::Stderr || begin.elapsed() >= SPACE_TIMEOUT {
                 return Err(io::ErrorKind::StorageFull.into());
             }
             std::thread::sleep(SPACE_CHECK_INTERVAL);

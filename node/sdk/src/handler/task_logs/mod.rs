@@ -31,13 +31,13 @@ use std::time::{Duration, Instant};
 
 use actors::Fatal;
 pub use actors::links::cluster::OutputPart as Part;
-use actors::links::cluster::{LogView, Stream};
+use actors::links::cluster::{LogView, OutputStream};
 use actors::store::spare::{self, DiskShortage, Worth};
 use bytes::Bytes;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::{Attempt, TaskId};
 pub use shares::LogOwner;
-pub use table::Limits;
+pub use table::LogLimits;
 use table::{LogExcerpt, LogTable, TaskLogId};
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 
@@ -50,7 +50,7 @@ pub struct TaskLogs {
 
 struct TaskLogStore {
     directory: Option<PathBuf>,
-    limits: Limits,
+    limits: LogLimits,
     /// Opened when it is needed first.
     table: OnceLock<Mutex<LogTable>>,
     /// The attempts that run, or whose last output is not stored yet.
@@ -63,12 +63,12 @@ struct TaskLogStore {
 struct WritingAttempt {
     attempt: Attempt,
     owner: LogOwner,
-    state: Mutex<State>,
+    state: Mutex<AttemptLogState>,
     /// Announces each change of the state. A reader calls `notified` before it reads the state, and so misses none.
     changed: Notify,
     /// The position of the next output. Once there is output, only the thread that writes changes it.
     position: AtomicU64,
-    /// The number of bytes so far in each separate [`Stream`].
+    /// The number of bytes so far in each separate [`OutputStream`].
     streams: [AtomicU64; 2],
     /// The number of bytes that were lost since the last output that was stored.
     lost: AtomicU64,
@@ -77,7 +77,7 @@ struct WritingAttempt {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct State {
+struct AttemptLogState {
     /// The number of parts that wait for the disk.
     waiting: usize,
     has_output: bool,
@@ -89,7 +89,7 @@ struct WriteRequest {
     source: Arc<WritingAttempt>,
     bytes: Bytes,
     /// The separate stream to which the bytes are also written, and their position in it.
-    copy: Option<(Stream, u64)>,
+    copy: Option<(OutputStream, u64)>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -98,12 +98,12 @@ struct WriteRequest {
 pub struct AttemptLog {
     target: Option<(TaskLogs, Arc<WritingAttempt>)>,
     /// The separate stream to which the output is also written.
-    stream: Option<Stream>,
+    stream: Option<OutputStream>,
 }
 
 impl TaskLogs {
     /// Starts the thread that writes. It ends with the last clone of this value, and raises `fatal` if it panics.
-    pub fn start(directory: Option<PathBuf>, limits: Limits, fatal: Fatal) -> io::Result<Self> {
+    pub fn start(directory: Option<PathBuf>, limits: LogLimits, fatal: Fatal) -> io::Result<Self> {
         let (requests, received) = mpsc::channel::<WriteRequest>();
         let (table, running) = (OnceLock::new(), Arc::default());
         let store = Arc::new(TaskLogStore {
@@ -301,7 +301,7 @@ impl TaskLogStore {
     }
 }
 
-impl State {
+impl AttemptLogState {
     fn has_ended(self) -> bool {
         self.is_closed && self.waiting == 0
     }
@@ -310,7 +310,7 @@ impl State {
 impl AttemptLog {
     /// Returns a writer whose output is also stored separately, as this stream.
     #[must_use]
-    pub fn with_stream(&self, stream: Option<Stream>) -> Self {
+    pub fn with_stream(&self, stream: Option<OutputStream>) -> Self {
         Self { target: self.target.clone(), stream }
     }
 
@@ -382,11 +382,11 @@ impl TaskLogs {
 }
 
 impl WritingAttempt {
-    fn state(&self) -> State {
+    fn state(&self) -> AttemptLogState {
         *self.state.lock()
     }
 
-    fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
+    fn change<T>(&self, change: impl FnOnce(&mut AttemptLogState) -> T) -> T {
         let result = change(&mut self.state.lock());
         self.changed.notify_waiters();
         result
@@ -407,7 +407,7 @@ impl WritingAttempt {
     fn send(
         self: &Arc<Self>,
         logs: &TaskLogs,
-        stream: Option<Stream>,
+        stream: Option<OutputStream>,
         chunk: &[u8],
         permit: Option<OwnedSemaphorePermit>,
     ) {
@@ -474,7 +474,7 @@ mod tests {
     const LONG: Duration = Duration::from_secs(60);
 
     fn logs() -> TaskLogs {
-        TaskLogs::start(None, Limits::default(), Fatal::default()).unwrap()
+        TaskLogs::start(None, LogLimits::default(), Fatal::default()).unwrap()
     }
 
     /// Returns the output from this position to the end of the attempt.
@@ -561,12 +561,12 @@ mod tests {
     #[tokio::test]
     async fn a_loss_in_a_stream_is_a_gap_without_a_note() {
         let logs = logs();
-        let log = logs.begin(ATTEMPT).with_stream(Some(Stream::Stdout));
+        let log = logs.begin(ATTEMPT).with_stream(Some(OutputStream::Stdout));
         let all_room = logs.store.buffer_space.try_acquire_many(WAITING_MAX as u32).unwrap();
         log.write_now(b"lost");
         drop(all_room);
         log.write_now(b"kept");
-        let stdout = LogView::new(Some(Stream::Stdout), None);
+        let stdout = LogView::new(Some(OutputStream::Stdout), None);
         assert_eq!(logs.read_view(ATTEMPT, stdout, 0, LONG).await, part(4, "kept", false));
     }
 
@@ -574,7 +574,7 @@ mod tests {
     async fn an_unknown_attempt_has_ended_without_output() {
         let logs = logs();
         assert_eq!(logs.read(ATTEMPT, 3, LONG).await, part(3, "", true));
-        let none = TaskLogs::start(None, Limits { attempt: 0, node: 1 }, Fatal::default()).unwrap();
+        let none = TaskLogs::start(None, LogLimits { attempt: 0, node: 1 }, Fatal::default()).unwrap();
         none.begin(ATTEMPT).write(b"a").await;
         assert_eq!(none.read(ATTEMPT, 0, LONG).await, part(0, "", true));
     }

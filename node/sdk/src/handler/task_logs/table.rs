@@ -21,7 +21,7 @@ use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use actors::links::cluster::Stream;
+use actors::links::cluster::OutputStream;
 use actors::store::spare::{self, DiskShortage, Worth};
 use api::parse;
 use bytes::Bytes;
@@ -33,20 +33,20 @@ use super::shares::{ExceededLimit, LogOwner, LogShare};
 
 /// The limits for stored output, in bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct LogLimits {
     /// The limit for one attempt, and for each stream that it stores separately. Zero means that nothing is stored.
     pub attempt: u64,
     /// The limit for all attempts of the node together.
     pub node: u64,
 }
 
-impl Default for Limits {
+impl Default for LogLimits {
     fn default() -> Self {
         Self { attempt: 64 << 20, node: 1 << 30 }
     }
 }
 
-impl Limits {
+impl LogLimits {
     /// Returns the limits for output that is kept in memory.
     pub(super) fn in_memory(self) -> Self {
         Self { attempt: self.attempt.min(4 << 20), node: self.node.min(64 << 20) }
@@ -68,7 +68,7 @@ impl Limits {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct TaskLogId {
     pub(super) attempt: Attempt,
-    pub(super) stream: Option<Stream>,
+    pub(super) stream: Option<OutputStream>,
 }
 
 impl TaskLogId {
@@ -81,7 +81,7 @@ impl TaskLogId {
 pub(super) struct LogTable {
     /// `None` if the output is kept in memory.
     directory: Option<PathBuf>,
-    limits: Limits,
+    limits: LogLimits,
     pieces: BTreeMap<TaskLogId, VecDeque<LogPiece>>,
     /// The share of all owners together.
     all: LogShare<TaskLogId>,
@@ -118,7 +118,7 @@ impl LogTable {
     /// Reads the list of the files that an earlier process of this node has left.
     pub(super) fn open(
         directory: Option<PathBuf>,
-        limits: Limits,
+        limits: LogLimits,
         is_running: impl Fn(Attempt) -> bool + Send + 'static,
     ) -> Self {
         let limits = if directory.is_some() { limits } else { limits.in_memory() };
@@ -392,8 +392,8 @@ fn path(directory: &Path, TaskLogId { attempt, stream }: TaskLogId, start: u64) 
 /// Parses the file name of a piece into its log and its start.
 fn parse_file_name(name: &str) -> Option<(TaskLogId, u64)> {
     let (name, stream) = match name.split_once('.') {
-        Some((name, "stdout")) => (name, Some(Stream::Stdout)),
-        Some((name, "stderr")) => (name, Some(Stream::Stderr)),
+        Some((name, "stdout")) => (name, Some(OutputStream::Stdout)),
+        Some((name, "stderr")) => (name, Some(OutputStream::Stderr)),
         _ => (name, None),
     };
     let mut parts = name.split('-');
@@ -422,7 +422,7 @@ mod tests {
     }
 
     /// Opens a table in which the attempts of the tasks from t100 on are running.
-    fn table_in(directory: Option<PathBuf>, limits: Limits) -> LogTable {
+    fn table_in(directory: Option<PathBuf>, limits: LogLimits) -> LogTable {
         LogTable::open(directory, limits, |attempt| attempt.task.0 >= 100)
     }
 
@@ -444,7 +444,7 @@ mod tests {
     fn output_is_there_from_any_position_also_after_a_restart() {
         let directory = tempfile::tempdir().unwrap();
         for place in [None, Some(directory.path().join("logs"))] {
-            let limits = Limits { attempt: 80, node: 800 };
+            let limits = LogLimits { attempt: 80, node: 800 };
             let mut table = table_in(place.clone(), limits);
             for (at, part) in [(0, "first "), (6, "second "), (13, "third")] {
                 table.append(log(1), owner(), at, part.as_bytes()).unwrap();
@@ -464,9 +464,9 @@ mod tests {
     #[test]
     fn streams_outlive_a_restart_and_are_removed_with_their_task() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || table_in(Some(directory.path().to_owned()), Limits::default());
+        let open = || table_in(Some(directory.path().to_owned()), LogLimits::default());
         let [stdout, stderr] =
-            [Stream::Stdout, Stream::Stderr].map(|stream| TaskLogId { stream: Some(stream), ..log(1) });
+            [OutputStream::Stdout, OutputStream::Stderr].map(|stream| TaskLogId { stream: Some(stream), ..log(1) });
         for (log, text) in [(log(1), "both"), (stdout, "out"), (stderr, "err"), (log(2), "other")] {
             open().append(log, owner(), 0, text.as_bytes()).unwrap();
             assert_eq!(all(&open(), log, 0).1, text.as_bytes());
@@ -479,7 +479,7 @@ mod tests {
     fn the_oldest_output_is_removed_first() {
         let directory = tempfile::tempdir().unwrap();
         for place in [None, Some(directory.path().to_owned())] {
-            let mut table = table_in(place.clone(), Limits { attempt: 80, node: 120 });
+            let mut table = table_in(place.clone(), LogLimits { attempt: 80, node: 120 });
             for at in 0..20 {
                 table.append(log(1), owner(), at * 10, &[b'a'; 10]).unwrap();
             }
@@ -498,7 +498,7 @@ mod tests {
     #[test]
     fn a_flood_removes_the_logs_of_its_owner_also_after_a_restart() {
         let directory = tempfile::tempdir().unwrap();
-        let open = || table_in(Some(directory.path().to_owned()), Limits { attempt: 80, node: 80 });
+        let open = || table_in(Some(directory.path().to_owned()), LogLimits { attempt: 80, node: 80 });
         open().append(log(1), LogOwner::new("billing/close", None), 0, b"checked").unwrap();
         for task in 2..20 {
             open().append(log(task), owner(), 0, &[b'x'; 10]).unwrap();
@@ -511,7 +511,7 @@ mod tests {
 
     #[test]
     fn running_attempts_lose_their_output_last_and_the_longest_one_first() {
-        let mut table = table_in(None, Limits { attempt: 80, node: 80 });
+        let mut table = table_in(None, LogLimits { attempt: 80, node: 80 });
         table.append(log(100), owner(), 0, b"quiet").unwrap();
         table.append(log(1), owner(), 0, b"ended").unwrap();
         for at in 0..20 {
@@ -525,7 +525,7 @@ mod tests {
     #[test]
     fn output_goes_on_in_a_new_file_if_its_file_has_given_way() {
         let directory = tempfile::tempdir().unwrap();
-        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
+        let mut table = table_in(Some(directory.path().to_owned()), LogLimits::default());
         table.append(log(1), owner(), 0, b"old").unwrap();
         fs::remove_file(path(directory.path(), log(1), 0)).unwrap();
         table.append(log(1), owner(), 3, b"new").unwrap();
@@ -534,7 +534,7 @@ mod tests {
 
     #[test]
     fn the_tail_joins_pieces_back_to_the_last_gap() {
-        let mut table = table_in(None, Limits { attempt: 16, node: 16 });
+        let mut table = table_in(None, LogLimits { attempt: 16, node: 16 });
         [(0, b"ab"), (4, b"cd"), (6, b"ef")]
             .into_iter()
             .for_each(|(at, text)| table.append(log(1), owner(), at, text).unwrap());
@@ -549,7 +549,7 @@ mod tests {
         for name in ["notes", "t1-1", "t1-x-0", "t1-1-0-0", "t1-1-0.old"] {
             fs::write(directory.path().join(name), "text").unwrap();
         }
-        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
+        let mut table = table_in(Some(directory.path().to_owned()), LogLimits::default());
         assert_eq!(table.all.bytes, 0);
         table.append(log(1), owner(), 0, b"begin").unwrap();
         table.append(log(1), owner(), 100, b"end").unwrap();
@@ -560,7 +560,7 @@ mod tests {
     #[test]
     fn a_full_disk_leaves_no_files() {
         let directory = tempfile::tempdir().unwrap();
-        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
+        let mut table = table_in(Some(directory.path().to_owned()), LogLimits::default());
         for at in [0, 7, 14] {
             // This device takes no data, like a full disk.
             std::os::unix::fs::symlink("/dev/full", path(directory.path(), log(1), at)).unwrap();
@@ -575,7 +575,7 @@ mod tests {
     #[test]
     fn removed_files_are_skipped_however_many_there_are() {
         let directory = tempfile::tempdir().unwrap();
-        let mut table = table_in(Some(directory.path().to_owned()), Limits::default());
+        let mut table = table_in(Some(directory.path().to_owned()), LogLimits::default());
         let count = PIECES_MAX as u64;
         (0..count).for_each(|start| table.push(log(1), owner(), start, 1, SystemTime::now()));
         assert_eq!(table.read(log(1), 0, 10), LogExcerpt { offset: count, bytes: Bytes::new(), is_end: true });

@@ -2,7 +2,7 @@
 
 use api::trace_context::Span;
 use protocol::state::{Outcome, Submitted, TaskDefinition};
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 
 use crate::client::Client;
 use crate::error::Error;
@@ -33,7 +33,7 @@ pub struct AttemptSpan {}
 
 impl AttemptSpan {
     /// Returns the empty span.
-    pub async fn begin(_: &Client, _: &Run) -> Self {
+    pub async fn begin(_: &Client, _: &RunOrder) -> Self {
         Self {}
     }
 

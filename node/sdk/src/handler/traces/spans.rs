@@ -10,7 +10,7 @@ use opentelemetry::{Context, KeyValue, global};
 use opentelemetry_sdk::propagation::TraceContextPropagator;
 use protocol::TaskId;
 use protocol::state::{Outcome, Submitted, TaskDefinition, TaskState};
-use protocol::worker::Run;
+use protocol::worker::RunOrder;
 
 use crate::client::{Client, ClientInternals as _};
 use crate::compat;
@@ -52,7 +52,7 @@ pub struct AttemptSpan(Option<(TaskId, Context)>);
 
 impl AttemptSpan {
     /// Begins the span.
-    pub async fn begin(client: &Client, run: &Run) -> Self {
+    pub async fn begin(client: &Client, run: &RunOrder) -> Self {
         let (grant, id) = (&run.grant, run.grant.attempt.task);
         let Some(parent) = compat::traces::read_trace(client, run).await else { return Self(None) };
         let submission = Span { parent, state: run.options.trace_state.clone() };

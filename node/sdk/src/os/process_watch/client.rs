@@ -25,7 +25,7 @@ use super::{GREETING, WatchMessage, address, is_trusted};
 /// The sessions of this process, and the thread that sends them to nodes. The thread begins with the first session and
 /// ends with the client or node.
 pub struct WatchClient {
-    shared: Arc<Shared>,
+    shared: Arc<SharedProcessWatch>,
 }
 
 /// The current state of the client or node. The thread works in rounds, and reads this state before each of them.
@@ -43,7 +43,7 @@ type WatchedSessions = BTreeMap<SessionId, (Option<ClusterId>, watch::Receiver<V
 
 type ReadState = Box<dyn Fn() -> Option<Look> + Send + Sync>;
 
-struct Shared {
+struct SharedProcessWatch {
     /// Reads the current state. Returns `None` when the client has been dropped.
     look: ReadState,
     sessions: Mutex<WatchedSessions>,
@@ -94,7 +94,7 @@ impl WatchClient {
     /// Creates a client that calls `look` to learn the nodes that may watch this process.
     pub fn new(look: impl Fn() -> Option<Look> + Send + Sync + 'static) -> Self {
         let (sessions, thread) = (Mutex::default(), OnceLock::new());
-        Self { shared: Arc::new(Shared { look: Box::new(look), sessions, thread }) }
+        Self { shared: Arc::new(SharedProcessWatch { look: Box::new(look), sessions, thread }) }
     }
 
     /// Asks all nodes on this machine to watch a session until it ends. If no node watches it, the session ends by its
@@ -119,7 +119,7 @@ impl WatchClient {
     }
 }
 
-impl Shared {
+impl SharedProcessWatch {
     /// Returns the sessions of this cluster that have not ended.
     fn live_sessions(&self, cluster: Option<ClusterId>) -> BTreeSet<SessionId> {
         let mut sessions = self.sessions.lock();
@@ -130,7 +130,7 @@ impl Shared {
 
 /// The body of the thread. In each round, it sends the changes of this process's sessions to every linked node that it
 /// can reach on this machine.
-fn keep_nodes_informed(shared: &Weak<Shared>) {
+fn keep_nodes_informed(shared: &Weak<SharedProcessWatch>) {
     let mut connections: BTreeMap<NodeId, NodeSocket> = BTreeMap::new();
     let mut failed_connects: BTreeMap<NodeId, FailedConnect> = BTreeMap::new();
     while let Some(shared) = shared.upgrade() {

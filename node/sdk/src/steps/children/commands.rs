@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use crate::client::Client;
 use crate::error::Error;
 use crate::handler::exec::{self, Cut};
-use crate::handler::outputs::{OutputFiles, Stream};
+use crate::handler::outputs::{OutputFiles, OutputStream};
 use crate::tasks::output_reader;
 
 /// Loads the output files of one step's children.
@@ -47,7 +47,9 @@ impl<'a> Commands<'a> {
         let files = OutputFiles::parse(result);
         let mut report: Map<String, Value> =
             serde_json::from_slice(result).map_err(|error| Error::Codec(error.to_string()))?;
-        for (stream, missing) in [(Stream::Stdout, &mut cut.stdout_bytes), (Stream::Stderr, &mut cut.stderr_bytes)] {
+        for (stream, missing) in
+            [(OutputStream::Stdout, &mut cut.stdout_bytes), (OutputStream::Stderr, &mut cut.stderr_bytes)]
+        {
             let Some(left) = files.of(stream).and_then(|file| self.bytes_left.checked_sub(file.bytes)) else {
                 continue;
             };
@@ -64,7 +66,7 @@ impl<'a> Commands<'a> {
         Ok(Value::Object(report).to_string().into())
     }
 
-    async fn load(&self, task: TaskId, stream: Stream) -> Result<Vec<u8>, Error> {
+    async fn load(&self, task: TaskId, stream: OutputStream) -> Result<Vec<u8>, Error> {
         let (mut reader, mut content) = (output_reader::open(self.client, task, stream).await?, Vec::new());
         while let Some(part) = reader.next().await? {
             content.extend_from_slice(&part);

@@ -58,14 +58,14 @@ impl From<ChildError> for TaskError {
 wrappable!(ChildError);
 
 /// The reader of the outcomes of one step's children.
-pub(in crate::steps) struct OutcomeReader<T> {
+pub(in crate::steps) struct ChildOutcomeReader<T> {
     pub(super) inputs: ChildInputs,
     pub(super) decode: Decode<T>,
     /// Returns true if an output contains a hash collection, whose order differs in each attempt.
     pub(super) is_reordered: fn(&[u8]) -> bool,
 }
 
-impl<T: Send> OutcomeReader<T> {
+impl<T: Send> ChildOutcomeReader<T> {
     /// Waits for all children, and returns their outcomes in the order of the inputs.
     pub(super) async fn all(&self, active: &ActiveStep<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
         let stored = members(active, active.wait_for_outcome(record).await).await;

@@ -49,7 +49,7 @@ impl Mock {
         Self { url, requests, directory: tempfile::tempdir().unwrap() }
     }
 
-    fn store(&self, credentials: &str, variables: Variables) -> Store {
+    fn store(&self, credentials: &str, variables: RoleVariables) -> Store {
         let url = &self.url;
         let addresses = format!("endpoint = {url}\nmetadata_endpoint = {url}");
         let text = format!("{addresses}\nallow_http = true\ndisable_system_certificates = true\n{credentials}");
@@ -97,7 +97,7 @@ async fn one_request_serves_many_parts_for_a_limited_number_of_readers() {
     let content = Bytes::from(pattern(3 * PART_MAX + 5));
     let (file, served) = (file_of(&content), content.clone());
     let mock = Mock::start(move |request| range_of(&served, request)).await;
-    let store = mock.store(KEYS, Variables::new());
+    let store = mock.store(KEYS, RoleVariables::new());
     assert!(read_from(&store, file, 0).await == content);
     assert_eq!(mock.headers("range"), [format!("bytes=0-{}", file.bytes - 1)]);
 
@@ -122,7 +122,8 @@ async fn a_part_that_fails_late_is_sent_again_without_the_others() {
     })
     .await;
     let content = vec![0; PART as usize + 1];
-    let stored = mock.store(KEYS, Variables::new()).put(OWN, file_of(&content), mock.write("output", &content)).await;
+    let stored =
+        mock.store(KEYS, RoleVariables::new()).put(OWN, file_of(&content), mock.write("output", &content)).await;
     let sent = |part: &str| mock.requests.lock().iter().filter(|request| query(request).contains(part)).count();
     assert_eq!((stored, sent("partNumber=1"), sent("partNumber=2")), (Ok(()), 1, 2));
 }
@@ -135,7 +136,7 @@ async fn a_deletion_that_is_refused_inside_a_200_counts_by_its_code() {
         let key = format!("night/{OWN}/probe-{}", NodeId(1));
         let error = format!("<Error><Key>{key}</Key><Code>{code}</Code><Message>hush</Message></Error>");
         let mock = Mock::start(move |_| ok(format!("<DeleteResult>{error}</DeleteResult>"))).await;
-        let store = mock.store(KEYS, Variables::new());
+        let store = mock.store(KEYS, RoleVariables::new());
         store.probe(OWN, NodeId(1)).await;
         assert_eq!(store.fault(), fault, "{code}");
     }
@@ -152,7 +153,7 @@ async fn a_403_means_a_missing_object_only_if_a_listing_lacks_it() {
             _ => StatusCode::FORBIDDEN.into_response(),
         })
         .await;
-        let (store, file) = (mock.store(KEYS, Variables::new()), file_of(b"text"));
+        let (store, file) = (mock.store(KEYS, RoleVariables::new()), file_of(b"text"));
         assert_eq!(store.has_own_copy(OWN, file).await, expected);
         assert_eq!(store.read(OWN, file, 0).await.map(|part| part.is_some()), expected);
         assert_eq!(store.fault(), expected.err());
@@ -177,5 +178,8 @@ async fn a_container_gets_its_keys_from_the_address_in_its_environment() {
 #[tokio::test]
 async fn a_machine_without_a_role_does_not_take_its_objects_for_missing() {
     let mock = Mock::start(|_| StatusCode::NOT_FOUND.into_response()).await;
-    assert_eq!(mock.store(MACHINE, Variables::new()).has_own_copy(OWN, file_of(b"text")).await, Err(StoreFault::Away));
+    assert_eq!(
+        mock.store(MACHINE, RoleVariables::new()).has_own_copy(OWN, file_of(b"text")).await,
+        Err(StoreFault::Away)
+    );
 }

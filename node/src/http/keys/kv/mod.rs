@@ -30,7 +30,7 @@ use self::watch::WatchParameters;
 use super::idempotency::{self, IdempotencyKey};
 use crate::http::HttpState;
 use crate::http::coordination::sessions;
-use crate::http::server::routes::{Answer, CustomResponse, Routes, json, typed};
+use crate::http::server::routes::{CustomResponse, HandlerResult, Routes, json, typed};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(kv::LIST, list);
@@ -41,7 +41,7 @@ pub(crate) fn routes(routes: &mut Routes) {
 }
 
 /// Lists a page of the keys with a prefix, or watches them.
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) -> Answer<CustomResponse<Keys>> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) -> HandlerResult<CustomResponse<Keys>> {
     let prefix = query.prefix.as_deref().unwrap_or_default();
     if query.watch {
         let watch = WatchParameters {
@@ -63,7 +63,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: KeysQuery) ->
     Ok(CustomResponse::new(answer).headers(revision_headers(page.revision)))
 }
 
-async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) -> Answer {
+async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) -> HandlerResult {
     if query.watch {
         let watch = WatchParameters {
             from: query.from,
@@ -111,7 +111,7 @@ async fn write(
     headers: HeaderMap,
     key: Name,
     Upload { query, bytes }: Upload<PutQuery>,
-) -> Answer<CustomResponse<WrittenKey>> {
+) -> HandlerResult<CustomResponse<WrittenKey>> {
     let expect = expectation(&headers)?;
     let (owner, ttl) = (query.session.as_deref().map(sessions::parse).transpose()?, query.ttl);
     if query.seq && expect != Expect::Any {
@@ -133,7 +133,7 @@ async fn write(
     })
 }
 
-async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> Answer<CustomResponse<WrittenKey>> {
+async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> HandlerResult<CustomResponse<WrittenKey>> {
     let delete = IdempotentWrite::Delete(Delete { key: key.clone(), expect: expectation(&headers)? });
     let client = state.client(&headers);
     let result =

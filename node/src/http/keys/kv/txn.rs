@@ -12,7 +12,7 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::types::{
     Encoding, Key, Schema, StepResult, Transaction, TransactionAnswer, TransactionCondition, TransactionStep, given,
 };
@@ -28,14 +28,14 @@ use crate::http::coordination::sessions;
 use crate::http::keys::idempotency::{self, IdempotencyKey};
 use crate::http::server::body;
 use crate::http::server::body::shapes;
-use crate::http::server::routes::{Answer, CustomResponse};
+use crate::http::server::routes::{CustomResponse, HandlerResult};
 
 pub(super) async fn run(
     state: HttpState,
     headers: HeaderMap,
     (): (),
-    body: Body<Transaction>,
-) -> Answer<CustomResponse<TransactionAnswer>> {
+    body: UnparsedBody<Transaction>,
+) -> HandlerResult<CustomResponse<TransactionAnswer>> {
     let body = body::counted(body, &shapes::TRANSACTION)?;
     let request: Transaction = body::parsed(body, |error| malformed(format!("invalid transaction: {error}")))?;
     let transaction = protocol::state::Transaction {

@@ -32,7 +32,7 @@ use super::{document, number};
 use crate::compat::answers_changes_at_once;
 use crate::http::HttpState;
 use crate::http::cluster::status::not_running;
-use crate::http::server::routes::{Answer, json};
+use crate::http::server::routes::{HandlerResult, json};
 use crate::http::server::stale;
 use crate::http::server::streams::{named, until_outage};
 use crate::http::tasks::task;
@@ -46,7 +46,7 @@ pub(super) struct WatchParameters {
 }
 
 impl WatchParameters {
-    pub(super) async fn respond(self, state: &HttpState, prefix: &str, headers: &HeaderMap) -> Answer {
+    pub(super) async fn respond(self, state: &HttpState, prefix: &str, headers: &HeaderMap) -> HandlerResult {
         let Self { from, cluster_id, has_snapshot, wait } = self;
         let from = start_revision(from, headers)?;
         if has_snapshot && wait.is_some() && from.is_none() {
@@ -123,7 +123,13 @@ fn foreign_revision_error(from: Revision, why: &str) -> Diagnostic {
 }
 
 /// Returns one response, with or without changes.
-async fn long_poll(state: &HttpState, prefix: &str, mut next: Revision, wait: Duration, headers: &HeaderMap) -> Answer {
+async fn long_poll(
+    state: &HttpState,
+    prefix: &str,
+    mut next: Revision,
+    wait: Duration,
+    headers: &HeaderMap,
+) -> HandlerResult {
     let client = state.client(headers);
     if wait.is_zero() && !stale::is_requested(headers) && state.answer(answers_changes_at_once(&client)).await? {
         let Changes { changes, next } = state.answer(client.changes_so_far(prefix, next)).await?;

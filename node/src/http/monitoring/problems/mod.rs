@@ -38,13 +38,13 @@ use super::workers::CachedWorkers;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::cluster::status::not_running;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(problems::LIST, list);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> Answer<ClusterProblems> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<ClusterProblems> {
     admission::allow(NodeRequest::Status)?;
     let status = state.node.status().await.ok_or_else(not_running)?;
     let client = state.client(&headers);

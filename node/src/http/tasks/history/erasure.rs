@@ -13,7 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::Body;
+use api::endpoint::UnparsedBody;
 use api::tasks::history::HistoryGap;
 use api::types::{EraseTasks, ErasedTasks, UnreachedNode};
 use axum::http::HeaderMap;
@@ -30,7 +30,7 @@ use super::related::{PART, Related, RelatedSearch};
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::HandlerResult;
 use crate::http::tasks::task::{WAIT_MAX, parsed, task_id};
 
 /// The results of one request so far. Dropping it writes the line of the audit log, also after an error.
@@ -50,7 +50,12 @@ struct ErasureProgress<'a> {
     replays: BTreeSet<TaskId>,
 }
 
-pub(super) async fn erase(state: HttpState, headers: HeaderMap, (): (), body: Body<EraseTasks>) -> Answer<ErasedTasks> {
+pub(super) async fn erase(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<EraseTasks>,
+) -> HandlerResult<ErasedTasks> {
     let EraseTasks { tasks, key, wait_ms, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
         .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]} or {"key": "order-17"}"#))?;
     let ids = tasks.iter().map(|id| task_id(id)).collect::<Result<BTreeSet<_>, _>>()?;

@@ -15,7 +15,7 @@ use sdk::tasks::work;
 
 use super::task::{LIST_MAX, search_time};
 use crate::http::HttpState;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(super) fn routes(routes: &mut Routes) {
     routes.add(history::LIST, list);
@@ -23,7 +23,7 @@ pub(super) fn routes(routes: &mut Routes) {
     routes.add(api::tasks::erasure::ERASE, erasure::erase);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQuery) -> Answer<TaskHistory> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQuery) -> HandlerResult<TaskHistory> {
     let search = search_of(query).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     let client = state.client(&headers);
     let page = state.answer(find(&client, search, search_time(&client))).await?;
@@ -31,7 +31,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: TaskHistoryQu
 }
 
 /// Finds the newest task with an idempotency key.
-async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuery) -> Answer<FoundWork> {
+async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuery) -> HandlerResult<FoundWork> {
     let key = query.key.ok_or_else(|| Diagnostic::new(Code::Usage, "the parameter `key` is missing"))?;
     let client = state.client(&headers);
     let newest = state.answer(work::find(&client, &key, query.before, search_time(&client))).await?;

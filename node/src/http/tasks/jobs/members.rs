@@ -14,12 +14,17 @@ use sdk::tasks::details;
 
 use super::{NamedJob, answer};
 use crate::http::HttpState;
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::HandlerResult;
 use crate::http::tasks::dead_groups::{PAGES_MAX, shortened};
 use crate::http::tasks::error_pattern::pattern_of;
 use crate::http::tasks::task::{LIST_MAX, WAIT_MAX};
 
-pub(super) async fn list(state: HttpState, headers: HeaderMap, name: Name, query: JobTasksQuery) -> Answer<JobTasks> {
+pub(super) async fn list(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    query: JobTasksQuery,
+) -> HandlerResult<JobTasks> {
     let job = NamedJob::new(&state, &headers, name, query.id);
     let (range, wait) = (range(&query)?, query.wait.unwrap_or_default().min(WAIT_MAX));
     let page =
@@ -50,7 +55,7 @@ fn add_inputs(list: &mut JobTasks, found: Vec<Option<TaskDetails>>) {
     }
 }
 
-fn range(query: &JobTasksQuery) -> Answer<MemberRange> {
+fn range(query: &JobTasksQuery) -> HandlerResult<MemberRange> {
     let filter = match (query.ended, query.failed) {
         (true, true) => return Err(Diagnostic::new(Code::Usage, "`ended` cannot be combined with `failed`")),
         (true, false) => MemberFilter::Ended,
@@ -64,7 +69,7 @@ fn range(query: &JobTasksQuery) -> Answer<MemberRange> {
     Ok(range)
 }
 
-pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<JobFailures> {
+pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<JobFailures> {
     let job = NamedJob::new(&state, &headers, name, None);
     let mut range = MemberRange::new(1, LIST_MAX, MemberFilter::Dead);
     range.with_outputs = false;

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::pages::PageQuery;
 use api::tasks::jobs::{self, JobIdQuery, JobQuery};
 use api::types::{CancelJob, Job, Jobs, RetriedJob, RetryJob, Schema};
@@ -27,7 +27,7 @@ use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
 use crate::http::server::problem::naming;
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(jobs::LIST, list);
@@ -46,7 +46,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(jobs::DELIVER, outputs::deliver);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> Answer<Jobs> {
+async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Jobs> {
     let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let found = state.answer(state.client(&headers).jobs(query.after, limit)).await?;
     let next = found.last().filter(|_| found.len() == limit as usize).map(|last| last.name.clone());
@@ -54,14 +54,19 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     Ok(Jobs { schema: Schema, jobs: found.into_iter().map(|job| answer::job(job, &calendar)).collect(), next })
 }
 
-async fn show(state: HttpState, headers: HeaderMap, name: Name, query: JobQuery) -> Answer<Job> {
+async fn show(state: HttpState, headers: HeaderMap, name: Name, query: JobQuery) -> HandlerResult<Job> {
     let job = NamedJob::new(&state, &headers, name, query.id);
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
     let view = job.waited(&headers, wait, job.calls.wait(wait), job.calls.status()).await?;
     Ok(job.shown(view).await)
 }
 
-async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<RetryJob>) -> Answer<RetriedJob> {
+async fn retry(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: UnparsedBody<RetryJob>,
+) -> HandlerResult<RetriedJob> {
     let RetryJob { id, lost, numbers, tasks, after, resources, changes, send } =
         parsed_or_default(body::counted(body, &shapes::JOB_RETRY)?)
             .map_err(|why| why.hint(r#"send no body, or for example {"numbers": [7]}"#))?;
@@ -88,7 +93,7 @@ async fn retry(state: HttpState, headers: HeaderMap, name: Name, body: Body<Retr
     Ok(RetriedJob { schema: Schema, retried, next, job: job.shown(view).await })
 }
 
-async fn cancel(state: HttpState, headers: HeaderMap, name: Name, body: Body<CancelJob>) -> Answer<Job> {
+async fn cancel(state: HttpState, headers: HeaderMap, name: Name, body: UnparsedBody<CancelJob>) -> HandlerResult<Job> {
     let CancelJob { id, reason } =
         parsed_or_default(body).map_err(|why| why.hint(r#"send no body, or for example {"id": 7}"#))?;
     let action = if reason.is_empty() { JobAction::Cancel } else { JobAction::CancelBecause(reason) };
@@ -96,7 +101,7 @@ async fn cancel(state: HttpState, headers: HeaderMap, name: Name, body: Body<Can
 }
 
 /// Removes a job, and responds with its last state.
-async fn remove(state: HttpState, headers: HeaderMap, name: Name, query: JobIdQuery) -> Answer<Job> {
+async fn remove(state: HttpState, headers: HeaderMap, name: Name, query: JobIdQuery) -> HandlerResult<Job> {
     let job = NamedJob::new(&state, &headers, name, query.id);
     let view = job.answer(job.calls.status()).await?;
     job.answer(job.calls.remove()).await?;
@@ -116,7 +121,7 @@ impl NamedJob {
         Self { state: state.clone(), calls: JobCalls::new(state.client(headers), name, id.map(JobId)) }
     }
 
-    async fn change(&self, action: JobAction) -> Answer<Job> {
+    async fn change(&self, action: JobAction) -> HandlerResult<Job> {
         let view = self.answer(self.calls.change(action)).await?;
         Ok(self.shown(view).await)
     }
@@ -129,7 +134,7 @@ impl NamedJob {
         wait: Duration,
         waiting: impl Future<Output = Result<T, Error>>,
         plain: impl Future<Output = Result<T, Error>>,
-    ) -> Answer<T> {
+    ) -> HandlerResult<T> {
         tokio::select! {
             biased;
             answer = self.answer(waiting) => answer,
@@ -138,7 +143,7 @@ impl NamedJob {
         }
     }
 
-    async fn answer<T>(&self, call: impl Future<Output = Result<T, Error>>) -> Answer<T> {
+    async fn answer<T>(&self, call: impl Future<Output = Result<T, Error>>) -> HandlerResult<T> {
         self.state.answer(call).await.map_err(|why| naming("job", self.calls.name(), why))
     }
 

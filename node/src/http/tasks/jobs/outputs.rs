@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::types::{DeliverJobTasks, Job, JobOutputs};
 use axum::http::HeaderMap;
 use protocol::NodeId;
@@ -18,15 +18,15 @@ use super::NamedJob;
 use crate::files::Copies;
 use crate::http::HttpState;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::HandlerResult;
 use crate::http::tasks::task::{parsed, task_id};
 
 pub(super) async fn deliver(
     state: HttpState,
     headers: HeaderMap,
     name: Name,
-    body: Body<DeliverJobTasks>,
-) -> Answer<Job> {
+    body: UnparsedBody<DeliverJobTasks>,
+) -> HandlerResult<Job> {
     let DeliverJobTasks { id, tasks, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)
         .map_err(|why| why.hint(r#"send for example {"tasks": ["t42"]}"#))?;
     let tasks = tasks.iter().map(|id| task_id(id)).collect::<Result<Vec<_>, _>>()?;
@@ -34,7 +34,7 @@ pub(super) async fn deliver(
 }
 
 /// Counts the files in the results that the client may see.
-pub(super) async fn count(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<JobOutputs> {
+pub(super) async fn count(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<JobOutputs> {
     let job = NamedJob::new(&state, &headers, name, None);
     let (view, mut sum) = (job.answer(job.calls.status()).await?, JobOutputs::default());
     if view.kinds.contains(exec::KIND) {
@@ -47,7 +47,7 @@ pub(super) async fn count(state: HttpState, headers: HeaderMap, name: Name, (): 
 }
 
 /// Adds whole pages to `sum`, until it has seen `ended` finished members.
-async fn count_pages(job: &NamedJob, mut ended: u64, sum: &mut JobOutputs) -> Answer<()> {
+async fn count_pages(job: &NamedJob, mut ended: u64, sum: &mut JobOutputs) -> HandlerResult<()> {
     let mut next = Some(1);
     while let Some(from) = next.filter(|_| ended > 0) {
         let page =

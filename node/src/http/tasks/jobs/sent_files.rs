@@ -18,12 +18,12 @@ use sdk::handler::exec::ExecPayload;
 use sdk::tasks::details;
 
 use super::NamedJob;
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::HandlerResult;
 use crate::http::tasks::task::LIST_MAX;
 
 /// Refuses the files of a retry unless its commands already have private directories. `numbers` are the members to
 /// retry, or `None` for those without a result.
-pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>, client: &Client) -> Answer<()> {
+pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>, client: &Client) -> HandlerResult<()> {
     let mut tasks = retried_tasks(job, numbers).await?;
     // If there is nothing to retry, the job's first task shows whether the job uses workspaces. Without it, no command
     // would be found below, and even a job that sends files would be refused.
@@ -45,7 +45,7 @@ pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>,
     if has_commands { Ok(()) } else { Err(nothing_to_replace(job.calls.name())) }
 }
 
-async fn retried_tasks(job: &NamedJob, numbers: Option<&BTreeSet<u64>>) -> Answer<Vec<TaskId>> {
+async fn retried_tasks(job: &NamedJob, numbers: Option<&BTreeSet<u64>>) -> HandlerResult<Vec<TaskId>> {
     let is_retried = |member: &&MemberView| match numbers {
         Some(numbers) => numbers.contains(&member.number),
         None => member.task.state.stage().is_final() && member.task.state.stage() != TaskStage::Done,

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::types::{self, CloseJob, ConfigureJob, Job, NewJob, NewJobLine, NewJobSettings, NewJobTasks, given};
 use axum::http::HeaderMap;
 use protocol::state::{JobAction, JobSetting, JobTask, SourceLine};
@@ -14,10 +14,15 @@ use sdk::tasks::jobs::member_of;
 use super::NamedJob;
 use crate::http::HttpState;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::HandlerResult;
 use crate::http::tasks::task::{parsed, parsed_or_default};
 
-pub(super) async fn open(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewJob>) -> Answer<Job> {
+pub(super) async fn open(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: UnparsedBody<NewJob>,
+) -> HandlerResult<Job> {
     let sent = parsed_or_default(body::counted(body, &shapes::JOB)?)
         .map_err(|why| why.hint(r#"send for example {"expected_tasks": 100, "settings": {"max_running": 4}}"#))?;
     let mut new = protocol::state::NewJob::new();
@@ -32,8 +37,8 @@ pub(super) async fn configure(
     state: HttpState,
     headers: HeaderMap,
     name: Name,
-    body: Body<ConfigureJob>,
-) -> Answer<Job> {
+    body: UnparsedBody<ConfigureJob>,
+) -> HandlerResult<Job> {
     let ConfigureJob { id, set, clear } = parsed(body::counted(body, &shapes::JOB_CHANGE)?)
         .map_err(|why| why.hint(r#"send for example {"set": {"max_running": 4}, "clear": ["on_failure"]}"#))?;
     if let Some(unknown) = clear.iter().find(|setting| matches!(setting, types::JobSetting::Other(_))) {
@@ -44,7 +49,12 @@ pub(super) async fn configure(
     NamedJob::new(&state, &headers, name, id).change(JobAction::Configure(settings)).await
 }
 
-pub(super) async fn add(state: HttpState, headers: HeaderMap, name: Name, body: Body<NewJobTasks>) -> Answer<Job> {
+pub(super) async fn add(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: UnparsedBody<NewJobTasks>,
+) -> HandlerResult<Job> {
     let NewJobTasks { id, first, tasks, lines } = parsed(body::counted(body, &shapes::JOB_TASKS)?).map_err(|why| {
         why.hint(r#"send for example {"first": 1, "tasks": [{"kind": "tenure.echo", "payload": 1}]}"#)
     })?;
@@ -64,7 +74,12 @@ pub(super) async fn add(state: HttpState, headers: HeaderMap, name: Name, body: 
     Ok(job.shown(view).await)
 }
 
-pub(super) async fn close(state: HttpState, headers: HeaderMap, name: Name, body: Body<CloseJob>) -> Answer<Job> {
+pub(super) async fn close(
+    state: HttpState,
+    headers: HeaderMap,
+    name: Name,
+    body: UnparsedBody<CloseJob>,
+) -> HandlerResult<Job> {
     let CloseJob { id, total } = parsed(body).map_err(|why| why.hint(r#"send for example {"total": 100}"#))?;
     NamedJob::new(&state, &headers, name, id).change(JobAction::Close { total }).await
 }
@@ -81,7 +96,11 @@ fn add_sources(tasks: &mut [JobTask], lines: Vec<NewJobLine>) -> Result<(), Stri
 }
 
 /// Returns the settings that a request sets or clears.
-async fn settings(state: &HttpState, set: NewJobSettings, clear: &[types::JobSetting]) -> Answer<Vec<JobSetting>> {
+async fn settings(
+    state: &HttpState,
+    set: NewJobSettings,
+    clear: &[types::JobSetting],
+) -> HandlerResult<Vec<JobSetting>> {
     use types::JobSetting::{After, Keep, MaxFailures, MaxRunning, OnFailure};
 
     let hook = match &set.on_failure {

@@ -23,10 +23,10 @@ use sdk::handler::exec::{self, Usage};
 use super::NamedJob;
 use crate::http::HttpState;
 use crate::http::server::body::shapes::RESOURCES_MAX;
-use crate::http::server::routes::Answer;
+use crate::http::server::routes::HandlerResult;
 use crate::http::tasks::task::LIST_MAX;
 
-pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Answer<JobUsage> {
+pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<JobUsage> {
     let job = NamedJob::new(&state, &headers, name, None);
     let view = job.answer(job.calls.status()).await?;
     let mut usage = JobUsage::default();
@@ -109,7 +109,7 @@ struct UsageSample {
 }
 
 impl UsageSample {
-    async fn read(&mut self, job: &NamedJob, range: MemberRange) -> Answer<()> {
+    async fn read(&mut self, job: &NamedJob, range: MemberRange) -> HandlerResult<()> {
         let page = job.answer(job.calls.members(range, Duration::ZERO)).await?;
         page.members.iter().for_each(|member| self.add(member));
         Ok(())

@@ -12,7 +12,7 @@ mod actions;
 mod suspension;
 
 use api::diagnostic::{Code, Diagnostic};
-use api::endpoint::{Body, Name};
+use api::endpoint::{Name, UnparsedBody};
 use api::tasks::{signals, steps};
 use api::types::{
     BlameStep, ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, QueueSignal, QueuedSignal,
@@ -35,7 +35,7 @@ use super::workers::read;
 use crate::http::HttpState;
 use crate::http::access::admission;
 use crate::http::server::body::{self, shapes};
-use crate::http::server::routes::{Answer, Routes};
+use crate::http::server::routes::{HandlerResult, Routes};
 
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(steps::LIST, list);
@@ -53,7 +53,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(signals::RESUME, resume);
 }
 
-async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery) -> Answer<Steps> {
+async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery) -> HandlerResult<Steps> {
     let task = task_id(&id)?;
     let mut wanted = StepQuery::new(task);
     wanted.after = query.after.unwrap_or_default();
@@ -89,14 +89,24 @@ async fn read_steps(
     Ok((client.read(Query::Steps(query)).await?.try_into()?, None))
 }
 
-async fn undo(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStepUndo>) -> Answer<ChangedStep> {
+async fn undo(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<NewStepUndo>,
+) -> HandlerResult<ChangedStep> {
     let example = r#"{"fence": 7, "name": "charge", "task": {"kind": "refund", "payload": 42}}"#;
     let NewStepUndo { fence, name, task, .. } = read(body::counted(body, &shapes::WITH_TASK)?, example)?;
     let action = StepAction::Undo { fence: Fence(fence), by: Box::new(task.definition()?) };
     change_for_attempt(&state, &headers, (id, name), action).await
 }
 
-async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreStep>) -> Answer<ChangedStep> {
+async fn store(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<StoreStep>,
+) -> HandlerResult<ChangedStep> {
     let body = body::counted(body, &shapes::STEP_OUTCOME)?.read_as();
     let report: Report = read(body, r#"{"fence": 7, "name": "charge", "output": "payment 42"}"#)?;
     let (name, action) = (report.name.clone(), actions::store(report)?);
@@ -105,26 +115,46 @@ async fn store(state: HttpState, headers: HeaderMap, id: Name, body: Body<StoreS
     change_for_attempt(&state, &headers, (id, name), action).await
 }
 
-async fn retry(state: HttpState, headers: HeaderMap, id: Name, body: Body<RetryStep>) -> Answer<ChangedStep> {
+async fn retry(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<RetryStep>,
+) -> HandlerResult<ChangedStep> {
     let failed = read(body, r#"{"fence": 7, "name": "mail", "tries": 1, "error": "no answer", "pause_ms": 1000}"#)?;
     let action = actions::retry(&failed)?;
     change_for_attempt(&state, &headers, (id, failed.name), action).await
 }
 
 /// Records the step that is responsible if the attempt fails at this point. A replay runs that step again.
-async fn blame(state: HttpState, headers: HeaderMap, id: Name, body: Body<BlameStep>) -> Answer<ChangedStep> {
+async fn blame(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<BlameStep>,
+) -> HandlerResult<ChangedStep> {
     let BlameStep { fence, name, .. } = read(body, r#"{"fence": 7, "name": "charge"}"#)?;
     change_for_attempt(&state, &headers, (id, name), StepAction::Blame { fence: Fence(fence) }).await
 }
 
-async fn wait(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStepWait>) -> Answer<ChangedStep> {
+async fn wait(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<NewStepWait>,
+) -> HandlerResult<ChangedStep> {
     let body = body::counted(body, &shapes::STEP_WAIT)?;
     let new = read(body, r#"{"fence": 7, "name": "rest", "for": "time", "timeout_ms": 60000}"#)?;
     let action = actions::wait(&new)?;
     change_for_attempt(&state, &headers, (id, new.name), action).await
 }
 
-async fn withdraw(state: HttpState, headers: HeaderMap, id: Name, body: Body<WithdrawStep>) -> Answer<ChangedStep> {
+async fn withdraw(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<WithdrawStep>,
+) -> HandlerResult<ChangedStep> {
     let WithdrawStep { fence, name, is_cancelled, requeued_as, .. } = read(body, r#"{"fence": 7, "name": "next"}"#)?;
     let action = StepAction::Withdraw { fence: Fence(fence), is_cancelled, requeued_as };
     // The fencing token is checked first, so only the step can be missing.
@@ -133,14 +163,24 @@ async fn withdraw(state: HttpState, headers: HeaderMap, id: Name, body: Body<Wit
     changed.map_err(|why| if why.code == Code::NotFound { missing } else { why })
 }
 
-async fn children(state: HttpState, headers: HeaderMap, id: Name, body: Body<NewStepChildren>) -> Answer<ChangedStep> {
+async fn children(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<NewStepChildren>,
+) -> HandlerResult<ChangedStep> {
     let example = r#"{"fence": 7, "name": "pack", "total": 1, "first": 1, "tasks": [{"kind": "pack", "payload": 1}]}"#;
     let new = read(body::counted(body, &shapes::STEP_CHILDREN)?, example)?;
     let action = actions::children(&new)?;
     change_for_attempt(&state, &headers, (id, new.name), action).await
 }
 
-async fn skip(state: HttpState, headers: HeaderMap, id: Name, body: Body<SkipStep>) -> Answer<ChangedStep> {
+async fn skip(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<SkipStep>,
+) -> HandlerResult<ChangedStep> {
     let SkipStep { name, .. } = read(body, r#"{"name": "rest"}"#)?;
     change_for_client(&state, &headers, (id, name), StepAction::Skip).await
 }
@@ -149,8 +189,8 @@ async fn signal(
     state: HttpState,
     headers: HeaderMap,
     step: (Name, Name),
-    body: Body<NewSignal>,
-) -> Answer<ChangedStep> {
+    body: UnparsedBody<NewSignal>,
+) -> HandlerResult<ChangedStep> {
     let NewSignal { value, value_encoding, .. } =
         parsed_or_default(body).map_err(|why| why.hint(r#"send for example {"value": true}"#))?;
     let action = StepAction::Signal(actions::value(value, value_encoding.as_ref())?);
@@ -161,8 +201,8 @@ async fn queue(
     state: HttpState,
     headers: HeaderMap,
     (id, name): (Name, Name),
-    body: Body<QueueSignal>,
-) -> Answer<QueuedSignal> {
+    body: UnparsedBody<QueueSignal>,
+) -> HandlerResult<QueuedSignal> {
     let mut signal = parsed_or_default(body).map_err(|why| why.hint(r#"send for example {"value": 7, "id": "a1"}"#))?;
     let (task, client, mut queued) = (task_id(&id)?, state.client(&headers), QueuedSignal::default());
     (queued.task, queued.name, queued.id) = (task.to_string(), name, signal.identify().to_owned());
@@ -175,7 +215,12 @@ async fn queue(
     Ok(queued)
 }
 
-async fn start(state: HttpState, headers: HeaderMap, (): (), body: Body<SignalWithStart>) -> Answer<SignalledTask> {
+async fn start(
+    state: HttpState,
+    headers: HeaderMap,
+    (): (),
+    body: UnparsedBody<SignalWithStart>,
+) -> HandlerResult<SignalledTask> {
     let example = r#"{"task": {"kind": "digest", "once_key": "user-7"}, "name": "event", "value": 7}"#;
     let mut signal: SignalWithStart = read(body::counted(body, &shapes::WITH_TASK)?, example)?;
     let mut answer = SignalledTask::default();
@@ -189,7 +234,12 @@ async fn start(state: HttpState, headers: HeaderMap, (): (), body: Body<SignalWi
     Ok(answer)
 }
 
-async fn resume(state: HttpState, headers: HeaderMap, id: Name, body: Body<ResumeTask>) -> Answer<ResumedTask> {
+async fn resume(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<ResumeTask>,
+) -> HandlerResult<ResumedTask> {
     let hint = r#"values are strings, as in {"step": "charge", "value": "42"}"#;
     let remedy = actions::remedy(parsed_or_default(body).map_err(|why| why.hint(hint))?)?;
     let (task, mut resumed) = (task_id(&id)?, ResumedTask::default());
@@ -206,7 +256,7 @@ async fn change_for_attempt(
     headers: &HeaderMap,
     step: (Name, Name),
     action: StepAction,
-) -> Answer<ChangedStep> {
+) -> HandlerResult<ChangedStep> {
     let record = change(state, headers, step, action).await?;
     Ok(changed(state, record, &Calendar::default()))
 }
@@ -217,7 +267,7 @@ async fn change_for_client(
     headers: &HeaderMap,
     step: (Name, Name),
     action: StepAction,
-) -> Answer<ChangedStep> {
+) -> HandlerResult<ChangedStep> {
     let (task, name) = (task_id(&step.0)?, step.1.clone());
     let verb = if matches!(action, StepAction::Skip) { "skip" } else { "signal" };
     let record = change(state, headers, step, action).await?;

@@ -25,7 +25,7 @@ use sdk::tasks::{dead_tasks, details, held_tasks, summary};
 use super::{LIST_MAX, SEARCH_MAX, WAIT_MAX, search_time};
 use crate::http::HttpState;
 use crate::http::access::admission;
-use crate::http::server::routes::{Answer, CustomResponse};
+use crate::http::server::routes::{CustomResponse, HandlerResult};
 use crate::http::tasks::ended;
 use crate::http::tasks::task_answer::{self, Details};
 
@@ -34,7 +34,7 @@ pub(super) async fn list(
     headers: HeaderMap,
     (): (),
     query: TasksQuery,
-) -> Answer<CustomResponse<Tasks>> {
+) -> HandlerResult<CustomResponse<Tasks>> {
     check_key_is_alone(&query)?;
     if let Some(ids) = query.ended.as_deref() {
         let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
@@ -76,7 +76,7 @@ type RowPage = (Vec<TaskRow>, Option<TaskId>);
 
 impl ListRequest {
     /// Converts the parameters. An empty parameter is ignored.
-    async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> Answer<Self> {
+    async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> HandlerResult<Self> {
         let given = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (stages, client, reader) = (stages_of(&query)?, state.client(headers), state.report_reader(headers));
         let mut since = state.answer(search::begin_of(&client, query.since)).await?;

@@ -15,7 +15,7 @@ use sdk::handler::word::Word;
 
 use super::InputArgs;
 use crate::tasks::map::template::Template;
-use crate::tasks::sending::{CommandFiles, FileOptions, Packed, SentPath, Source, returned_path, shown};
+use crate::tasks::sending::{CommandFiles, FileOptions, Packed, SentPath, UnreadPath, returned_path, shown};
 
 /// The paths of `--send` and `--return`.
 pub(super) struct LineFiles {
@@ -43,7 +43,7 @@ pub(super) fn read_shared(options: &FileOptions) -> Result<SharedFiles, Diagnost
     for path in options.returned.iter().filter(|path| !has_braces(path)) {
         returned_path(path.into()).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     }
-    let sources = options.send.iter().filter(|path| !has_braces(path)).map(|path| Source::new(path));
+    let sources = options.send.iter().filter(|path| !has_braces(path)).map(|path| UnreadPath::new(path));
     let (paths, packed) = Packed::read(sources.collect::<Result<_, _>>()?)?;
     Ok(SharedFiles { paths, packed, are_named: false })
 }
@@ -81,7 +81,7 @@ impl LineFiles {
 
     /// Reads a path of a line, unless an earlier line has read it and it has not changed since.
     fn read(&self, path: OsString) -> Result<SentPath, Diagnostic> {
-        let source = Source::new(Path::new(&path))?;
+        let source = UnreadPath::new(Path::new(&path))?;
         self.shared.paths.iter().try_for_each(|shared| source.check_apart(shared.source()))?;
         let (now, listing, mut known) = (SystemTime::now(), source.list()?, self.known.borrow_mut());
         let fingerprint = listing.fingerprint(now);

@@ -11,7 +11,7 @@ use api::types::{Job, JobTasks, RetriedJob, RetryJob};
 use sdk::handler::exec::WaitGuard;
 
 use super::view;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::shell::progress_line::ProgressLine;
 use crate::shell::retry::reconnecting;
@@ -27,7 +27,7 @@ pub(super) struct JobHandle {
 }
 
 impl JobHandle {
-    pub(super) fn new(job: &Job, frame: &Frame) -> Result<Self, Diagnostic> {
+    pub(super) fn new(job: &Job, frame: &CommandFrame) -> Result<Self, Diagnostic> {
         let cluster = frame.cluster()?.timeout(TIMEOUT);
         Ok(Self {
             name: job.name.clone(),
@@ -39,7 +39,7 @@ impl JobHandle {
     }
 
     /// Looks a job up. Waits for a master, but fails if no node is reached, because the address may be wrong.
-    pub(super) async fn find(name: &str, frame: &Frame) -> Result<Self, Diagnostic> {
+    pub(super) async fn find(name: &str, frame: &CommandFrame) -> Result<Self, Diagnostic> {
         let cluster = frame.cluster()?.timeout(TIMEOUT);
         Self::new(&first_response(&frame.output, || cluster.fetch(jobs::GET.at(name))).await?, frame)
     }

@@ -20,7 +20,7 @@ use sha2::{Digest as _, Sha256};
 use super::handle::{JobHandle, PAGE, TIMEOUT, first_response};
 use super::settings;
 use super::spool::LineSpool;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::progress_line::ProgressLine;
 use crate::tasks::map::input::{Input, InputItem};
 use crate::tasks::map::settings::{BACKOFF_MS, RETRIES};
@@ -38,12 +38,17 @@ pub(super) struct JobInput<'a> {
     sends_files: bool,
     /// The archives of the files that all lines receive.
     packed: Packed,
-    frame: &'a Frame,
+    frame: &'a CommandFrame,
 }
 
 impl<'a> JobInput<'a> {
     /// Reads the input. A line without a task is an error, because a job cannot take a corrected line later.
-    pub(super) async fn read(name: &'a str, input: Input, task: NewTask, frame: &'a Frame) -> Result<Self, Diagnostic> {
+    pub(super) async fn read(
+        name: &'a str,
+        input: Input,
+        task: NewTask,
+        frame: &'a CommandFrame,
+    ) -> Result<Self, Diagnostic> {
         let (command, description) = (input.signature(), input.description());
         let (sends_files, packed) = (input.sends_files(), input.packed());
         let (mut items, mut spool, mut bytes) = (input.read(), LineSpool::create()?, 0);

@@ -34,7 +34,7 @@ use super::settings::may_run_twice;
 use super::work::OpenTasks;
 use super::{expiry, progress};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::signals::{Interrupts, exit_if_insisted};
 use crate::tasks::outputs::erase;
 use crate::tasks::task_list::{self, TaskFilterArgs};
@@ -152,7 +152,7 @@ pub struct Attach {
 /// # Errors
 ///
 /// If the cluster cannot be reached, has no such job, or refuses the change.
-pub(crate) async fn run(verb: Verb, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Ls => view::list(frame).await?,
         Verb::Get { name } => view::get(&name, frame).await?,
@@ -199,7 +199,7 @@ pub(super) async fn map(
     task: NewTask,
     wanted: NewJob,
     printer: Option<LinePrinter>,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let if_missing = if may_run_twice(&task) { IfMissing::Remake } else { IfMissing::Report };
     let is_uploaded = Cell::new(false);
@@ -222,7 +222,7 @@ pub(super) async fn map(
     until_stopped(work, || if is_uploaded.get() { detached(name) } else { job_input::RESUME.to_owned() }, frame).await
 }
 
-async fn wait(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
+async fn wait(name: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let handle = JobHandle::find(name, frame).await?;
     let (awaited, reported) = (OpenTasks::default(), RefCell::new(None));
     let job = tokio::select! {
@@ -234,7 +234,7 @@ async fn wait(name: &str, frame: &Frame) -> Result<Exit, Diagnostic> {
     Ok(if job.state == JobState::Done { Exit::OK } else { Exit::FAILED })
 }
 
-async fn remove(name: &str, is_forced: bool, frame: &Frame) -> Result<(), Diagnostic> {
+async fn remove(name: &str, is_forced: bool, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let cluster = frame.cluster()?;
     let job = cluster.fetch(jobs::GET.at(name)).await?;
     if !is_forced && matches!(job.state, JobState::Open | JobState::Running) {
@@ -250,7 +250,7 @@ async fn remove(name: &str, is_forced: bool, frame: &Frame) -> Result<(), Diagno
 async fn until_stopped(
     work: impl Future<Output = Result<Exit, Diagnostic>>,
     advice: impl Fn() -> String,
-    frame: &Frame,
+    frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let mut interrupts = Interrupts::listen();
     exit_if_insisted();

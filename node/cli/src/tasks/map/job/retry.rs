@@ -10,7 +10,7 @@ use futures_util::stream::{self, StreamExt as _};
 
 use super::handle::{JobHandle, PAGE, TIMEOUT};
 use super::{numbering, sent_files};
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Format;
 use crate::tasks::map::printer::FETCHES_MAX;
 use crate::tasks::map::progress::warn_if_stuck;
@@ -44,7 +44,7 @@ pub struct Retry {
     changes: Box<OptionChanges>,
 }
 
-pub(super) async fn run(args: Retry, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn run(args: Retry, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (resources, changes) = (args.changes.resources.amounts()?, args.changes.options()?);
     let has_changes = changes.is_some() || !resources.is_empty() || !args.send.is_empty();
     let (job, output) = (frame.cluster()?.fetch(jobs::GET.at(&args.name)).await?, &frame.output);

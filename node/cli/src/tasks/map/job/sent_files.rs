@@ -17,7 +17,7 @@ use sdk::handler::tarball;
 
 use super::handle::{JobHandle, PAGE};
 use crate::shell::output::Output;
-use crate::tasks::sending::{FileOptions, Source, shown};
+use crate::tasks::sending::{FileOptions, UnreadPath, shown};
 
 /// Returns the command of a job's first line. It serves only hints and descriptions, so errors are ignored.
 pub(super) async fn first_command(name: &str, cluster: &Cluster) -> Option<ExecPayload> {
@@ -79,8 +79,8 @@ async fn sample(job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
 
 /// Returns the source for a path, under the name that the job uses for it. An absolute path may stand for a relative
 /// path that the job has sent.
-fn source_of(path: &Path, names: &BTreeSet<PathBuf>) -> Result<Source, Diagnostic> {
-    let source = Source::new(path)?;
+fn source_of(path: &Path, names: &BTreeSet<PathBuf>) -> Result<UnreadPath, Diagnostic> {
+    let source = UnreadPath::new(path)?;
     if tarball::inner_name(path).is_some() || names.contains(&source.name()) {
         return Ok(source);
     }
@@ -104,7 +104,7 @@ fn overlaps(name: &Path, names: &BTreeSet<PathBuf>) -> bool {
     names.iter().any(|sent| name.starts_with(sent) || sent.starts_with(name))
 }
 
-fn replaces_nothing(source: &Source, command: &ExecPayload) -> String {
+fn replaces_nothing(source: &UnreadPath, command: &ExecPayload) -> String {
     let sent = if command.send.is_empty() { "no files".to_owned() } else { listed(&command.shown_sent()) };
     let (path, name) = (shown(source.path()), shown(source.name()));
     format!("`{path}` replaces nothing, and is added as `{name}`; the job has sent {sent}")

@@ -12,7 +12,7 @@ use api::types::{ConfigureJob, Job, JobSetting, NewJobSettings, millis};
 
 use super::handle::JobHandle;
 use super::view;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::tasks::hooks::HookArgs;
 use crate::tasks::map::settings::at_a_time;
 use crate::tasks::options::note_short_keep;
@@ -51,7 +51,7 @@ enum SettingFlag {
     After,
 }
 
-pub(super) async fn set(args: SetJobArgs, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn set(args: SetJobArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
     note_short_keep(args.keep, &frame.output);
     let set = NewJobSettings {
         max_running: args.jobs.map(NonZeroU32::get),
@@ -76,7 +76,7 @@ pub(super) async fn set(args: SetJobArgs, frame: &Frame) -> Result<(), Diagnosti
     Ok(())
 }
 
-pub(super) async fn set_paused(name: &str, is_paused: bool, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn set_paused(name: &str, is_paused: bool, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let set = NewJobSettings { is_paused: Some(is_paused), ..NewJobSettings::default() };
     let job = configure(name, set, Vec::new(), frame).await?;
     view::print(&job, &frame.output);
@@ -88,7 +88,12 @@ pub(super) async fn set_paused(name: &str, is_paused: bool, frame: &Frame) -> Re
     Ok(())
 }
 
-async fn configure(name: &str, set: NewJobSettings, clear: Vec<JobSetting>, frame: &Frame) -> Result<Job, Diagnostic> {
+async fn configure(
+    name: &str,
+    set: NewJobSettings,
+    clear: Vec<JobSetting>,
+    frame: &CommandFrame,
+) -> Result<Job, Diagnostic> {
     let change = ConfigureJob { id: None, set, clear };
     frame.cluster()?.call(jobs::CONFIGURE, name, &change).await.map_err(with_upgrade_hint)
 }

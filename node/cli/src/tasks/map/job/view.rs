@@ -19,12 +19,12 @@ use serde_json::json;
 
 use super::handle::JobHandle;
 use super::sent_files;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::{Format, Output, Paint, or_dash};
 use crate::shell::times;
 use crate::tasks::states;
 
-pub(super) async fn list(frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn list(frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut pages = cluster.pages(jobs::LIST.rows(), PageQuery::default(), u32::MAX);
     let mut current = pages.next().await?;
@@ -41,7 +41,7 @@ pub(super) async fn list(frame: &Frame) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-pub(super) async fn get(name: &str, frame: &Frame) -> Result<(), Diagnostic> {
+pub(super) async fn get(name: &str, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut job = cluster.fetch(jobs::GET.document().at(name)).await?;
     let has_failures = job.failed + job.lost > 0;

@@ -9,7 +9,7 @@ use crate::shell::value::shown;
 
 /// The exit code and the stdout of a command that has failed.
 #[derive(Serialize, Deserialize)]
-pub(super) struct Failure {
+pub(super) struct CommandFailure {
     pub(super) exit_code: u8,
     #[serde(skip_serializing_if = "Option::is_none")]
     stdout: Option<String>,
@@ -17,7 +17,7 @@ pub(super) struct Failure {
     stdout_encoding: Option<Encoding>,
 }
 
-impl Failure {
+impl CommandFailure {
     /// Creates a failure. A stdout that does not fit into the detail is left out.
     pub(super) fn new(Exit(exit_code): Exit, stdout: Option<&[u8]>) -> Self {
         let whole = stdout.map(shown).map(|(stdout, stdout_encoding)| Self { exit_code, stdout, stdout_encoding });
@@ -45,8 +45,8 @@ mod tests {
 
     #[test]
     fn the_stored_form_never_changes_and_fits_into_a_step() {
-        let detail = |stdout: &[u8]| Failure::new(Exit(7), Some(stdout)).detail();
+        let detail = |stdout: &[u8]| CommandFailure::new(Exit(7), Some(stdout)).detail();
         assert_eq!(detail(&vec![b'a'; MAX_ERROR_DETAIL]), r#"{"exit_code":7}"#);
-        assert_eq!(serde_json::from_str::<Failure>(&detail(b"\xff")).unwrap().stdout().unwrap(), b"\xff");
+        assert_eq!(serde_json::from_str::<CommandFailure>(&detail(b"\xff")).unwrap().stdout().unwrap(), b"\xff");
     }
 }

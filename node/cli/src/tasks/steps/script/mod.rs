@@ -34,11 +34,11 @@ use protocol::state::bounds::MAX_STEP_VALUE;
 use sdk::handler::exec::{STEP_KEY, StepFiles};
 
 use self::child::{CapturedStdout, ChildEnd};
-use self::failure::Failure;
+use self::failure::CommandFailure;
 use self::scope::AttemptScope;
 use self::script_step::{ScriptStep, Success};
 use crate::shell::exit::Exit;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
 use crate::shell::signals::Interrupts;
 use crate::tasks::options::folder;
@@ -67,7 +67,7 @@ pub struct Args {
     command: Vec<OsString>,
 }
 
-pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     // The name is not checked by clap, because the last line of clap's error, which becomes the task's error, names no
     // cause.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
@@ -79,7 +79,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
     let record = ScriptStep::new(&scope, &args.name, frame)?;
     if let Some(stored) = record.finished().await? {
         files.finish();
-        let stdout = stored.output().or_else(|| Failure::of(&stored)?.stdout());
+        let stdout = stored.output().or_else(|| CommandFailure::of(&stored)?.stdout());
         let write_error = output.try_bytes(&stdout.unwrap_or_default()).err();
         return args.exit_of(&stored, write_error, &record, output).await;
     }
@@ -107,7 +107,7 @@ pub(crate) async fn run(args: Args, frame: &Frame) -> Result<Exit, Diagnostic> {
             if tokio::time::timeout(SIGNAL_LAG, interrupts.next()).await.is_ok() {
                 return Ok(exit);
             }
-            let failure = Failure::new(exit, printed.whole());
+            let failure = CommandFailure::new(exit, printed.whole());
             (with_grace(record.store_failure(&failure, took), interrupts.next()).await, None)
         }
         ChildEnd::Failed(exit, _) | ChildEnd::Stopped(exit) => return Ok(exit),
@@ -142,7 +142,7 @@ impl Args {
             return Err(Diagnostic::new(Code::TaskFailed, why)
                 .hint("later attempts do not run this step again; to run it again, replay the task"));
         }
-        let Some(failure) = Failure::of(step) else { return Err(Diagnostic::new(Code::TaskFailed, why)) };
+        let Some(failure) = CommandFailure::of(step) else { return Err(Diagnostic::new(Code::TaskFailed, why)) };
         let loss = if failure.stdout().is_none() { "; its stdout is too long to keep" } else { "" };
         output.note(why + loss);
         Ok(Exit(failure.exit_code))

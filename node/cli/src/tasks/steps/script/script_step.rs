@@ -15,10 +15,10 @@ use sdk::handler::exec::{ExecPayload, KIND};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::failure::Failure;
+use super::failure::CommandFailure;
 use super::scope::AttemptScope;
 use super::undo::Declared;
-use crate::shell::frame::Frame;
+use crate::shell::frame::CommandFrame;
 use crate::shell::retry::reconnecting;
 use crate::shell::value::shown;
 
@@ -27,7 +27,7 @@ pub(super) struct ScriptStep<'a> {
     cluster: Cluster,
     scope: &'a AttemptScope,
     name: &'a str,
-    frame: &'a Frame,
+    frame: &'a CommandFrame,
 }
 
 /// The outcome of a command that has succeeded.
@@ -39,7 +39,7 @@ pub(super) enum Success<'a> {
 }
 
 impl<'a> ScriptStep<'a> {
-    pub(super) fn new(scope: &'a AttemptScope, name: &'a str, frame: &'a Frame) -> Result<Self, Diagnostic> {
+    pub(super) fn new(scope: &'a AttemptScope, name: &'a str, frame: &'a CommandFrame) -> Result<Self, Diagnostic> {
         Ok(Self { cluster: frame.cluster()?.also(scope.nodes.iter().cloned()), scope, name, frame })
     }
 
@@ -74,7 +74,7 @@ impl<'a> ScriptStep<'a> {
             let page =
                 self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await?;
             for failed in page.steps.iter().filter(|step| step.state == StepState::Failed) {
-                if self.read(&failed.name).await?.as_ref().and_then(Failure::of).is_some() {
+                if self.read(&failed.name).await?.as_ref().and_then(CommandFailure::of).is_some() {
                     return Ok(true);
                 }
             }
@@ -147,7 +147,7 @@ impl<'a> ScriptStep<'a> {
     }
 
     /// Stores the step as failed, and returns it. A cluster below version 9 keeps only the message.
-    pub(super) async fn store_failure(&self, failure: &Failure, took: Duration) -> Result<Step, Diagnostic> {
+    pub(super) async fn store_failure(&self, failure: &CommandFailure, took: Duration) -> Result<Step, Diagnostic> {
         let mut store = self.outcome(took);
         store.error = Some(format!("its command has exited with {}", failure.exit_code));
         store.error_detail = Some(failure.detail());
@@ -175,7 +175,7 @@ impl<'a> ScriptStep<'a> {
         limit: Option<Duration>,
         request: Request<A>,
     ) -> Result<A, Diagnostic> {
-        let Frame { output, timeout, .. } = self.frame;
+        let CommandFrame { output, timeout, .. } = self.frame;
         let (begin, mut is_noted) = (Instant::now(), false);
         loop {
             let error = match reconnecting(timeout.or(limit), output, || self.cluster.fetch(request.clone())).await {
@@ -254,7 +254,7 @@ mod tests {
         });
         let scope =
             AttemptScope::read(|name| Some(if name == "TENURE_PARENT" { "t4:17" } else { "t4" }.to_owned())).unwrap();
-        let frame = Frame {
+        let frame = CommandFrame {
             output: Output::new(Format::Table, Color::Never, true, true),
             timeout: None,
             nodes: Vec::new(),
