@@ -65,7 +65,7 @@ from .tasks import Call, TaskFunction, on_process_start, task
 from .tasks import DefaultClient as _DefaultClient
 from .worker import Worker
 
-__version__ = "0.10.0"
+__version__ = "0.11.0"
 
 # The modules are layered, and `tasks` may not import `defaults` from a higher layer. So its functions are set here.
 _DefaultClient.submit, _DefaultClient.submit_async = _defaults.submit, _defaults.submit_async
