@@ -32,7 +32,8 @@ pub use crate::state::compat::{ATTACHED, attached_to};
 use crate::state::{Caller, Operation, ScheduleDefinition, ScheduleOperation, TaskEffect};
 use crate::types::{SessionId, TaskId};
 
-/// An object that a request names only by its id, so that its name is not known here.
+/// An object that a request names only by its id, so that its name is not known here. For example, a request to cancel
+/// `t42` does not say the type of that task. The caller must look the name up, and check it against the prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Unnamed {
     /// The kind of this task must begin with the prefix.

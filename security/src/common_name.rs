@@ -1,6 +1,8 @@
 //! Accepts a server whose certificate names its host only in the subject, as Java does.
 //!
-//! `keytool` makes such certificates by default, so many servers of ZooKeeper have them.
+//! The command line needs this when it connects to ZooKeeper over TLS, for an import or an export. Java's `keytool`
+//! makes such certificates by default, so many ZooKeeper servers have them, but rustls accepts only subject alternative
+//! names.
 
 use std::sync::Arc;
 

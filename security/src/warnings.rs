@@ -1,4 +1,7 @@
 //! A limit on the warnings about refused processes, so that they cannot fill a log.
+//!
+//! Suppose that a process with the wrong secret keeps contacting this node. The links and gossip refuse it each time,
+//! but should log that only once for each address and reason.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;

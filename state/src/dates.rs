@@ -37,8 +37,8 @@ impl State {
         self.schedules.due(LeaderClock { now, cron, version: self.version })
     }
 
-    /// Checks a limited number of schedules after this name, and lists those that a wrong clock has moved into the
-    /// future. Also returns the name to continue with.
+    /// Checks a limited number of schedules after this name, and lists those whose next tick is too far in the future,
+    /// because it was computed while a leader's clock was ahead. Also returns the name to continue with.
     #[must_use]
     pub fn dates_ahead(&self, after: Option<&str>, now: UnixTime, cron: NextDate) -> (Vec<DueDates>, Option<Arc<str>>) {
         self.schedules.ahead(after, LeaderClock { now, cron, version: self.version })

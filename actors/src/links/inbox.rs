@@ -1,6 +1,8 @@
 //! The inbox: one queue for the events and messages of all links. The windows limit its length.
 //!
 //! A *window* is the flow-control limit on the messages of one class that a peer may have in flight (see `window.rs`).
+//! Each message in the inbox uses a part of its window, its *credit*. So if this process handles messages slowly, the
+//! windows fill up, and the inbox stops growing.
 //!
 //! # Invariants
 //!

@@ -33,8 +33,8 @@ pub(super) struct FeedBatch {
     pub(super) news: Vec<Vec<TaskNews>>,
     /// The orders, which run after the news.
     pub(super) orders: Vec<HistoryJob>,
-    /// The last finished task that was dropped because the queue was full. All tasks between the news and this one were
-    /// dropped, too.
+    /// The last finished task that was dropped because the queue was full. All tasks that finished between the last
+    /// item of `news` and this task were dropped, too.
     dropped: Option<Mark>,
     pub(super) position: ReplicaPosition,
     /// True if the thread ends after this batch.
@@ -103,7 +103,7 @@ impl HistoryFeed {
         drop(self.0.completion.set(completion));
     }
 
-    /// Passes a page through the completion, if it has gaps and is for another process.
+    /// Fills the gaps of a page with the `PageCompleter`, if it has any and is for another process.
     pub(super) async fn complete(&self, asker: NodeId, search: HistorySearch, page: &mut HistoryPage) {
         if let Some(complete) = self.0.completion.get()
             && asker != page.node

@@ -2,7 +2,11 @@
 //! finds the intact frames in a damaged file.
 //!
 //! The *body* of a frame is its encoded value. Each finished task has a *serial number*, and a `Mark` is such a number
-//! with a date.
+//! with a date. A *record* is the frame of one task.
+//!
+//! Suppose that a bad disk block destroys some records in the middle of a file. The lengths then do not lead to the
+//! next frame, so `chains` tries every following byte as the beginning of a frame. Each unbroken sequence of intact
+//! frames that it finds is a *chain*.
 
 use std::ops::Range;
 
@@ -60,8 +64,9 @@ pub(super) fn tasks<'a>(bodies: impl IntoIterator<Item = &'a [u8]>) -> impl Iter
 
 /// Returns the chains of the tasks whose serial numbers are greater than `after` and at most `last`.
 ///
-/// The input of a task may look like a frame. So a chain behind damage counts only if it is longer than any record, or
-/// reaches the end of the records.
+/// A record contains the beginning of its task's input, which may itself look like a frame. Such a false chain lies
+/// inside one record. So a chain behind damage counts only if it is longer than any record, or reaches the end of the
+/// records.
 pub(super) fn chains(records: &[u8], mut after: u64, last: u64) -> Vec<Chain<'_>> {
     let is_genuine = |place: &Range<usize>| place.start == 0 || place.end == records.len() || place.len() > RECORD_MAX;
     let (mut found, mut start) = (Vec::new(), 0);
@@ -99,5 +104,5 @@ const FRAME_BYTES: usize = 6;
 /// The longest body of a frame, in bytes.
 const BODY_MAX: usize = u16::MAX as usize;
 
-/// A length that the frame of no task reaches, in bytes.
+/// An upper bound of the length of one task's frame, in bytes.
 const RECORD_MAX: usize = 4_096;

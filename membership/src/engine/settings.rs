@@ -29,7 +29,8 @@ pub(super) fn foca_config(timing: &GossipTiming) -> foca::Config {
     }
 }
 
-/// Returns foca's settings for a node with `others` active members. From 256 on, each doubling adds a transmission.
+/// Returns foca's settings for a node with `others` active members. News needs more rounds to reach a larger cluster,
+/// so it is sent once more from 256 members on, twice more from 512 on, and so on.
 pub(super) fn sized_config(timing: &GossipTiming, others: usize) -> foca::Config {
     let config = foca_config(timing);
     let more = u8::try_from((others / 128).max(1).ilog2()).unwrap_or(u8::MAX);

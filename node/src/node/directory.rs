@@ -1,4 +1,7 @@
 //! The members of the cluster, as the exchange of files needs them.
+//!
+//! A node that copies or fetches a file of a task must know which other nodes are up, and at which addresses. The code
+//! in `files` asks through the trait `Directory`, which this file implements from gossip and the links.
 
 use std::collections::BTreeMap;
 

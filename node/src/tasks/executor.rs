@@ -94,7 +94,7 @@ struct HandlerRun {
     slot: Slot,
     /// `None` unless an external worker runs the attempt.
     timing: Option<Arc<RelayTiming>>,
-    /// True if that worker began the attempt while it was connected to another node.
+    /// True if that worker has *brought* the attempt: it began the attempt while it was connected to another node.
     is_brought: bool,
 }
 
@@ -221,6 +221,8 @@ impl Handlers {
                 let is_brought = work.is_brought;
                 // Each future that takes the work by value would make this task larger by the size of the work.
                 let work = pin!(supervise_handler(work, &cx, run.grant.payload, run.grant.timeout, stop_immediately));
+                // An attached task runs only while its client's session (`owner`) is alive. If that session has already
+                // ended, the handler may not run at all, and the end is `None`.
                 match owner {
                     Some((session, attachments)) if is_brought => {
                         Some(Box::pin(attachments.resume((session, cx.task()), span.around(work))).await)

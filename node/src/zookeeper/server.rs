@@ -1,8 +1,9 @@
 //! The driver of the ZooKeeper gateway. It passes received bytes, changes of the tree, the cluster's responses and the
 //! time to the gateway's state machine, and carries out its effects.
 //!
-//! All tasks run on one thread and share the gateway. The task that has an input also writes the replies, so a request
-//! passes no queue.
+//! A "task" in this file is a Tokio task. There is one for each connection, one for the timer, and one for the *feed*,
+//! through which the replica passes the changes of the tree. All tasks run on one thread and share the gateway. The
+//! task that has an input also writes the replies, so a request passes no queue.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -138,6 +139,7 @@ impl ZooKeeperServer {
         }
     }
 
+    /// Serves one connection from its TLS handshake, if it has one, until its last replies have been sent.
     async fn serve(&self, id: ConnectionId, (stream, peer): (TcpStream, SocketAddr), door: &PortAdmission) {
         let (stream, subject) = match door.open(stream).await {
             Ok(Some(opened)) => opened,

@@ -1,8 +1,12 @@
-//! The files that this node has: on its disk, or in memory if it cannot write them.
+//! The archive files that this node has: on its disk, or in memory if it cannot write them. The archiver makes all its
+//! reads and writes through `LocalCopies`.
 //!
 //! Each file holds one *bundle* of archived tasks, and each task is stored in *frames* that have their own checksums.
 //! So a copy can be partly damaged, and two damaged copies can be combined into a better one. A copy that is only in
 //! memory is called *borrowed*.
+//!
+//! A `FileName` includes the number of tasks in the file. When tasks are removed from a bundle, its file is written
+//! again under a name with a lower number. So of two files of one bundle, the file with fewer tasks is the newer one.
 //!
 //! # Invariants
 //!
@@ -112,7 +116,8 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         self.disk.as_mut()?.read(name, 0, FILE_MAX).ok()
     }
 
-    /// Returns the best copy of a file. One in memory was fetched because the disk had no better one.
+    /// Returns the best copy of a file. A copy in memory is preferred, because it was fetched only for lack of a better
+    /// copy on the disk.
     pub(super) fn best(&self, file: FileName) -> Option<FileCopy> {
         self.in_memory(file).map(|(copy, _)| *copy).or_else(|| self.on_disk(file))
     }
@@ -285,6 +290,8 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         self.borrowed.iter().find(|(copy, _)| copy.name.has_bundle_of(file))
     }
 
+    /// Records the copy that the disk has of a bundle. An earlier file of that bundle with another name becomes
+    /// garbage.
     fn note(&mut self, copy: FileCopy) {
         let replaced = self.stored.insert(copy.name.bundle, copy);
         self.garbage.retain(|old| *old != copy.name);

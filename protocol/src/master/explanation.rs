@@ -99,6 +99,8 @@ fn with_own_holds(
         return vec![TaskHold::new(HoldCode::STARTING)];
     }
     let mut take = |code| holds.extract_if(.., |hold| hold.code == code).next();
+    // Both the state and the master may know of a start time or a full job. Remove the state's hold, and add one that
+    // combines the two.
     let due = take(HoldCode::NOT_DUE).and_then(|hold| hold.end.time).max(live_tasks.due_at(id));
     let is_job_full = take(HoldCode::JOB).is_some() || !live_tasks.job_room().has(class.requirements.job);
     if is_job_full {

@@ -1,12 +1,14 @@
 //! Recovery: the data of one node becomes a new cluster, after a majority of the voters was lost permanently.
 //!
-//! The state is rebuilt from the snapshot and every entry after it. Then it is written as a snapshot of a log that
-//! begins there.
+//! Suppose that two of three voters have lost their disks. The survivor can never reach a quorum again, so an operator
+//! runs `tenure node recover` on its data directory. `Remembered::of` rebuilds the state from the snapshot and every
+//! entry after it. `Remembered::succeeded_by` then turns that state into the first snapshot of a new cluster, whose
+//! only voter is this node.
 //!
 //! # Invariants
 //!
 //! * Every entry that the node holds counts, committed or not. So an acknowledged write that is held here stays. A
-//!   write that was not acknowledged may be done. Its client does not know the outcome anyway.
+//!   write that was never acknowledged may take effect, too, which is allowed because its client has no outcome.
 //! * The cluster and the node have new identities, so old members and old copies of the data directory do not match the
 //!   result.
 //! * Revisions, fences, task numbers and epochs continue above all that earlier clusters can have used (see

@@ -2,7 +2,7 @@
 //!
 //! Each of them is a separate state machine with its own session. "Outside" in the identifiers means an external
 //! worker. This module routes the inputs to them. An external worker can move between nodes, and its time at one node
-//! is called a *stay*.
+//! is called a *stay*. An `Address` identifies one stay: it has the worker's id and the number of its moves.
 //!
 //! # Invariants
 //!
@@ -127,8 +127,9 @@ impl Workers {
         self.is_leaving
     }
 
-    /// Sends waiting messages until their results exceed this many bytes, and then one more. If the link refuses that
-    /// message, it will report when it is writable again.
+    /// Sends the messages in `unsent` again, until they have used `room` bytes, and then sends one more. With a `room`
+    /// of zero, it therefore sends one message. If the link refuses that last message, it will report when it is
+    /// writable again.
     fn send_unsent(&mut self, now: Nanos, mut room: usize, effects: &mut Effects) {
         while let Some((message, sender)) = self.unsent.pop_first().filter(|_| !is_on(Bug::ResultsWaitForRenewals)) {
             let sent = match sender {
@@ -146,7 +147,8 @@ impl Workers {
         }
     }
 
-    /// Gives an input to the node's own worker, and tells the others what concerns them, too.
+    /// Gives an input to the node's own worker. The external workers also get the inputs that concern them: a change of
+    /// a link to a master, the shutdown of the node, and the news of a master, which `ToWorker::Here` announces.
     fn step_own(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
         let for_all = match input {
             Input::LinkUp { node } | Input::LinkDown { node } => self.masters.contains(&node).then(|| input.clone()),
@@ -203,6 +205,7 @@ impl Workers {
 
     fn register(&mut self, now: Nanos, address: Address, new: WorkerRegistration, effects: &mut Effects) {
         let id = address.worker;
+        // The worker has left this node and come back, so its earlier stay is over.
         if self.outside.get(&id).is_some_and(|earlier| earlier.address.moves < address.moves) {
             self.end(id, effects);
         }

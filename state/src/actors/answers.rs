@@ -6,8 +6,9 @@
 //!
 //! # Invariants
 //!
-//! * The step that finishes the task or the message turns each wait for it into a message in the mailbox. So an answer
-//!   arrives exactly once, even if the mailbox or the cluster is full (H13 in `docs/internals/rules.md`).
+//! * The command that finishes an awaited task or call also turns each wait for it into a message in the waiting
+//!   actor's mailbox. So an answer arrives exactly once, even if the mailbox or the cluster is full (H13 in
+//!   `docs/internals/rules.md`).
 //! * Only the removal of its actor by an operator ends a wait without an answer.
 
 use bytes::Bytes;

@@ -1,4 +1,8 @@
 //! The answer about a task in cluster versions 3 to 7. It has a subset of the facts in [`TaskDetails`].
+//!
+//! The conversion goes both ways. `describe` builds this answer for a process of an earlier release that asks for it. A
+//! current client that receives it from an old cluster converts it to `TaskDetails`. The answer has no field for a
+//! task's options, so they travel as labels in its `spec` (see `labels`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,8 +1,11 @@
 //! Idempotency keys of writes, with which an HTTP client can repeat a write at another node.
 //!
-//! The stored replies of `clients` belong to the session of one node. The answers here belong to a key that the HTTP
-//! client has chosen. Refusals are stored, too. Otherwise a late copy could execute a write that the client believes to
-//! be refused.
+//! Suppose that an HTTP client sends a write to a node, gets no response, and sends the write again to another node.
+//! The module `clients` cannot recognise the duplicate, because its stored replies belong to the session of one node.
+//! The answers here belong to a key that the HTTP client has chosen, so the duplicate gets the first answer. Refusals
+//! are stored, too. Otherwise a late copy could execute a write that the client believes to be refused.
+//!
+//! In this file, a "key" is an idempotency key, unless it is the `key` of a `Put` or a `Delete`.
 //!
 //! Memory is bounded, so keys must be forgotten, but a frozen node can deliver a duplicate arbitrarily late. A write
 //! can therefore name a revision that the cluster had reached before its first try: [`Idempotent::since`]. Forgetting

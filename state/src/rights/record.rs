@@ -1,4 +1,8 @@
-//! The record of one primitive: its claims and items, and the rules by which claims are granted.
+//! The record of one coordination primitive: its claims and items, and the rules by which claims are granted.
+//!
+//! All primitives share this record. A lock, a semaphore, a group and a barrier differ in the `Mode` of their claims.
+//! Only a work queue has *items*, and a granted claim on a queue holds one of them. The *line* is the waiting claims,
+//! oldest first.
 //!
 //! # Invariants
 //!
@@ -133,6 +137,7 @@ impl PrimitiveRecord {
         if kind == RightKind::Barrier {
             return self.next_round();
         }
+        // These four variables describe the primitive as if the claims in `next` were granted already.
         let mut used = self.used;
         let mut all_shared = self.holders.get_min().is_none_or(|(_, holder)| self.claims[holder].mode == Mode::Shared);
         let mut is_taken = !self.holders.is_empty();

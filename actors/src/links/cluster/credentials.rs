@@ -76,6 +76,8 @@ pub(super) enum Reply {
 /// Serves the request of a worker.
 pub(super) async fn serve(shared: &SharedLinkState, mut stream: TcpStream, from: SocketAddr) -> io::Result<()> {
     stream.read_exact(&mut [0; MAGIC.len()]).await?;
+    // A process without TLS or without the list of admitted workers (`gate`) cannot issue credentials, and closes the
+    // connection.
     let (Some(tls), Some(gate)) = (&shared.tls, shared.gate.get()) else { return Ok(()) };
     let mut stream = HelloStream::accept_newcomer(tls, stream).await?;
     let key = stream.key().ok_or_else(|| io::Error::from(io::ErrorKind::InvalidData))?;

@@ -297,12 +297,16 @@ class Settling:
         STEP.set(STEP.get(None))  # This distinguishes the function's context from a new thread's.
 
     def __exit__(self, _: object, error: BaseException | None, __: object) -> bool | None:
+        # `error` is what the function has raised, if anything. `ending` is the exception that takes precedence over the
+        # function's outcome, such as a suspension. The calls of the workflow below may set it.
         state = self._attempt._state
         if error is None and state.ending.error is None:
             state.steps.accept_result(self._attempt, state.host)
         ending, workflow = state.ending.error, state.steps.workflow
+        # If the ending comes only from the cancellation of a step, the function's own error says more.
         if workflow and workflow.operations.yields_to(error):
             ending = error
+        # An error that should pause the task instead of failing it becomes that pause.
         if isinstance(cause := error if ending is None else ending, Exception):
             ending = state.ending.error = pause_for(self._attempt, cause) or ending
         if workflow and ending is None and isinstance(error, Exception):

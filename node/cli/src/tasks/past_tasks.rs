@@ -1,4 +1,8 @@
 //! The task history at the command line: `tenure task history`, an expired task, and the last runs of a schedule.
+//!
+//! The record of a finished task expires, but its summary stays in the history. Each node has its own copy of the
+//! history, which may have *gaps*: periods whose tasks it lacks. The functions here name these gaps, so that a missing
+//! task is not mistaken for a task that never ran.
 
 use std::collections::BTreeSet;
 
@@ -175,7 +179,7 @@ async fn last_runs(cluster: &Cluster, schedule: &str, output: &Output) -> Option
     Some((runs, coverage.inspect_err(|error| output.note(unreadable(error))).ok()?))
 }
 
-/// Passes the tasks of each page to `take`.
+/// Searches the history for at most `limit` tasks, and passes the tasks of each page to `take`.
 async fn read(
     cluster: &Cluster,
     query: TaskHistoryQuery,

@@ -1,4 +1,8 @@
-//! Answers: a turn has the result of its task, or the reply of another actor, delivered to it as a message.
+//! Answers: the result of a task or the reply of another actor, delivered to a durable actor as a later message.
+//!
+//! A turn cannot wait. Suppose that an `order` actor submits a `charge` task. It calls `then_send` with a message for
+//! itself, and ends its turn. When the task has finished, the actor gets that message, and reads the result with
+//! `Turn::answer`.
 
 use std::marker::PhantomData;
 

@@ -1,4 +1,12 @@
 //! The methods of [`Client`] that the node and the command line need, and applications do not.
+//!
+//! Several methods concern the cluster version, and differ as follows:
+//!
+//! * `speaks` tells whether the cluster understands the requests of a version, and `require` returns an error if it
+//!   does not. If the nodes are too old to report the cluster version, both rely on the builds of the nodes.
+//! * `has_reached` is stricter: the cluster version itself must be known to be high enough.
+//! * `builds_speak` looks only at the builds, so it can be true before the cluster version has risen.
+//! * `version` returns the cluster version, and may ask the cluster. `seen_version` never asks.
 
 use std::sync::Arc;
 use std::time::Duration;

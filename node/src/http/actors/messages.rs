@@ -63,6 +63,8 @@ async fn send(
 }
 
 /// Checks a request, and returns its message as a call with the request's remaining time limit.
+///
+/// `begin` is `ActorKind::call`, which waits for the actor's reply, or `ActorKind::send`, which does not.
 async fn prepare<R>(
     state: &HttpState,
     headers: &HeaderMap,
@@ -85,7 +87,8 @@ async fn prepare<R>(
     Ok(call.timeout(client.call_timeout().saturating_sub(began.elapsed())))
 }
 
-/// Returns an error if the request may not send messages to this actor.
+/// Returns an error if the request may not send messages to this actor. It checks the permissions for a send without
+/// messages, which is never executed.
 fn allow_sending(ActorId { kind, key }: ActorId) -> Result<(), Error> {
     let action = ActorAction::Send { key, messages: Vec::new(), received: Vec::new() };
     admission::allow_write(&Operation::Actors(ActorOperation { kind, action }))

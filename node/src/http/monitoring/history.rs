@@ -1,7 +1,9 @@
 //! `GET /v1/history`: the activity of the last hour, for charts.
 //!
 //! Each node reads the totals of the replicated state at intervals, and keeps them in memory. So every node can show
-//! the whole cluster, also without a quorum, and nothing is written to the log for it.
+//! the whole cluster, also without a quorum, and nothing is written to the log for it. Counts such as the number of
+//! attempts so far only grow, so the activity in an interval is the difference between two readings. This module is
+//! unrelated to the task history.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -50,6 +52,7 @@ pub(crate) async fn record(state: HttpState) {
         polling::pause(began.elapsed(), START_POLL).await;
     }
     loop {
+        // Only a node that stores the log has its own statistics. Any other node asks a voter.
         let (totals, interval) = match state.node.stats().await {
             Some(stats) => (Some(without_suspensions(stats.state.summary, stats.state.suspensions)), INTERVAL),
             None => (totals(&state).await, REMOTE_INTERVAL),

@@ -7,6 +7,9 @@
 //! treat alike. A worker's *offer* lists its task types, labels, slots and resources. *Blame* is the record of where
 //! the task and similar tasks have failed. The child modules explain the individual rules.
 //!
+//! An *earmark* reserves resources of a worker for a large waiting task. It *collects* them as other attempts end,
+//! until the task fits.
+//!
 //! # Invariants
 //!
 //! * Every grant has passed [`Candidates::admit`]. The indexes only determine which workers are checked first.
@@ -83,10 +86,13 @@ impl Candidates<'_> {
         self.check_offer(requirements, node)?;
         let worker = self.examine(node);
         let load_rank = worker.check_slot(&requirements.kind, may_prefetch)?;
+        // Isolation keeps tasks away from a suspect on trial. `closed` has the nesting depths at which the worker
+        // accepts no task, because parents wait there.
         worker.isolation.check(task)?;
         load_rank.closed.check(requirements)?;
         if !requirements.resources.is_empty() {
             worker.check_resources(&requirements.resources)?;
+            // The task must leave a margin for the children of waiting parents, and must not delay an earmark.
             Unfit::DEPTH.unless(worker.free.covers(&worker.resource_holders.with_margin(requirements).resources))?;
             worker.spare.check(task, cluster.now)?;
         }

@@ -1,9 +1,13 @@
 //! The master's part in limits. Rule M15 in `docs/internals/rules.md` has a worked example.
 //!
-//! A task under a limit gets its permits before it gets a worker. The master reports each task that has found no worker
-//! although other tasks could use its permits, so that the state can pass the permits on. This is called *passing over*
-//! the task. The task then has a *claim*: it is next in line for the permits. If it finds resources while the other
-//! tasks have the permits, the log rejects its grant, and the master earmarks the resources for it.
+//! A task under a limit gets its permits before it gets a worker. Suppose that a task has the only permit of
+//! `database`, but needs a GPU, and no GPU is free. Other tasks that need only `database` would wait for nothing. So
+//! the master reports each task that has found no worker although other tasks could use its permits, and the state
+//! passes the permits on. This is called *passing over* the task.
+//!
+//! The task may then have a *claim*: it is next in line for the permits. If a GPU becomes free while the other tasks
+//! still have the permits, the log rejects the task's grant. The master then reserves (*earmarks*) the GPU, so that it
+//! is still free when the permits return.
 
 use std::collections::BTreeSet;
 
@@ -35,9 +39,13 @@ impl Master {
             }
             return;
         };
+        // Wait until the master has read the pending tasks that earlier masters have granted, and check only once after
+        // each applied entry.
         if self.live_tasks.has_unread() || std::mem::replace(is_current, true) || is_on(Bug::WaitsWithPermits) {
             return;
         }
+        // A task with a grant in flight has found a worker. Of the others, only those that the last check has not
+        // proposed are proposed.
         let left = contested.filter(|task| self.live_tasks.reserved_for(*task).is_none()).take(IN_FLIGHT_MAX).collect();
         let known = std::mem::replace(proposed, left);
         commands.extend(proposed.difference(&known).map(|&task| Command::Master(MasterCommand::PassOver { task })));

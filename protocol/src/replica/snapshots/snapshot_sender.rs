@@ -1,5 +1,6 @@
-//! Images that this node sends to others, and how long it keeps them. An *image* is the encoded state of a snapshot,
-//! divided into chunks. It is identified by the last log entry that it covers.
+//! Images that this node sends to others, and how long it keeps them. A peer *fetches* an image if it needs entries
+//! that this node has already removed from its log. An *image* is the encoded state of a snapshot, divided into chunks.
+//! It is identified by the last log entry that it covers (`last`), and `place` is the index of a chunk.
 //!
 //! The sender answers requests for chunks. It records how many chunks its store is reading for each peer, and which
 //! image each peer received a chunk of last. An image is useless to a peer if the log after it was removed. So the node
@@ -9,9 +10,9 @@
 //! # Invariants
 //!
 //! * At most twice [`WANTED_MAX`] chunks are read for one peer, for at most [`PEERS_MAX`] peers.
-//! * No peer can hold up the log or the disk forever. Only the present snapshot and the one before it count, so the
-//!   second snapshot after the fetched one ends its protection. While any peer fetches, a snapshot is due as
-//!   [`Compaction::while_served`] says.
+//! * No peer can hold up the log or the disk forever. Only the present snapshot and the one before it are kept. So once
+//!   two newer snapshots exist, a fetched image and the log after it are not protected any more. While any peer
+//!   fetches, [`Compaction::while_served`] decides when the next snapshot is due.
 //!
 //! [`Compaction::while_served`]: crate::replica::Compaction::while_served
 
@@ -47,7 +48,7 @@ impl SnapshotSender {
     pub(in crate::replica) fn wanted(&mut self, from: NodeId, last: LogId, place: u32, effects: &mut Effects) {
         let under_way = self.reading.get(&from).copied().unwrap_or(0);
         if under_way >= 2 * WANTED_MAX || (under_way == 0 && self.reading.len() >= PEERS_MAX) {
-            return; // It asks again.
+            return; // The peer repeats a request that gets no response.
         }
         self.reading.insert(from, under_way + 1);
         effects.images.push(ImageWork::Read { to: from, last, place });

@@ -22,10 +22,12 @@ impl Worker {
         Self { links, epoch, master, is_outside: true, ..Self::new(config, now) }
     }
 
-    /// Continues the session and the attempts of a program that has moved here. The master must confirm that by `end`.
+    /// Continues the session and the attempts of a program that was connected to another node, and has moved to this
+    /// one. The master must confirm that by `end`.
     pub(in crate::worker) fn adopt(&mut self, moved: Moved, end: Nanos, effects: &mut Effects) {
         let Moved { session, held, mut gpu_ids, last_fence } = moved;
         self.session = Some(WorkerSession { id: session, end });
+        // The program may have begun any attempt up to this fencing token while it was at the other node.
         if !is_on(Bug::ForgetsLastFence) {
             self.attempts.forget_through(last_fence);
         }
@@ -36,7 +38,8 @@ impl Worker {
         }
     }
 
-    /// Starts the time limit of an attempt that its program has already been running for `ran`.
+    /// Starts the time limit of an attempt that its program has already been running for `ran`. The attempt gets
+    /// `LAST_WORDS` beyond the limit, to end and to report its output. A `limit` of zero means no limit.
     pub(in crate::worker) fn limit(&mut self, now: Nanos, fence: Fence, limit: Duration, ran: Duration) {
         if !limit.is_zero() {
             self.attempts.limit(fence, now + limit.saturating_sub(ran) + LAST_WORDS);

@@ -7,6 +7,9 @@
 //!
 //! A *team* is a prefix with a quota, and a *run* is a range of consecutive task ids in the index.
 //!
+//! A bundle gets its *number* when it is opened, and its *serial number* when it is sealed. The two orders can differ,
+//! because several bundles are open at a time. In each ordered set of the `Catalog`, the second element is the number.
+//!
 //! # Invariants
 //!
 //! * Every bundle has a task, and has frames exactly until it is stored.
@@ -65,7 +68,7 @@ pub(crate) struct Head {
     /// The serial numbers of the last sealed bundle and of the last stored one.
     pub(super) sealed: u64,
     stored: u64,
-    /// The time at which the newest task ended that was removed early, because the archive was too large.
+    /// The latest end time of any task that was removed early, because the archive was too large.
     pub(super) trimmed_until: Option<ClusterTime>,
     pub(super) sweep: EvictionSweep,
 }

@@ -201,6 +201,8 @@ impl Tasks {
         let is_acknowledged = self.acknowledged.may_evict(task, stage);
         let Some(record) = self.remove(task, cause) else { return false };
         let (term, ended) = (term_of(&record, of_parent), record.ended().expect("only an ended task is removed"));
+        // A task with the default retention period (no `delete_by`) stays for the archive's own period, if that is
+        // longer. If neither period lasts any more, the record is only removed.
         let is_retained = term.delete_by.is_none() && pressure.now < ended + self.archive.catalog.settings().retention;
         if term.keep_until <= pressure.now && !is_retained {
             return true;
@@ -222,7 +224,8 @@ impl Tasks {
         true
     }
 
-    /// Returns the other rows that readers see of a finished task: its external workers, notes, steps and children.
+    /// Returns the data that readers see of a finished task besides its record: the external workers that ran it, the
+    /// notes of its attempts, its steps and its children.
     fn rows_of(&self, task: TaskId) -> Vec<Item> {
         let runners = self.runners_of(task).into_iter();
         let mut rows: Vec<Item> =
@@ -265,6 +268,8 @@ fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
     // A member of a job without an archived parent is treated as if it had chosen its retention period. So it is
     // deleted when that period ends, and does not outlive its job.
     let is_default = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());
+    // A child shares its parent's term, unless only the child has chosen a retention period. A chosen period also sets
+    // a time by which the task must be deleted. The default period sets none.
     match of_parent {
         Some(term) if is_default || term.delete_by.is_some() => term,
         None if is_default => Term { keep_until, delete_by: None },

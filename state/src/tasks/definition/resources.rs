@@ -93,6 +93,7 @@ impl Resources {
         let is_round = memory.is_multiple_of(1 << 30)
             || has_two_digits(memory)
             || (memory.is_multiple_of(1 << 20) && has_two_digits(memory >> 20));
+        // Any other amount keeps its four highest bits, which leaves eight sizes between two powers of two.
         let step = if is_round { 1 } else { 1 << memory.ilog2().saturating_sub(3) };
         Self { memory: memory.next_multiple_of(step), ..self.clone() }
     }

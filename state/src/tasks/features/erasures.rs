@@ -43,9 +43,10 @@ impl Tasks {
         // Uploads take their ids from the same counter as tasks.
         let is_task = |id: &TaskId| used.contains(id) && !self.uploads.has(*id);
         let known: BTreeSet<TaskId> = tasks.iter().copied().filter(is_task).collect();
+        // First remove the archived tasks, except those on which another task depends.
         self.remove_unpinned(known.iter().copied().filter(|id| !self.awaits_undo(*id)).collect());
-        // This removes the records while it sorts the ids. A task without a record counts as erased, unless it is in
-        // the archive.
+        // The test of `partition` has a side effect: it removes the record of each finished task that may go. A task
+        // without a record counts as erased, unless it is still in the archive.
         let (erased, kept): (Vec<_>, Vec<_>) = known.into_iter().partition(|&id| {
             !self.is_archived(id)
                 && !self.awaits_undo(id)

@@ -214,12 +214,16 @@ impl Uploads {
         }
     }
 
-    /// Notes that a record that names these uploads was removed. Only an erasure or a removal from a job releases the
-    /// upload immediately. Any other removal may happen while a client is still submitting, so the upload then stays
-    /// until its lease ends.
+    /// Notes that a task record that names these uploads was removed.
+    ///
+    /// If it was the last record to name an upload, and it was erased or removed from its job, the upload is marked as
+    /// `is_released`, so that `erase_released_uploads` can erase it before its lease ends. Any other removal may happen
+    /// while a client is still submitting, so the upload then stays until its lease ends.
     pub(in crate::tasks) fn release(&mut self, hashes: &[UploadHash], cause: Removal) {
         let is_released = matches!(cause, Removal::Erase | Removal::Discard);
         for hash in hashes {
+            // If other records name the hash, only the count drops. Otherwise the upload is inserted again, which adds
+            // it to `unheld`.
             if let Some(count @ 2..) = self.holders.remove(hash) {
                 self.holders.insert(*hash, count - 1);
             } else if let Some(upload) = self.remove(hash) {

@@ -50,6 +50,8 @@ impl State {
         let Some(record) = self.tasks.records.read(task) else { return Cow::Borrowed(outcome) };
         let (declines, requirements) = (record.options.declines(), record.requirements());
         let present = record.grant().map(|grant| grant.session);
+        // A worker is still worth a try unless it is the one that declines now, or has declined because it cannot run
+        // the task.
         let is_untried = |id| Some(id) != present && declines.iter().all(|it| it.could_run || it.session != id);
         let has_untried_worker = || {
             self.nodes.sessions().iter().any(|(id, session)| {
@@ -84,7 +86,8 @@ impl Tasks {
         self.wait(id, grant, step.time + pause, ProcessStatus::Over, step);
     }
 
-    /// Lets a task prefer other workers to the one whose attempt has paused it.
+    /// Records that a worker's attempt has paused a task, as a decline with `could_run`. The next attempt then prefers
+    /// another worker, which may have the code that the task needs.
     pub(in crate::tasks) fn pass_on_after_pause(&mut self, id: TaskId, grant: Assigned) {
         if self.version < Version::V11 {
             return;

@@ -89,8 +89,9 @@ impl Tasks {
         self.run_again(dead, TaskDefinition { spec, plan: plan.cloned().unwrap_or_default(), options }, step)
     }
 
-    /// Records the task that repeats a finished one. It takes over the steps, the place in the job, the in-doubt mark
-    /// (see `in_doubt_marks`), and the scheduling depth that hooks have.
+    /// Records the task that repeats a finished one. The new task takes over the old task's steps and its position in a
+    /// job. It inherits the in-doubt mark, with which a task waits for an operator after a restore (see
+    /// `in_doubt_marks`). If the old task ran at the scheduling depth of hooks, so does the new one.
     pub(in crate::tasks) fn run_again(&mut self, old: TaskId, next: TaskDefinition, step: &mut Step<'_>) -> TaskId {
         let TaskDefinition { mut spec, plan, mut options } = next;
         if self.version >= Version::V9 {
@@ -134,8 +135,8 @@ impl Tasks {
         task
     }
 
-    /// Returns the retention period of a recorded task. If a purge has set it to zero, returns its predecessor's
-    /// period.
+    /// Returns the retention period of a recorded task. A purge cancels a task and sets that period to zero. For such a
+    /// task, this returns the period of the latest predecessor in its lineage that was not purged.
     pub(in crate::tasks) fn keep_before_purge(&self, id: TaskId) -> Duration {
         let mut records = self.lineages.back_from(id).map(|task| self.records[&task].record());
         let unpurged = records.find(|it| !it.spec().keep.is_zero() || it.state().stage() != TaskStage::Cancelled);
@@ -170,8 +171,9 @@ impl Tasks {
                 return origin.clone();
             }
             first = Resumed { task, once_key: record.spec().once_key.clone() };
-            // Origins determine the order of replays, and a new submission may need tasks that are younger than its
-            // predecessor. So such a submission is its own origin.
+            // Origins determine the order of replays. A task that was submitted anew, and ended while it still waited
+            // for other tasks (`unmet_of`), may depend on tasks that are younger than its predecessor. So it is its own
+            // origin.
             if record.options().replay_of.is_none() && self.unmet_of(task).is_some() {
                 break;
             }

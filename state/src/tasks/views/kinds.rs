@@ -1,4 +1,5 @@
-//! Numbers of the tasks that have not ended, by kind.
+//! The list of task types (kinds) that `tenure kind ls` shows: the number of waiting and running tasks of each type,
+//! and whether it is paused or draining. This file also looks up the type and the submission time of one task.
 
 use std::collections::BTreeSet;
 use std::ops::Bound;
@@ -41,6 +42,8 @@ impl Tasks {
     pub(crate) fn kinds(&self, pauses: &Pauses, after: Option<&str>, limit: u32) -> Vec<KindView> {
         let limit = page_len(limit);
         let begin = after.map_or(Bound::Unbounded, Bound::Excluded);
+        // A paused kind may have no tasks, so the names come from two sorted lists. A page has the first `limit` names
+        // of their union.
         let counted = self.records.kinds().range::<(Bound<&str>, Bound<&str>), str>((begin, Bound::Unbounded));
         let paused = pauses.kinds().filter(|kind| after.is_none_or(|after| &***kind > after));
         let names: BTreeSet<&Arc<str>> =

@@ -42,7 +42,7 @@ class Effects:
             return True
 
     def drop(self, is_outdated: Callable[[str], bool]) -> None:
-        """Remove the writes to outdated keys from the result."""
+        """Remove the result's writes to outdated keys, which a step has written since. They would undo its writes."""
         with self._lock.get():
             self.of_result[:] = [it for it in self.of_result if not ((key := key_of_effect(it)) and is_outdated(key))]
 

@@ -146,12 +146,17 @@ class _Decoder:
         return models.restored(cls, fields, given - (sent.keys() - fields), self.value(state["private"], ANY))
 
     def _fields(self, cls: type, sent: dict[str, Any], given: Container[str], parsed: dict[str, Any]) -> dict[str, Any]:
-        """Return the attributes of an instance. One that is dropped is not decoded, since its class may be gone."""
+        """Return the attributes of an instance. A dropped attribute is not decoded, since its class may be gone.
+
+        ``sent`` has the JSON of each attribute, and ``given`` the names that the sender has set explicitly. ``parsed``
+        has the values that pydantic has decoded already.
+        """
         layout, fields, claims = layout_of(cls), {}, self._claims
         shapes = layout.shapes
         for name, data in sent.items():
             if name in shapes or layout.keeps(name, claims, self.remarks, may_refuse=self._is_input and name in given):
                 fields[name] = parsed[name] if name in parsed else self.value(data, shapes.get(name, ANY))
+        # Compare each field with its annotation in this process, which may differ from the sender's.
         for name, value in with_mapping_classes(cls, fields).items():
             if name in shapes and type(value) not in shapes[name].unchanged:
                 fields[name] = layout.revised(name, value, claims, self.remarks)

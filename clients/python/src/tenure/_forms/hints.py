@@ -1,5 +1,8 @@
 """Evaluates annotations that are strings, as under ``from __future__ import annotations``.
 
+The package reads the annotations of task functions and of their classes, to check values and to restore the types that
+JSON loses.
+
 ``typing.get_type_hints`` fails as a whole for a name that only a type checker imports, and in Python 3.9 for
 ``int | None``. Here, only the part that cannot be evaluated becomes ``Any``.
 """
@@ -46,7 +49,10 @@ def fields_of(cls: type) -> dict[str, tuple[Any, Scope]]:
 
 
 def with_mapping_classes(cls: type, fields: dict[str, Any]) -> dict[str, Any]:
-    """Give the fields that are annotated with a class in ``MAPPINGS`` that class, and return all fields."""
+    """Convert the received fields of an instance that have arrived as plain dictionaries, and return all fields.
+
+    For example, a field that is annotated as ``Counter[str]`` becomes a ``Counter`` again. See ``MAPPINGS``.
+    """
     for name, build in _mapping_fields(cls).items():
         if type(fields.get(name)) is dict:
             fields[name] = build(fields[name])
@@ -55,6 +61,7 @@ def with_mapping_classes(cls: type, fields: dict[str, Any]) -> dict[str, Any]:
 
 @lru_cache(maxsize=1024)
 def _mapping_fields(cls: type) -> dict[str, Callable[[Any], Any]]:
+    """Return a constructor for each field that is annotated with a class in ``MAPPINGS``, alone or with ``None``."""
     found = {}
     for name, field in fields_of(cls).items():
         wanted = evaluated(*field)

@@ -2,6 +2,9 @@
 
 For example, a tuple arrives as a list, an ``int`` key as a string, a ``StrEnum`` as its value, and a ``Counter`` as a
 plain dictionary.
+
+The sender of a value uses :func:`loss_in` to learn whether anything is lost. :func:`as_received` predicts the value
+that the receiver will get.
 """
 
 from __future__ import annotations

@@ -4,8 +4,8 @@ For example, ``f(1, 2)`` and ``f([1, 2])`` both have the input ``[1, 2]``. Relea
 languages must still read the same JSON, so the difference is encoded in white space around it:
 
 * ``MARK`` follows the JSON, and then ``GIVEN`` or ``DEFAULT`` for each value, which says whether the caller has
-  passed it or it is the parameter's default. They tell a list that is one argument from several arguments, and ``null``
-  from no argument.
+  passed it or it is the parameter's default. Their number distinguishes one list argument from several arguments, and
+  ``null`` from no argument. In the example, ``f(1, 2)`` has two of them, and ``f([1, 2])`` has one.
 * A space before the JSON stands for empty :mod:`.claims`. Any other claims travel in the :mod:`.header`.
 
 The bytes of an input identify a task of a job, and are part of the idempotency key of a child, so they must stay the
@@ -28,11 +28,12 @@ class Input(NamedTuple):
 
     #: The text that all releases write for the call.
     text: str
-    #: The marks that this text lacks.
+    #: The marks that ``text`` still lacks. :meth:`sent` appends them, unless the bytes must stay as they are.
     ending: str
     claims: Claims | None
     names: Names
-    #: A position that no argument or parameter has. The header puts its seal, which has the claims, there.
+    #: An argument position that neither the call nor the function has. The header lists its *seal*, the claims with a
+    #: checksum of the input, as the name of the argument at this position (see :mod:`.header`).
     free_place: int
 
     def sent(self, kind: str, *, keeps_bytes: bool = False) -> tuple[str, dict[str, str]]:

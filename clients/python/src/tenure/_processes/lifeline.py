@@ -1,4 +1,9 @@
-"""Starts a process that does not outlive this one."""
+"""Starts a process that does not outlive this one.
+
+Suppose that a worker is killed with ``SIGKILL``. It cannot stop its child processes any more, and they would keep
+running tasks. So the worker starts them as :class:`Tied` processes, which Linux ends when the parent has died. Test
+clusters start their processes in the same way.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +40,8 @@ class Tied:
             if sys.platform == "linux":
                 import fcntl
 
+                # O_ASYNC makes the kernel send a signal when the other end is closed. F_SETSIG chooses the signal, and
+                # the negative id makes the whole process group its receiver.
                 with suppress(ProcessLookupError):
                     fcntl.fcntl(theirs, fcntl.F_SETOWN, -self.process.pid)
                     fcntl.fcntl(theirs, fcntl.F_SETSIG, ending)
@@ -93,6 +100,7 @@ def reap_orphans() -> None:
 def _reap(id_type: int, number: int) -> None:
     """Collect these children as they end, until a tied one has ended or none is left."""
     with suppress(ChildProcessError):
+        # WNOWAIT only looks at an ended child, so the exit code of a tied one stays for its owner.
         while ended := os.waitid(id_type, number, os.WEXITED | os.WNOWAIT):
             with _starting.get(), suppress(ChildProcessError):
                 if ended.si_pid in _TIED:

@@ -1,4 +1,8 @@
-"""Warns about tasks that no worker can run. Their callers would otherwise wait forever without an explanation."""
+"""Warns about tasks that no worker can run. Their callers would otherwise wait forever without an explanation.
+
+Suppose that a program submits a task and waits for it, but no worker was started. The code that waits calls
+:meth:`Unserved.check` every few seconds, which logs the reason and a remedy.
+"""
 
 from __future__ import annotations
 

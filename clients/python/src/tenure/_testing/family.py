@@ -1,4 +1,8 @@
-"""Sends signals to a process and all of its descendants, which may have their own sessions."""
+"""Sends signals to a process and all of its descendants, which may have their own sessions.
+
+A test that freezes or kills a worker must also reach the processes that the worker has started. A signal to its process
+group would miss those with their own session (``setsid``).
+"""
 
 from __future__ import annotations
 

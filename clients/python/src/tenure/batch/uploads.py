@@ -109,7 +109,11 @@ def in_ascii(task: NewTask) -> NewTask:
 
 
 def earlier_forms(part: list[NewTask]) -> Iterator[list[NewTask]]:
-    """Yield the other forms in which earlier versions of the package may have sent these tasks."""
+    """Yield the other forms in which earlier versions of the package may have sent these tasks.
+
+    If such a version has created the job, the cluster refuses the current encoding as a conflict. The caller then tries
+    these forms.
+    """
     seen = [part]
     for convert in (in_ascii, _as_released, lambda task: in_ascii(_as_released(task))):
         if (form := [*map(convert, part)]) not in seen:
@@ -140,7 +144,10 @@ def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
 
 
 def sample_of(tasks: Iterator[NewTask], options: AddOptions) -> tuple[list[NewTask], int | None]:
-    """Take the first tasks of a job, and return them with the number of all, if that is known."""
+    """Take the first tasks from the iterator, and return them with the job's total number of tasks, if that is known.
+
+    The size of this sample gives the estimate for the quota that the job reserves: see :func:`announced`.
+    """
     if (total := options.get("total")) is not None:
         return list(islice(tasks, PART_TASKS)), total
     if options.get("close"):

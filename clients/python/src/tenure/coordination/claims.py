@@ -1,5 +1,9 @@
 """Claims for locks and the other primitives. A wait consists of short reads, so it can continue at any node.
 
+To take a lock, :meth:`Claim.take` sends a claim under a session, and polls the claim until it is granted. It then
+returns a guard. One such claim is a *try*. If the client has opened the session itself and loses it during the wait,
+the next try uses a new session. A ``view`` is the JSON with which a node describes a claim.
+
 Invariants:
 
 * A guard is valid when it is returned. Until then, a session that was opened for the claim is replaced if it is lost.
@@ -61,6 +65,7 @@ class Claim(Generic[G]):
                 time.sleep(PAUSE)
 
     def _take_again(self, wait: float | None, fields: Mapping[str, Any] | None = None) -> G:
+        """Make the same claim again, optionally with other fields."""
         return replace(self, fields=fields or self.fields).take(wait)
 
     def _try(self, end: float) -> G | None:

@@ -1,7 +1,9 @@
 """Hooks that treat Django's connections in an attempt as Django treats them in a request.
 
 Django keeps database connections by thread, and cache backends by context. Each attempt has a new context, and an
-``async`` one also has a new thread for its queries. So attempts borrow both from free lists, one attempt at a time.
+``async`` one also has a new thread for its queries. Without these hooks, attempts would keep opening new
+connections. So an attempt borrows the connections and backends of an earlier attempt from free lists, has them to
+itself, and returns them at its end.
 """
 
 from __future__ import annotations
@@ -101,6 +103,7 @@ def _new_caches() -> dict[str, Any]:
 
 
 def _borrow() -> None:
+    """Give this thread the database connections of an earlier ``async`` attempt, if any are free."""
     with _LOCK:
         for connection in _FREE.pop() if _FREE else ():
             db.connections[connection.alias] = connection
@@ -108,6 +111,7 @@ def _borrow() -> None:
 
 
 def _give_back() -> None:
+    """Move the connections of this thread to the free list, except those with an open transaction."""
     _close_old()
     usable = [one for one in _connections() if not one.in_atomic_block]
     for connection in usable:

@@ -71,6 +71,8 @@ class TenureBackend(_Base):
         self.validate_task(task)
         refuse_replaced(task)
         envelope = envelope_of(task, uuid.uuid4().hex, args, kwargs)
+        # Arguments that do not fit the function are only logged here. The flag tells the worker that they did not even
+        # fit the caller's code, so that no deployment will help.
         if reason := misfit(task, args, kwargs):
             logging.getLogger("tenure").warning("the arguments do not fit `%s`: %s", task.module_path, reason)
             envelope["is_mistaken"] = True

@@ -1,4 +1,4 @@
-"""A set of shards: the shard of a key, the holders, and the way to become one."""
+"""A set of shards: finds the shard of a key, lists or watches the holders, and lets a process join the set."""
 
 from __future__ import annotations
 
@@ -38,7 +38,8 @@ class Shards:
 
         If this process cannot renew its session for ``ttl`` seconds, its shards move to other members.
         """
-        # The client must not close this session: the membership alone knows if the work has stopped.
+        # Closing the client must not close this session, because only the membership knows whether the work on its
+        # shards has stopped. So the last argument is a callback that does nothing.
         session = Session(self._http, ttl, "python", lambda _: None)
         path = f"{self._path}/members/{session.id}"
         try:

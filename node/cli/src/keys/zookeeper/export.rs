@@ -1,4 +1,5 @@
-//! The export: it copies a subtree from the top to the leaves.
+//! The export to ZooKeeper: it copies a subtree of Tenure's keys into znodes, parents before their children. Ephemeral
+//! keys are left out.
 //!
 //! A znode that exists already keeps its type, and gets the data and the access list of its key. ZooKeeper's protocol
 //! cannot set versions, dates or sequence numbers. The sequence number can be raised indirectly, by creating and
@@ -27,6 +28,8 @@ pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) ->
             Err(code) => return Err(refused("create", &top[..end], code)),
         }
     }
+    // `unread` has the keys that remain to be copied. `parents` has the keys that have ever had children, with the
+    // number of these, from which ZooKeeper derives the next sequence number.
     let (mut copied, mut unread, mut parents) = (CopySummary::default(), vec![top.to_owned()], Vec::new());
     while !unread.is_empty() {
         let window = unread.split_off(unread.len().saturating_sub(WINDOW));

@@ -7,6 +7,10 @@
 //!
 //! With `--job`, the cluster owns the run: see [`job`]. The rest of this text is about a run without `--job`.
 //!
+//! A *run* is one invocation of `tenure map`. Its two halves work concurrently. The `LineSubmitter` submits a task for
+//! each line of the `Input`. The `Collector` waits for these tasks through the `ResultWaiter`, and passes their results
+//! to the `LinePrinter` in order. The `PrintBacklog` holds the submitter back if it gets too far ahead.
+//!
 //! # Invariants
 //!
 //! * A line becomes one task, even if its submission is repeated. The idempotency key of the task names the session of
@@ -192,6 +196,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     }
     let mut counts = LineCounts::new(settings.retries);
     let base_cluster = frame.cluster()?;
+    // If this process is itself the command of a task, its worker learns that it waits for other tasks.
     let mut waiting = WaitGuard::begin();
     // Only here is an unreachable cluster an error. Later, the run waits for it.
     let input = match KnownFields::of(&base_cluster).await {
@@ -240,6 +245,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         };
         let both = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
+        // A Ctrl-C after the first signal ends the process even during the clean-up. `unread` resolves when the reader
+        // of stdout has closed the pipe.
         exit_if_insisted();
         let ended = tokio::select! {
             result = both => MapEnd::Finished(result),

@@ -1,6 +1,11 @@
 //! The local directory into which the files of `--return` are written. This module decides which files are written, and
 //! tells the user what they replace.
 //!
+//! Suppose that `tenure map --job` runs a command for each input line, and each command returns files. They arrive in
+//! any order, and arrive again if the user attaches to the job a second time. Meanwhile, the user may have edited some
+//! of them. For each command, `returned.rs` asks `Destination::has` whether its files are still needed, and if so,
+//! downloads them and calls `Destination::commit`.
+//!
 //! Each command returns its files as one tar *archive*. A *receipt* records which files an archive has brought into
 //! this directory (see `receipts.rs`). A *result* is a returned file, and its *sent version* is the content that the
 //! command received under the same name, if any. Two lines *clash* if they return different content under one name.
@@ -12,10 +17,12 @@
 //! * A local file is **disposable** if it has the content that the command was sent. It is also disposable if it is the
 //!   unedited result of an earlier command with the same sent version, which may be none for both commands. Any other
 //!   file gets a backup before it is replaced.
-//! * A file of an archive that has a receipt is written again only if it is missing, or if such a result has replaced
-//!   it. So no edit is reverted. A file that stays although it differs is counted in a warning.
+//! * A file of an archive that has a receipt is written again only if it is missing, or if the unedited result of
+//!   another command with the same sent version has replaced it. So no edit is reverted. A file that stays although it
+//!   differs is counted in a warning.
 //! * A file behind a symbolic link to a directory is never disposable, because the command did not see the link.
-//! * Each file whose content is replaced is counted in a message, which is printed when this is dropped.
+//! * Each file whose content is replaced is counted in a message, which is printed when the `Destination` is
+//!   dropped.
 
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
@@ -50,6 +57,7 @@ pub(super) struct Destination {
     replaced: ListedNames,
     /// The files that the user has changed since they were fetched, and that were therefore kept.
     edited: ListedNames,
+    /// The backups that were made of replaced files.
     backups: ListedNames,
     /// The symbolic links that have become files.
     links: ListedNames,
@@ -59,7 +67,8 @@ pub(super) struct Destination {
     followed_links: ListedNames,
     /// The sent files that were missing locally, and have come back.
     restored: ListedNames,
-    /// The changed sources that were made newer than the results.
+    /// The sent files (*sources*) that were edited after the sending, and were made newer than the results, so that
+    /// `make` notices the edit (see `dating.rs`).
     touched: ListedNames,
     /// The sources that may have changed, and could not be made newer.
     untouched: ListedNames,
@@ -93,7 +102,7 @@ struct DestinationWriter {
     content: u64,
 }
 
-/// The distinct names for a message.
+/// The file names that one message reports: the number of distinct names, and the first few of them.
 #[derive(Default)]
 struct ListedNames {
     hashes: HashSet<u64>,
@@ -275,7 +284,8 @@ impl Destination {
         }
     }
 
-    /// Removes the drafts of killed processes, and reads the receipts.
+    /// Removes the staging directories that killed processes have left, and reads the receipts. Only the first call
+    /// does anything.
     fn prepare(&mut self) {
         if std::mem::replace(&mut self.is_prepared, true) {
             return;
@@ -298,6 +308,8 @@ impl Destination {
     /// Decides about a line's file. `is_received` is true if its archive has a receipt.
     fn action_for(&self, name: &Path, incoming: DestinationWriter, sent: SentVersion, is_received: bool) -> FileAction {
         let path = self.root.join(name);
+        // A missing file is always written. If another line has written the name, the later line wins. Otherwise a new
+        // archive is written, and an archive that was received before must not revert an edit.
         match self.writers.get(&self.hasher.hash_one(name)) {
             _ if path.symlink_metadata().is_err() => FileAction::Write,
             Some(writer) if writer.line > incoming.line => FileAction::Skip,

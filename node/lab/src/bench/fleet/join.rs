@@ -1,4 +1,5 @@
-//! The part `join`: the cost of a worker when all workers start at the same time.
+//! The part `join` of the benchmark of large clusters: the time, the connections and the CPU time that it costs to add
+//! workers when they all start at the same time. The cluster begins with `NODES` voters.
 
 use std::time::{Duration, Instant};
 

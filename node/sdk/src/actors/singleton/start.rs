@@ -1,4 +1,8 @@
 //! Tells the cluster if a singleton does not start, so that the cluster lists it among its problems.
+//!
+//! Suppose that a singleton fails in its start code, or hangs there. No instance then serves its messages, and only the
+//! node that hosts it knows why. So that node reports the error or the delay, and clears the report when a start has
+//! succeeded.
 
 use std::pin::pin;
 use std::time::Duration;

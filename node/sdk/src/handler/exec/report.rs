@@ -49,7 +49,8 @@ impl Report {
         })
     }
 
-    /// Returns the result of the task. The streams are in base64 if it would have more than `limit` bytes as text.
+    /// Returns the result of the task, as JSON. It has stdout and stderr as text where possible. Escapes can make text
+    /// longer than base64, so both are in base64 if the result would otherwise exceed `limit` bytes.
     pub(super) fn to_output(&self, cut: Cut, usage: Usage, files: &OutputFiles, limit: usize) -> Bytes {
         let output = |encode: fn(&[u8]) -> Encoded| {
             let (stderr, stderr_encoding) = encode(&self.stderr);

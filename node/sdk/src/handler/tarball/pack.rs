@@ -1,5 +1,5 @@
-//! Packs files into an archive. All files are listed first, so that too many or too large files are refused before any
-//! is read.
+//! Packs files into a tar archive: the files that a client sends with `--send`, or that a command returns with
+//! `--return`. All files are listed first, so that too many or too large files are refused before any is read.
 //!
 //! A *note* is the metadata of an entry for which tar has no field, such as its exact modification time. A *plain*
 //! archive has no notes, so its hash depends only on the names, modes and content of the files.
@@ -265,7 +265,7 @@ impl PackEntry {
         let mut header = new_header(kind, self.bytes.unwrap_or_default(), self.mode);
         note.map_or(Ok(()), |note| note.add_to(&mut header))?;
         // The crate `tar` refuses a long name that does not begin with valid UTF-8. In that case, GNU's entry for a
-        // long name is written here, followed by a header with a placeholder name. x
+        // long name is written here, followed by a header with a placeholder name.
         blocks(header.clone(), &self.name, &[]).or_else(|_| {
             let name = [self.name.as_os_str().as_bytes(), b"\0"].concat();
             Ok([extension(EntryType::GNULongName, "@LongLink", &name)?, blocks(header, "long-name", &[])?].concat())

@@ -1,4 +1,7 @@
 //! The routes that create a job, and give it its settings and its tasks.
+//!
+//! A client calls `open`, then `add` for each part of the tasks, and finally `close`. `configure` changes the settings
+//! of an existing job. This module is unrelated to the uploads of files for commands.
 
 use std::time::Duration;
 
@@ -64,6 +67,8 @@ pub(super) async fn add(
     add_sources(&mut tasks, lines).map_err(|why| Diagnostic::new(Code::Invalid, format!("`lines`: {why}")))?;
     let job = NamedJob::new(&state, &headers, name, id);
     let added = job.calls.add(first, tasks).await;
+    // The job already has a different task with this number, as when `tenure map --job` is repeated with another input.
+    // The message then names the input line, which the user knows, instead of that number.
     if let Err(error @ Error::Job(JobRefusal::OtherTask(number))) = &added
         && let Some(line) = line_numbers.get(number.saturating_sub(first) as usize)
     {

@@ -1,7 +1,9 @@
 //! Updates the members of jobs when their tasks change.
 //!
-//! A member is a numbered position in a job, and points to its current task. When that task changes its state, the
-//! member moves to another phase, and the job's counts change with it.
+//! A member is a numbered position in a job, such as line 7 of `tenure map --job`. It points to its current task, which
+//! a retry replaces by a new one. The member's *phase* is the state of that task, except that a finished task counts as
+//! stopping while its last attempt may still run or while it is closing. When the phase changes, the job's counts
+//! change with it.
 
 use std::borrow::Cow;
 
@@ -61,12 +63,15 @@ impl Tasks {
             }
             JobItem::Member(key, member) => self.restore_member(key, member),
         };
-        // No command is running that would clear `changed`, so it is cleared here. The task limits only need to learn
-        // how many members of each job may start.
+        // `changed` lists the jobs that were edited. A command of the log would process and clear it, but none runs
+        // while a snapshot is loaded. Of that processing, only one part is needed here: the task limits must learn how
+        // many members of each job may start.
         std::mem::take(&mut self.jobs.changed).into_iter().for_each(|id| self.share_room_with_limits(id));
         is_sound
     }
 
+    /// Adds a member from a snapshot image, after its job and its task. The members of a job must come in the order of
+    /// their numbers, and a finished job must have only finished members. Returns false otherwise.
     fn restore_member(&mut self, key: MemberKey, member: Member) -> bool {
         let (Some(status), Some(phase)) = (self.jobs.statuses.get(&key.0), self.phase_of(member.task)) else {
             return false;
@@ -98,6 +103,7 @@ impl Tasks {
         }
     }
 
+    /// Returns the phase that a member with this task has, or `None` if the task has no record.
     fn phase_of(&self, task: TaskId) -> Option<MemberPhase> {
         let is_stopping =
             (self.stopping.has(task) || self.workflows.is_closing(task)) && !is_on(Bug::JobOverlooksStops);

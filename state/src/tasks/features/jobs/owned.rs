@@ -108,13 +108,15 @@ impl Jobs {
         }
     }
 
-    /// Returns true if children from before a restart of this task have not ended and stopped.
+    /// Returns true if this task has *leftovers*: children that it started before it restarted (see `restarts`), and
+    /// that have not yet ended and stopped.
     pub(in crate::tasks) fn has_leftovers(&self, owner: TaskId) -> bool {
         !self.leftovers.is_empty()
             && self.leftovers.get_next(&(owner, JobId(0))).is_some_and(|(found, _)| *found == owner)
     }
 
-    /// Returns the job's entry in the index `leftovers`, if it is being removed and has not finished.
+    /// Returns the job's entry in the index `leftovers`, which lists the owned jobs that are being removed but have not
+    /// finished. Returns `None` for any other job.
     pub(super) fn leftover(&self, id: JobId, status: &Status) -> Option<(TaskId, JobId)> {
         if status.is_removed && status.ended.is_none() { Some((self.owner(id)?, id)) } else { None }
     }

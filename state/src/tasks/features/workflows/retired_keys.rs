@@ -89,6 +89,7 @@ impl Tasks {
     /// Retires the idempotency key of a root (a workflow without a parent) from this time on, if work in its line is
     /// undone. It is safe to repeat.
     pub(super) fn retire_once_key(&mut self, root: &Record, time: ClusterTime) {
+        // Only a task that has steps, or that continues the line of an earlier task, can have work to undo.
         let has_line = root.options.has_steps() || root.options.resumes().is_some();
         if !has_line || self.version < Version::V9 {
             return;
@@ -102,6 +103,8 @@ impl Tasks {
             return;
         }
         let stage = root.state().stage();
+        // If the root ends without a result, its own steps are undone, so the next task needs a new round. If the
+        // root's round stays zero, the key is still retired if other work in the line was undone (`has_rounds`).
         let is_undone = stage.is_final() && stage != TaskStage::Done && self.workflows.has_undoable_steps(root.id());
         let round = options.key_round.saturating_add(is_undone.into());
         let (lines, key, until) = (&mut self.workflows.lines, hash_of(&key), time + RETIRED_KEY_KEEP);

@@ -4,6 +4,9 @@
 //! normally holds only during an attempt. Suppose that an hourly run sleeps for two hours. It has no attempt meanwhile,
 //! but the next run must not start. So once a run has stored a step, it keeps the key reserved between its attempts.
 //!
+//! A *run* is the task that a schedule has submitted for one tick. It has *begun* once one of its attempts has stored a
+//! step. The key is the name of the schedule followed by `OVERLAP`.
+//!
 //! # Invariants
 //!
 //! * A run reserves the key only while it holds the key. So a step that a client has sent or a replay has inherited
@@ -31,7 +34,8 @@ impl Tasks {
         schedule.is_some_and(|name| self.path_to_root(id).last().is_some_and(|root| self.is_begun_run(root, name)))
     }
 
-    /// Returns true if an attempt of a task has changed a step, or if it is a run that had begun before a restart.
+    /// Returns true if an attempt of a task has changed a step. Also returns true for a run that had begun before it
+    /// restarted, which has removed its steps (see `restarts`).
     pub(super) fn has_begun(&self, id: TaskId) -> bool {
         self.workflows.steps_after(id, "").any(|stored| stored.record.attempt > 0)
             || self.records.get(&id).is_some_and(|stored| stored.record().options.unpack().is_begun_run)

@@ -17,7 +17,10 @@ use crate::types::{ClusterTime, Fence, TaskId};
 use crate::{RefusalCode, Refused, Step, When};
 
 impl Tasks {
-    /// Records a failed try, if it is the next one of an open step.
+    /// Records that try number `tries` of a step has failed with `message`, and lets the step rest for `pause`.
+    ///
+    /// Does nothing if the step already has an outcome, or if `tries` is not the number after the last recorded try. So
+    /// a repeated request counts only once.
     pub(super) fn record_failed_try(
         &mut self,
         target: TargetStep<'_>,

@@ -1,6 +1,8 @@
-//! All lines with their payloads, in a temporary file.
+//! The spool of `tenure map --job`: all input lines with the inputs (payloads) of their tasks, in a temporary file.
 //!
-//! A pipe can be read only once. But the size and the hash of an input must be known before its first line is sent.
+//! Before the first line is sent, the job is opened with the size of the whole input, for which the cluster reserves
+//! quota, and with its hash, by which a repeated command recognises its job. So the input is needed twice, but a pipe
+//! can be read only once.
 
 use std::fs::File;
 use std::io::{self, BufReader, BufWriter, Read as _, Seek as _, Write as _};

@@ -1,13 +1,15 @@
 //! Tasks with several limits: a task that waits for one limit does not block the lines of its other limits (M15 in
 //! `docs/internals/rules.md`).
 //!
-//! Suppose that a task names the limits `database` and `api`. It is first in the line of `database`, which has free
-//! permits, but `api` has none. The task is *stalled*, and would block all tasks that need only `database`. So:
+//! Each limit has a *line*, in which tasks wait for its permits. Suppose that a task names the limits `database` and
+//! `api`. It is first in the line of `database`, which has free permits, but `api` has none. The task is *stalled*, and
+//! would block all tasks that need only `database`. So:
 //!
 //! 1. The task stays **behind** `api`, and leaves its other lines.
 //! 2. When its turn comes there, it **collects** its permits: it returns to its old positions in all its lines.
-//! 3. If it still lacks a permit, it stays in all lines only if it gets the `claims` of its limits. Each limit then
-//!    keeps one permit for it, and gives the rest to later tasks.
+//! 3. If it still lacks a permit, it stays in all lines only if it gets the *claims* of its limits, which it does
+//!    unless an older task has one of them (see `claims`). Each limit then keeps one permit for it, and gives the rest
+//!    to later tasks. Without the claims, the task goes behind a limit again.
 //!
 //! The window of a rate can last a day, and no permit should be kept for that long. So while one of its rates is used
 //! up, a task waits behind that limit, and collects only from there.
