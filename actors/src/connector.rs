@@ -1,6 +1,10 @@
 //! The connector: the actor that decides which addresses this node dials. It drives the [`LinkPlan`] with the join list
 //! and the updates from gossip. It also tells the state machines which members exist and which are suspected.
 //!
+//! Not every pair of nodes has a link: the links form a star around the nodes that store the log. The plan chooses the
+//! members that this node dials, and this actor passes their addresses to the links. The *join list* has the addresses
+//! or host names that the operator has given with `--join`.
+//!
 //! All of this is only a hint. No lease, lock or other coordination primitive depends on it.
 //!
 //! # Invariants

@@ -7,6 +7,9 @@
 //! to do with TCP ports. A *batch* is a request that carries messages for actors. A *packet* is a frame together with
 //! its two endpoints.
 //!
+//! Each link has a *window*, a limit on the bytes that the receiver has not consumed yet. A `Credit` is the part of the
+//! window that one frame uses. It travels with the frame to its endpoint, and dropping it lets the peer send more.
+//!
 //! # Invariants
 //!
 //! * A frame is delivered once or not at all. A request that the router knows it has not delivered is *bounced*: the
@@ -74,6 +77,7 @@ pub(crate) struct Packet {
     frame: ShardFrame,
 }
 
+/// The state of the router, behind its lock.
 struct Tables {
     node: NodeId,
     links: Weak<dyn Links>,

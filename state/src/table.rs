@@ -1,4 +1,8 @@
 //! An ordered map of records that keeps their hash and their sizes up to date.
+//!
+//! Each part of the replicated state must know its size, which counts against the quotas, and its hash (`digest`), with
+//! which replicas can be compared. Computing either from all records would be too slow. So a `Table` adjusts both with
+//! each insertion and removal.
 
 use std::ops::Deref;
 

@@ -1,5 +1,10 @@
 //! The data directory. One process at a time can use it.
 //!
+//! The store claims the directory before it opens the log. If the previous process has crashed, the kernel's page cache
+//! may hold writes that never reached the disk. The new process would read them and take them for durable. So `claim`
+//! makes them durable first, unless the lock file records a clean shutdown. The *names* in a directory are its entries,
+//! which need an fsync of the directory itself.
+//!
 //! # Invariants
 //!
 //! * While a [`LockedDirectory`] exists, no other process has one for the same path. The kernel releases the lock when

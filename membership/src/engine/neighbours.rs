@@ -6,6 +6,9 @@
 //! The engine loads any other member into foca for the one call that concerns it, and unloads it afterwards. Each node
 //! draws its own sample, so each member is probed as often as if foca knew all of them.
 //!
+//! A member is *listed* if it is in `peers`, and *active* if it is neither declared down nor has left. To *load* a
+//! member is to copy its row from `peers` into foca's table.
+//!
 //! # Invariants
 //!
 //! * Between two steps, the other members in foca's table are exactly the neighbours.
@@ -25,7 +28,8 @@ use crate::member::MemberState;
 pub(super) type FocaMember = foca::Member<Identity>;
 
 impl Engine {
-    /// Returns true if foca should get this report of another node, and loads the member then.
+    /// Decides whether a report about a member, which another node has gossiped, is passed to foca. If so, it loads
+    /// that member into foca's table and returns true.
     pub(super) fn admit(&mut self, row: &FocaMember) -> bool {
         let name = row.id();
         if name.node == self.me().node {

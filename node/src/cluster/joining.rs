@@ -4,6 +4,10 @@
 //! token to a member, which issues credentials for that key. The worker stores them in its data directory, and renews
 //! them automatically.
 //!
+//! In this file, a *worker* is such a node, and a `grant` is the credentials that a member has issued to it. The keys
+//! in a grant are derived from the cluster's secrets, which an operator can replace. Members gossip the ids of their
+//! secrets, so a worker notices when it needs new keys.
+//!
 //! # Invariants
 //!
 //! * The key pair is durable before the worker uses its token. If the response is lost, or the worker crashes, it
@@ -82,9 +86,12 @@ pub(crate) async fn open(
         Some(token_file) => token(token_file).await.map(Some),
         None => Ok(None),
     };
+    // Stored credentials are used as they are, unless the operator has supplied a token that this worker has not used
+    // yet. They then become `earlier`, the fallback in case that token fails.
     let mut earlier = None;
     if let (Some(pair), Some(grant)) = (pair.clone(), grant) {
-        // Another token replaces credentials that cannot be renewed: they are too old, or the worker was removed.
+        // An operator supplies another token to replace credentials that cannot be renewed, because they are too old or
+        // the worker was removed.
         let is_other =
             |token: &Option<JoinToken>| token.as_ref().is_some_and(|token| used != Some(token_fingerprint(token)));
         let has_unused_token = token.as_ref().is_ok_and(is_other);
@@ -154,8 +161,8 @@ impl JoinCredentials {
     }
 
     /// Returns true if the credentials should be renewed: because of their age, because members have other secrets, or
-    /// because this worker hears no member. In the last case, the members may have replaced the secret while it was
-    /// away, so that they drop its gossip.
+    /// because this worker hears no member. In the last case, the members may have replaced the secret while the worker
+    /// was away, and then they drop the worker's gossip.
     fn need_renewal(&self, keyring: &Keyring, gossiped: &GossipedSecrets) -> bool {
         let own = keyring.keys().ids().join(",");
         let is_other =

@@ -1,4 +1,9 @@
 //! The start of a node: its actors, gossip, background tasks and servers, in the order in which they need each other.
+//!
+//! The builder checks the settings, and passes them to `Node::start` as a `LaunchPlan`. This file only creates the
+//! parts and connects them. The *service thread* runs the node's background tasks and its HTTP server, apart from both
+//! the actors' thread and the application's runtime. The *file service* copies and fetches the files of tasks, on a
+//! second such thread.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -156,6 +161,7 @@ impl Node {
         let (alarm_sender, alarms) = watch::channel(Alarms::default());
         let alarm_checks = alarms::watch(directory.map(ToOwned::to_owned), plan.keyring.clone(), alarm_sender.clone());
         let member_file = directory.map(MemberFile::new);
+        // The members that this node knew before it restarted.
         let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
         let startup_join_list = StartupJoinList::new(directory, JoinList { addresses: plan.join, voters: plan.voters });
         let JoinList { addresses: join, voters } = startup_join_list.list;
@@ -193,6 +199,8 @@ impl Node {
             build: plan.build,
             clock: Clock::default(),
         };
+        // The actors need the handlers to start, but the handlers need a client and the file service, which in turn
+        // need the actors. So these two are empty cells, which are filled further down.
         let (client_of_handlers, files_of_handlers) = (handlers.client(), handlers.files());
         let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
         let worker_feed = node_runtime.worker_feed();

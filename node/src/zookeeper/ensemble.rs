@@ -29,10 +29,12 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
             let service = match status.part {
                 // The node does not store the log.
                 Part::Outside => Service::None,
+                // The cluster's version is too old for ZooKeeper's data model.
                 _ if compat::lacks_tree(&status) => Service::None,
                 _ if master_seen_at.elapsed() > failover => Service::ReadOnly,
                 // A new learner has a master long before it has the data.
                 _ if status.part == Part::Learner && !status.has_caught_up => Service::None,
+                // The node has a master, or has lost it only briefly after it began to serve.
                 _ if status.master_fresh || has_served => Service::Full,
                 _ => Service::None,
             };

@@ -41,6 +41,7 @@ impl Consensus {
 
     /// Returns the batch of this step, and creates it if necessary. A step has at most one batch.
     pub(super) fn batch<'a>(&mut self, effects: &'a mut Vec<Effect>) -> &'a mut Persist {
+        // `open` is the index in `effects` of the batch that this step has already created.
         let place = self.open.unwrap_or_else(|| {
             self.seq += 1;
             self.pending.push_back(PendingBatch { seq: self.seq, at: self.now, last: Index(0), bytes: 0 });
@@ -107,8 +108,8 @@ impl Consensus {
                 self.on_vote_durable(self.now.since(done.at));
             }
         }
-        // A follower that had every entry of the leader's disk may lack the newly durable ones. The time that it gets
-        // to catch up starts at this moment.
+        // On a leader: a follower that had every entry of the leader's disk may lack the newly durable ones. The time
+        // that it gets to catch up is measured from `took`, and starts at this moment.
         self.peers.iter_mut().filter(|peer| peer.matched >= held).for_each(|peer| peer.took = self.now);
         self.durable_seq = self.durable_seq.max(seq.min(self.seq));
         self.note_installed(effects);

@@ -1,5 +1,10 @@
 //! Replication on a follower: it takes log entries from the leader and acknowledges them.
 //!
+//! This is the receiving side of Raft's AppendEntries. An *append* carries new entries, or none if it is a heartbeat.
+//! Its `prev` names the entry before them, which this node must already have. `self.hard` is Raft's hard state: the
+//! current epoch and this node's vote. A branch under `is_on(Bug::…)` is a deliberate bug for the simulator to find
+//! (see `mutants`), and is never taken in the product.
+//!
 //! # Invariants
 //!
 //! * Only a conflicting suffix of the log is truncated, and never a committed entry.
@@ -30,6 +35,8 @@ impl Consensus {
         if self.hear(from, append.epoch, effects) {
             let (prev, commit) = (append.prev, append.commit);
             self.take(from, append, effects);
+            // Even a rejected append tells this node which entries are committed. It gives the index of the last one,
+            // but not its epoch. If `prev` is committed, too, it gives both for that entry.
             self.note_committed(LogId { epoch: Epoch(0), index: commit });
             if prev.index <= commit {
                 self.note_committed(prev);
@@ -72,7 +79,8 @@ impl Consensus {
     fn take(&mut self, from: NodeId, mut append: Append, effects: &mut Vec<Effect>) {
         let end = Index(append.prev.index.0 + append.entries.len() as u64);
         if !is_on(Bug::DeniesForgotten) && !self.skip_covered(&mut append) {
-            // Acknowledges no more than what is on this node's disk (F18).
+            // The whole append lies before the beginning of this node's log, so a snapshot covers it. The response
+            // acknowledges no more than what is committed and on this node's disk (F18).
             let known = self.commit.index.min(self.log.durable());
             return self.answer(from, &append, AppendVerdict::Matched(known), None, effects);
         }
@@ -133,6 +141,8 @@ impl Consensus {
         }
     }
 
+    /// Responds to an append. `after` is the number of a batch of disk writes that must be durable before the response
+    /// is sent. The response also waits until this node's epoch and vote are durable.
     fn answer(
         &self,
         to: NodeId,

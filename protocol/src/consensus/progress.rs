@@ -1,5 +1,11 @@
 //! The replication state of one follower, and the limits for messages to it.
 //!
+//! The leader has one `FollowerProgress` for each node to which it replicates. `matched` and `next` are Raft's
+//! `matchIndex` and `nextIndex`. At first the leader does not know up to which entry the two logs are equal, so it
+//! *probes*: it sends one append and waits for the response. Once the follower accepts one, the leader sends further
+//! appends without waiting. An append is *in flight* until it is acknowledged or counts as lost. The *base* of the
+//! leader's log is the last entry that it has discarded after a snapshot.
+//!
 //! # Invariants
 //!
 //! * `matched < next`. `matched` falls only when the link to the follower breaks, or when the follower denies an entry

@@ -1,5 +1,7 @@
 //! The spreading of singletons over the nodes that offer them.
 //!
+//! A node calls `singleton_to_yield` with the current holders and queues of the singletons that it offers.
+//!
 //! The state gives a singleton to the member that has waited longest, so the first node of a cluster gets them all. A
 //! node that runs too many gives one up, and joins its queue again at the end. This is only a preference: the state
 //! still ensures that a singleton has one holder.
@@ -24,6 +26,8 @@ pub fn singleton_to_yield(node: &str, singletons: &[ShardSet]) -> Option<usize> 
             member.session != holder.session && !member.is_draining && member.version == holder.version
         };
         let mut loads = set.members.iter().filter(is_candidate).map(|member| load(&member.value));
+        // The first candidate in the queue would get the singleton. It must run fewer singletons than this node. The
+        // candidate that runs two fewer may be further back, and can then get the singleton in a later move.
         let next = loads.clone().next()?;
         (next < load(node) && loads.any(|other| other + 2 <= load(node))).then_some((next, index))
     });

@@ -1,5 +1,8 @@
 //! The order in which one placement takes the ready tasks. It merges the queues of the task classes.
 //!
+//! A *placement* is one pass in which the master assigns ready tasks to workers. Millions of tasks may be ready while
+//! only a few slots are free, so the placement must find the next task without sorting or visiting all of them.
+//!
 //! Each task class has a sorted queue, and a heap holds the first task of each queue. The placement calls
 //! [`PlacementOrder::next`] until the workers are full, and [closes](PlacementOrder::close) the queues for which no
 //! worker is left. A tenant's *share* is the fraction of the cluster that its attempts hold, and a *rival* is another
@@ -8,6 +11,10 @@
 //! A *task class* is a set of ready tasks that can be treated alike, and a *worker search* finds the workers for one or
 //! more classes. A *turn* is the sequence number of a submitter's or tenant's last grant. To *backfill* is to use
 //! reserved resources and finish before their owner needs them.
+//!
+//! The orders are tuples. A `QueuePosition` is `(Reverse(priority), task)`, and a `TaskRank` is `(Reverse(priority),
+//! run time, task)`, where the run time is zero except for tasks that are suspected of killing their workers. So `.0.0`
+//! of either is the priority, and `.2` of a rank is the task. A smaller task id means an older task.
 //!
 //! # Invariants
 //!
@@ -208,6 +215,7 @@ impl<'a> PlacementOrder<'a> {
             let lowest = if self.has_mixed_priorities() { highest } else { tasks.lowest_priority().unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
+            // A lower bound is enough here, because `first` computes the real share rank.
             let share_rank = [(0, 0), (0, turns.of(ShareLevel::Tenant, requirements))];
             self.heads.push(Reverse(((head.0, share_rank, head.2), self.queues.len())));
         }
@@ -346,7 +354,8 @@ impl<'a> Ages<'a> {
     }
 }
 
-/// Returns the next of the tasks after the first one.
+/// Returns the next task of a queue whose first task was read separately. The first call creates the iterator `rest`
+/// from `all`, and skips that first task.
 fn next_after_first<'a>(rest: &mut Option<Ranks<'a>>, all: impl FnOnce() -> Ranks<'a>) -> Option<TaskRank> {
     match rest {
         Some(rest) => rest.next(),

@@ -1,6 +1,11 @@
 //! Turns, which prevent starvation: submitters and tenants with equal shares take turns, and the oldest task regularly
 //! gets a turn regardless of its priority.
 //!
+//! Suppose that two tenants each have thousands of waiting tasks, and use equal parts of the cluster (their *shares*).
+//! The master then serves the tenant that has waited longest since its last grant. For that, it numbers its grants, and
+//! a tenant's *turn* is the number of its latest grant. The module `order` reads these numbers when it chooses the next
+//! task.
+//!
 //! # Invariants
 //!
 //! * At most [`TENANTS_MAX`] tenants are remembered. A forgotten tenant is treated as if it had never had a turn, so it

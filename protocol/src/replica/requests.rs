@@ -1,5 +1,11 @@
 //! Client requests: this node answers them, forwards them to the leader, or puts them into the log.
 //!
+//! Every request of a client arrives in `on_request`. A node with the log answers stale reads from its own state, and
+//! most linearizable reads as well, once consensus has confirmed that this state is recent. Other requests go to the
+//! leader, whose `on_leader_request` turns a write into a command. The command waits in `batch` until it becomes part
+//! of a log entry, and its client then waits in `placed` until that entry is applied. A query that waits for a change,
+//! such as the end of a task, is kept in `blocking_queries` under its *subject*, the thing that has to change.
+//!
 //! A request's `origin` identifies it, and `origin.turn` counts its tries. A *waiter* is a request together with the
 //! node that gets the response. `is_outside` means that this node does not hold the log, and `state.is_worker` that a
 //! node has joined with a token.
@@ -98,7 +104,8 @@ impl Replica {
                     && self.may_use(waiter.origin.node, session)
                     && self.state.keeps_before(session, first_incomplete)
                 {
-                    // If the batch is full, the next renewal repeats this information.
+                    // If the batch is full, the command is dropped, and the client's next renewal repeats this
+                    // information.
                     let _ = self.batch.push(Command::Heard { session, first_incomplete }, None, self.state.version());
                 }
                 return self.renew_for_client(waiter, sessions, effects);
@@ -219,6 +226,7 @@ impl Replica {
         effects.send(to, Request { origin: waiter.origin, forwarded: true, body });
     }
 
+    /// Passes the leader's response to a forwarded request on to the node that sent the request.
     pub(super) fn on_response(&mut self, response: Response, effects: &mut Effects) {
         let key = response.origin.request();
         let Some(forwarded) = self.forwarded.get(&key) else { return };
@@ -245,6 +253,8 @@ impl Replica {
         effects.send(waiter.from, Response { origin: waiter.origin, leader: self.leader(), result });
     }
 
+    /// Answers a query from this node's state. Some queries are passed to the part of the node that has their data,
+    /// such as the archiver, and a blocking query is kept until its subject changes.
     pub(super) fn answer(&mut self, waiter: WaitingRequest, query: &Query, effects: &mut Effects) {
         match query {
             Query::Watch(watch) => return self.answer_watch(waiter, watch, effects),

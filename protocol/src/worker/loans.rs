@@ -44,8 +44,9 @@ pub(super) struct Loans {
     pub(super) stall: Stall,
 }
 
-/// The time for which resource holders have waited since one started or ended. Their work between two waits does not
-/// count. It needs no deadline, because each renewal is a step of the worker.
+/// The time for which the worker's resource holders have waited for tasks, since the last of them started or ended. A
+/// period in which none of them waits does not count. The time is updated in each step of the worker's state machine.
+/// It needs no timer, because each renewal of the worker's session causes such a step.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Stall {
     resource_holders: Vec<Fence>,
@@ -92,7 +93,7 @@ impl Loans {
         self.known.contains_key(&fence)
     }
 
-    /// Starts or stops the two clocks.
+    /// Starts or stops the two clocks, `since` and `idle_since`.
     fn note(&mut self, now: Nanos, is_idle: bool) {
         let is_stalled = is_idle && !self.bounded.is_empty() && !is_on(Bug::LendsOnlyToChildren);
         self.since = (!self.known.is_empty()).then_some(self.since.unwrap_or(now));
@@ -122,7 +123,7 @@ impl Loans {
         count(&self.lent)
     }
 
-    /// Returns the number of lent slots that still count for the depths of their parents.
+    /// Returns the number of bounded loans: the lent slots that only tasks of other depths may use.
     pub(super) fn bounded(&self) -> u32 {
         count(&self.bounded)
     }

@@ -1,5 +1,8 @@
 //! The answers to queries about actors: batches for hosts, replies for callers, and lists for people.
 //!
+//! The mailboxes of durable actors are in the replicated state. A *host*, a node that holds some of the actors' shards,
+//! fetches their messages with the query `Mail`, and a caller waits for its reply with the query `Reply`.
+//!
 //! A *batch* consists of the first messages (*letters*) of one mailbox. Its *stamp* is the revision at which that
 //! mailbox became ready, and a host asks for the batches whose stamps are newer than the last one that it has seen.
 
@@ -75,6 +78,7 @@ impl State {
         let is_free = |key| !self.actors.holdovers.turns.contains_key(&actor(key)) || is_on(Bug::IgnoresHoldovers);
         let mut ready = Vec::new();
         for grant in holding.grants.iter().filter(|grant| !grant.is_revoked) {
+            // `ready` in the state lists the mailboxes with letters by actor type, shard and stamp.
             let place = |stamp| (kind.clone(), grant.shard, stamp);
             let seen = after.get(&grant.fence).copied().unwrap_or_default();
             let new = self.actors.ready.range((Excluded(place(seen)), Included(place(Revision(u64::MAX)))));
@@ -107,6 +111,7 @@ impl Actors {
     /// turn of an earlier letter may cancel it.
     fn batch(&self, actor: &ActorId, fence: Fence, stamp: Revision) -> MessageBatch {
         let mailbox = self.mailboxes[actor];
+        // `takeovers.0` counts how often the first letter has passed from a host that may have run it to another host.
         let is_suspect = mailbox.takeovers.0 > 0;
         let mut letters = self.letters_of(actor).take(MAX_BATCH_MESSAGES);
         let first = letters.next();

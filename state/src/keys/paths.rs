@@ -1,5 +1,10 @@
 //! Keys as paths of the tree: their attributes, their children, and the effects of a write on the paths above it.
 //!
+//! The *tree* is ZooKeeper's data model, offered as a second view of the ordinary keys (see the module `tree`). A
+//! *plain* read or write is one through Tenure's own key API, which knows nothing of paths. Suppose that a plain write
+//! creates the key `a/b`. A ZooKeeper client must then see one more child of `a`, and its watch on `a` must fire. So
+//! writes of both kinds call the methods in this file.
+//!
 //! The root is stored under the empty key, which plain reads and writes never see. A path that has keys below it, but
 //! is not a key itself, is a *directory*, which the code calls a `folder`. For example, if only the key `a/b` exists,
 //! `a` is a directory.
@@ -67,6 +72,7 @@ pub(crate) struct PathChild<'a> {
 impl Keys {
     /// Creates the root unless it exists, and records the date. Plain writes get their dates from it.
     pub(crate) fn ensure_root(&mut self, date: UnixTime, time: ClusterTime) {
+        // `date_ahead_ms` is the offset from cluster time to the wall clock. It is `None` until the root exists.
         if self.date_ahead_ms.replace(date.0.wrapping_sub(time.0)).is_none() {
             let attributes = self.attributes_of("");
             self.set("".into(), Value::empty(Revision(0)), Some(attributes));
@@ -175,6 +181,8 @@ impl Keys {
         if !self.has_tree() || is_on(Bug::PlainIgnoresAccess) {
             return Ok(());
         }
+        // `holder` is the path whose access list decides. As in ZooKeeper, that is the parent for a creation or a
+        // removal.
         let (holder, permission, verb) = match permission {
             Permissions::READ => (key, permission, "read"),
             Permissions::DELETE => (parent_of(key), permission, "remove"),
@@ -346,4 +354,5 @@ fn after_folder(prefix: &str, name: &str) -> String {
     format!("{prefix}{name}0")
 }
 
+/// The access list that allows everything to anyone. It applies to directories, and to keys without attributes.
 static OPEN: AccessList = AccessList::OPEN;

@@ -1,4 +1,8 @@
 //! A map from prefixes to numbers of bytes. It is looked up by a full name: `photos/cat` finds the entry `photos/`.
+//!
+//! The quotas of prefixes use it both for the quotas themselves and for the bytes that each part of the state holds
+//! under each prefix. These maps have the same prefixes in the same order, so an index that `index_of` finds in one of
+//! them is valid in the others.
 
 use std::sync::Arc;
 

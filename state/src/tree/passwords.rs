@@ -1,4 +1,8 @@
 //! Passwords of sessions, with which a client resumes its session at another node.
+//!
+//! A ZooKeeper client gets a password when it opens a session. If its node dies, it connects to another node and shows
+//! that password, and keeps its session and its ephemeral keys. Each such resumption begins a new *connection*, so the
+//! state can tell whether a request comes from the current connection.
 
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};

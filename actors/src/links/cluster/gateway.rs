@@ -163,8 +163,9 @@ pub(super) fn groups(name: &str) -> [String; 3] {
     [BUNDLES, APPLICATION, ""].map(|ability| format!("{name}{ability}"))
 }
 
-/// The suffix of the group of a gateway that reads bundles.
+/// The suffix of the group of a gateway that reads bundles, which are several messages in one envelope.
 const BUNDLES: &str = "/bundles";
 
-/// The suffix of the group of a gateway that reads messages of the application class.
+/// The suffix of the group of a gateway that reads messages of the application class, which carries the frames of
+/// sharded actors.
 const APPLICATION: &str = "/application";

@@ -1,5 +1,10 @@
 //! The stream on which two processes exchange hellos: TCP, or TLS over TCP if this process has a secret.
 //!
+//! Every new connection between two processes begins as a `HelloStream`. If both sides agree after their hellos,
+//! `into_link` turns it into a link. Connections for credentials and files use the same type for their own messages.
+//! The *guard* is our wrapper around the socket, which notices its end (see `stream.rs`). A *newcomer* is a worker that
+//! asks a member for credentials.
+//!
 //! A `PartitionGate` lets a test simulate a network partition: it holds back reads and writes while the partition
 //! lasts. Otherwise it is always open.
 //!

@@ -6,6 +6,11 @@
 //!    no other actors.
 //! 3. A monitor watches each link. If the peer's side closes it, the monitor searches for evidence of death.
 //!
+//! A *dialler* is the async task that connects to one *target*, an address to which this process wants a link. A
+//! *caller* is the process at the other end of an accepted connection. The *guard* wraps the socket, so that we notice
+//! its end and can close it at any time (see `stream.rs`). A *session* is ractor_cluster's actor for one connection,
+//! and is unrelated to the sessions of clients.
+//!
 //! # Invariants
 //!
 //! * Unencrypted streams stay on loopback unless `insecure` is set. Then a warning is logged every minute.

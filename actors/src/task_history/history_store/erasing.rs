@@ -1,4 +1,9 @@
 //! The removal of erased tasks from the files, one segment at a time (D48 in `docs/internals/rules.md`).
+//!
+//! An operator can erase tasks, for example because they contain personal data. The replicated state records only the
+//! ids of the erased tasks, so each node has to remove these tasks from its own task history. A *segment* is one file
+//! of that history. The history thread gets the new set with `set_erased`, and then `erase_next` is called until every
+//! affected segment is rewritten.
 
 use std::io::{self, ErrorKind};
 
@@ -40,8 +45,8 @@ impl HistoryStore {
 }
 
 /// Returns true if a range has an id that only the new set has. Without this test, each erasure would read the files of
-/// all earlier erasures again. The sets are only asked if they overlap a range, so a range that both overlap is halved
-/// until they differ.
+/// all earlier erasures again. A set can only tell whether it has any id in a range. So if both sets have one, the
+/// range is halved, and each half is tested in the same way.
 fn has_grown(old: &TaskSet, new: &TaskSet, (first, last): (TaskId, TaskId)) -> bool {
     let middle = first.0.midpoint(last.0);
     let halves = || [(first, TaskId(middle)), (TaskId(middle + 1), last)].into_iter();

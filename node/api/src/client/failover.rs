@@ -3,6 +3,13 @@
 //! One pass over all nodes is a *round*. The *preferred* node is asked first, and is usually the node that responded
 //! last. `left` is the time that remains of the request's timeout. `answering` only changes the response type of a
 //! request or a reply, so that the code in between needs no type parameter.
+//!
+//! A *try* is one request to one node, and all tries end in `ask`. The other `ask_…` methods add a precaution:
+//!
+//! * `ask_if_up` first checks that the node is alive, if the request must not be sent twice.
+//! * `ask_with_key` sends a write with the idempotency key that this client has chosen for it.
+//! * `ask_briefly` limits the first try of a long poll, so that time is left for the other nodes.
+//! * `ask_patiently` gives a write all the remaining time, after an earlier try was not committed in time.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -107,6 +114,8 @@ impl Cluster {
                         let is_at_fault = !(why.is_late && left <= request.wait);
                         self.preferred.store((index + usize::from(is_at_fault)) % self.nodes.len(), Ordering::Relaxed);
                         self.is_preferred_up.store(false, Ordering::Relaxed);
+                        // The request may have been executed, and must not be executed twice. So no other node is
+                        // tried.
                         let is_final = why.sent && !is_repeatable;
                         // The last try may have had little time, and an earlier response then says more.
                         let outage =

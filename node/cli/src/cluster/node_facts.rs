@@ -1,4 +1,5 @@
-//! Facts about a node that follow from its responses.
+//! Helpers for commands that ask each node separately: which members to contact, at which HTTP address, and what a
+//! node's response says about its clock and its epoch.
 
 use std::net::SocketAddr;
 
@@ -11,9 +12,11 @@ use protocol::sorting::OrderBy as _;
 /// command asks only the first few.
 pub fn contacts(members: &[Member]) -> Vec<&Member> {
     let is_here = |member: &&Member| {
+        // Gossip also lists the nodes of other clusters with the same name. They have a `foreign_cluster`.
         member.state == Some(Presence::Alive) && member.foreign_cluster.as_ref().is_none_or(Option::is_none)
     };
     let mut alive: Vec<&Member> = members.iter().filter(is_here).collect();
+    // `Part::Member` is the role of a node without the log, and false sorts first.
     alive.order_by_key(|member| member.role == Some(Part::Member));
     alive
 }

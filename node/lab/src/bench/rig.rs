@@ -1,4 +1,13 @@
 //! The cluster that a benchmark measures, with its client.
+//!
+//! Most benchmarks begin by creating a `Rig`, which starts the nodes as child processes and connects to them. A
+//! *network* is a set of Linux network namespaces, one for each node. Without one, the nodes use loopback. The
+//! constructors differ as follows:
+//!
+//! * `start` is the usual cluster of three nodes, and `spawn` starts three nodes without waiting until they are ready.
+//! * `with_actors` hosts the demo actors, and `of_voters` has nodes that run no tasks.
+//! * `with` can add a secret and a network, and `on` puts any number of nodes on a network.
+//! * `find` starts nothing, and connects to the running cluster that `--node` names.
 
 use std::net::SocketAddr;
 use std::path::Path;

@@ -1,5 +1,9 @@
 //! The reports of a running attempt: its log, its progress and its checkpoint.
 //!
+//! A handler makes these reports through its `TaskCx`, which calls the attempt's `Reports`. In this file, the *log* is
+//! what the attempt prints, and not the replicated log. Old clusters have no operation for reports, so the progress and
+//! the checkpoint are stored in ordinary keys there (see `compat::report_keys`).
+//!
 //! | report | place | lifetime |
 //! |---|---|---|
 //! | log | the node that runs the attempt (`task_logs`) | as long as the history, unless newer output needs the space |

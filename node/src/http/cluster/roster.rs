@@ -73,15 +73,17 @@ async fn remove(
     query: RemoveNodeQuery,
 ) -> HandlerResult<RosterStatus> {
     let found = state.find(&node, Aim::Removal, &headers).await?;
-    // The refusal that `force` cannot lift comes first.
+    // `force` cannot override this check. So it comes first, and the operator is not advised to use `force` in vain.
     let roster = state.check_change(RosterChange::Remove(found.node), &headers).await?;
+    // Without `force`, a node is removed only after it has handed over its files, such as the outputs of tasks, which
+    // could otherwise be lost with it.
     if !query.force && !roster.removed.contains(&found.node) {
         state.check_handed_over(found.node, query.round).await?;
     }
     record_change(state, headers, found, "remove", RosterChange::Remove).await
 }
 
-/// Records the change that `verb` asks for.
+/// Writes a change of the roster to the log, and returns the new roster. `verb` names the change in the audit log.
 async fn record_change(
     state: HttpState,
     headers: HeaderMap,
@@ -95,7 +97,8 @@ async fn record_change(
         .map_err(Error::from)?;
     let by = admission::client_name();
     audit::record(&audit::AuditEvent::RoleRequested { node: node.to_string(), change: verb.to_owned(), by });
-    // The response still names a removed node. Gossip is told before the queries, which may fail.
+    // The members are read before gossip forgets a removed node, so that the response can still show its name. Gossip
+    // is told before the queries below, because they may fail.
     let members = state.node.members();
     if matches!(change, RosterChange::Remove(_)) {
         state.node.forget_member(node);
@@ -140,8 +143,8 @@ async fn transfer(
         .hint("choose another node, or try again"))
 }
 
-/// Creates the cluster without addresses that cannot respond. Only the node that waits to create the cluster acts on
-/// this request.
+/// Bootstraps the cluster without waiting for some addresses of the join list, which the operator knows will not
+/// respond. Only the node that waits to create the cluster acts on this request.
 async fn found(state: HttpState, _: HeaderMap, (): (), body: UnparsedBody<Without>) -> HandlerResult<Founded> {
     admission::allow(NodeRequest::Found)?;
     let Without { without } = task::parsed(body::counted(body, &shapes::FOUNDING)?)?;
@@ -198,8 +201,8 @@ impl HttpState {
         Ok(workers.into_iter().filter(|worker| !worker.is_removed).map(|worker| (worker.node, worker.name)).collect())
     }
 
-    /// Finds the node with this name or id. Gossip, sessions and the roster are searched, because a dead node has a
-    /// name, too.
+    /// Finds the node with this name, id or beginning of an id. A node of another cluster that gossip knows (a
+    /// *foreigner*) is refused. Gossip, sessions and the roster are searched, because a dead node has a name, too.
     pub(crate) async fn find(&self, text: &str, aim: Aim, headers: &HeaderMap) -> Result<SelectedNode, Diagnostic> {
         let (members, foreigners) = (self.node.members(), self.node.foreigners());
         let (foreign, mut known): (Vec<_>, Vec<_>) = members
@@ -349,6 +352,7 @@ fn check_for_mistake(view: &RosterView, change: RosterChange, members: &[Member]
     let name = |node: NodeId| name_of(members, node);
     match change {
         RosterChange::Promote(node) => {
+            // These are the voters that the cluster will have when all earlier requests of operators are fulfilled.
             let mut wished = roster.wished();
             wished.insert(node);
             if wished.len() > MAX_VOTERS {

@@ -1,5 +1,9 @@
 //! A page in the text format of Prometheus.
 //!
+//! The response to `GET /metrics` has two parts. The handler reads most metrics from the node's state when the request
+//! arrives, and adds them to a `MetricsPage`. Other crates report their metrics continuously to the `recorder`, whose
+//! text is appended at the end. The *catalog* lists the type and the help text of each metric.
+//!
 //! # Invariants
 //!
 //! * Each name has one description, directly before its samples.

@@ -184,6 +184,7 @@ fn uses_forbidden_names(TaskDefinition { spec, plan, options, .. }: &TaskDefinit
     let mut owners = options.hook_for.iter().flat_map(|notice| notice.schedule.iter().chain(&notice.job));
     let is_own =
         owners.all(|name| admission::covers(name)) && admission::allow_write(&Operation::submit(vec![parts])).is_ok();
+    // A client that may not use the task type at all is not skipped here, so its replay is refused.
     !is_own && admission::allow_running(&spec.kind).is_ok()
 }
 

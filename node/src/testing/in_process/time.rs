@@ -1,4 +1,5 @@
-//! Skips the time between the timers of a test cluster.
+//! Skips the time between the timers of a test cluster, so that a test of a workflow that sleeps for a month ends in
+//! seconds. `advance` alternates between waiting for the work that is due and skipping to the next timer.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -51,8 +52,8 @@ impl TestCluster {
         let (mut remaining, mut stuck) = (duration, BTreeSet::new());
         let (mut master, mut outlook) = self.finish_due_work(&mut stuck).await;
         // A skip moves both the date and the cluster time. If the master is deposed before the skip is committed, only
-        // the date has moved. This is the length of such a skip. The next round repeats it without moving the date
-        // again.
+        // the date has moved. `uncommitted` is the length of such a skip. The next iteration repeats the skip without
+        // moving the date again.
         let mut uncommitted = Duration::ZERO;
         while !remaining.is_zero() {
             let step = outlook.next_timer.map_or(remaining, |next| next.min(remaining));

@@ -1,5 +1,11 @@
 //! The archiver's repair of missing and damaged files: from the other nodes with the log, from a former voter that
 //! offers its copy, and from files that an operator has put back.
+//!
+//! Each node with the log should have a copy of every archive file that the *catalog*, a part of the replicated state,
+//! lists. Suppose that a node was down while a file was written, or that its disk has damaged one. The archiver
+//! compares its files with the catalog from time to time (at `review_at`), and fetches the files that it lacks from
+//! other nodes, one at a time. A fetched file may be damaged, too, so its intact tasks are combined with the intact
+//! tasks of the local copy. In this file, a *copy* is one node's version of an archive file.
 
 use std::time::Duration;
 
@@ -18,6 +24,7 @@ impl<S: ArchiveDisk> Archiver<S> {
             self.review_at = self.review_at.min(if self.health.missing > 0 { now + RETRY } else { Nanos::NEVER });
             return;
         }
+        // The file whose retry is due first is fetched next, so a file that no node can supply does not block the rest.
         let retry_at = |name: &FileName| self.fetcher.retry_at(*name).max(now);
         match self.lacking(&view.catalog).min_by_key(retry_at) {
             Some(name) if retry_at(&name) == now => self.fetch(name, None, view, effects),
@@ -52,6 +59,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         let is_written = self.may_write() && self.try_change(|copies| copies.write(copy, &content));
         self.unwritten_because = self.health.failure.clone().filter(|_| !is_written);
         if !is_written {
+            // The disk has not taken the file. It is kept in memory for the reads that wait for it, and no new archive
+            // file is written until the missing ones are on the disk.
             self.fills_gaps_first = true;
             self.copies.borrow(copy, content);
             self.fetcher.on_unwritten();

@@ -96,6 +96,7 @@ impl<'a> ResourceHolders<'a> {
             .offer
             .keeper_room
             .filter(|_| requirements.depth != Depth::MAX && !is_on(Bug::LendsToResourceHolders))?;
+        // `own` is the capacity that resource holders can use without borrowing from a waiting parent.
         let own = HolderUsage { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
         // No margin if the task borrows nothing, or is the first holder that is deeper than all waiting ones. Otherwise
@@ -114,7 +115,7 @@ impl<'a> ResourceHolders<'a> {
 }
 
 impl HolderUsage {
-    /// Returns true if this usage leaves a slot and enough CPUs for a task within `bound`.
+    /// Returns true if the capacity `bound`, minus this usage, still has a slot and enough CPUs for the task.
     fn leaves(self, requirements: &Requirements, bound: Self) -> bool {
         self.slots < bound.slots && requirements.resources.cpus <= bound.cpus.saturating_sub(self.cpus)
     }

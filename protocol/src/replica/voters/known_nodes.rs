@@ -1,5 +1,5 @@
-//! Nodes that are known from gossip and links, and how long they were silent. The leader asks the policy for voters
-//! with these facts.
+//! Nodes that are known from gossip and links, and how long they were silent. The leader passes these facts to the
+//! policy that chooses the voters.
 //!
 //! Gossip names the members and their addresses. Links show which nodes can be reached. Acknowledgements show which
 //! voters are alive. Every node records the first two, so that a new leader knows them immediately. The leader measures
@@ -100,11 +100,13 @@ struct CheckedNodes<'a> {
     learners: BTreeSet<NodeId>,
     /// Nodes that answer.
     answering: BTreeSet<NodeId>,
-    /// Nodes that answer and accept what they are sent.
+    /// Nodes that answer and also keep up with the log, or are fetching a snapshot. A node with a hung disk is in
+    /// `answering`, but not here.
     heard: BTreeSet<NodeId>,
     caught_up: BTreeSet<NodeId>,
     /// The sending time of the latest message that each node has answered.
     acked: BTreeMap<NodeId, Nanos>,
+    /// Living, linked nodes that do not hold the log yet, and could become learners.
     candidates: BTreeSet<NodeId>,
     /// Ephemeral nodes that become voters only if an operator promotes them.
     unfit: BTreeSet<NodeId>,
@@ -283,7 +285,8 @@ impl KnownNodes {
         }
     }
 
-    /// Keeps the best candidates for the next check. The newest come first, because [`Self::has_newcomer`] needs them.
+    /// Keeps the best candidates in the shortlist for the next check. The newest come first, because
+    /// [`Self::has_newcomer`] needs them.
     fn update_shortlist(&mut self, facts: &CheckedNodes<'_>, roster: &Roster, unreliable: &BTreeSet<NodeId>) {
         let mut spare: Vec<NodeId> =
             facts.candidates.iter().copied().filter(|node| facts.may_get_vote(*node, roster)).collect();
@@ -326,8 +329,9 @@ impl KnownNodes {
         consensus.followers(now).find(is_transfer_target).map(|follower| follower.node)
     }
 
-    /// Returns the voters, learners and candidates for operators and the condition that the next step waits for, on the
-    /// leader. Voters and learners are present if they answered a message that was sent after `since`.
+    /// Returns the leader's report for operators: the voters, learners and candidates, and the condition that the next
+    /// change of voters waits for. Voters and learners are present if they answered a message that was sent after
+    /// `since`.
     pub(in crate::replica) fn seats(
         &self,
         now: Nanos,
@@ -347,6 +351,7 @@ impl KnownNodes {
         (all.map(seat).collect(), self.waits_for.clone())
     }
 
+    /// Sorts the voters, the learners and the candidates into the sets that the policy needs.
     fn facts<'a>(
         &self,
         now: Nanos,
@@ -375,6 +380,8 @@ impl KnownNodes {
                 facts.caught_up.insert(follower.node);
             }
         }
+        // A candidate must be new to the log, must run a build that speaks the cluster's version, and must not be a
+        // worker that has joined with a token.
         let is_new = |node: &NodeId| !facts.voters.contains(node) && !facts.learners.contains(node);
         let is_alive = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_alive);
         // The session of an earlier process does not tell which build runs there now.

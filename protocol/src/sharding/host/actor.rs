@@ -29,6 +29,7 @@ use crate::types::{Fence, Nanos};
 
 #[derive(Debug)]
 pub(super) struct HostedActor {
+    /// The fencing token under which this host holds the key's shard.
     pub(super) grant: Fence,
     /// The size of its unsettled batches.
     pub(super) bytes: usize,
@@ -36,6 +37,7 @@ pub(super) struct HostedActor {
     queue: VecDeque<QueuedBatch>,
     instance: Option<InstanceRecord>,
     failed_starts: Option<Box<FailedStarts>>,
+    /// True if a lack of progress was reported, and the actor has taken no message since.
     has_warned: bool,
 }
 
@@ -44,7 +46,9 @@ struct InstanceRecord {
     phase: InstancePhase,
     /// The time at which the phase began.
     since: Nanos,
+    /// The instance's own fencing token.
     token: Fence,
+    /// The call depth of the batch that has started the instance, or from which it got its last message.
     depth: u8,
     has_taken_message: bool,
 }

@@ -4,9 +4,10 @@
 //! per second, a *review* expires the messages that have waited too long, and asks the hosts about the batches that
 //! they have not settled. The module `sharding` describes the whole path of a message.
 //!
-//! A host *settles* a batch when it reports what became of its messages. A *call* is a message whose sender waits for a
-//! reply, and a *cast* is one without a reply. The *placement* says which host holds each shard. A host that stays
-//! silent is *given up*: its batches fail with an unknown outcome.
+//! The *depth* of a call is the number of actors' handlers that wait for it, so a depth above zero means that a handler
+//! has made the call. A host *settles* a batch when it reports what became of its messages. A *call* is a message whose
+//! sender waits for a reply, and a *cast* is one without a reply. The *placement* says which host holds each shard. A
+//! host that stays silent is *given up*: its batches fail with an unknown outcome.
 //!
 //! # Invariants
 //!
@@ -131,6 +132,8 @@ impl ShardSender {
     pub fn has_room(&self, key: &str, depth: u8) -> bool {
         let (own, all) = (self.lanes.get(key).map_or(0, |lane| lane.bytes), self.totals.bytes);
         let capacity = if depth == 0 { CAPACITY } else { HANDLER_CAPACITY };
+        // `all` includes `own`, so the key's bytes count twice. One key can therefore fill at most half of the
+        // capacity.
         own + all < capacity || (own < KEY_RESERVE && all < TOTAL_BYTES)
     }
 
@@ -243,6 +246,7 @@ impl ShardSender {
             self.stalled.insert(key.clone());
             return;
         };
+        // A batch is *divisible* if the host can handle its first messages and return the rest to the sender.
         let is_divisible = placement.is_some_and(|placement| placement.settles_batches);
         let messages = lane.take_batch(if is_divisible { BATCH_LEN } else { INDIVISIBLE_BATCH_LEN });
         let id = self.next_id();
@@ -293,7 +297,8 @@ impl ShardSender {
                 }
             }
             Response::Unknown { question, mut ids } => {
-                // A call that was refused may have been sent again since the request.
+                // The host does not know these ids. But a call that it refused may have been sent again after we asked,
+                // in a batch with a greater id than our question. Such a call is not given up.
                 ids.retain(|id| owed.calls.get(id).is_none_or(|call| call.batch < question));
                 self.give_up(now, host, ids, orders);
             }
@@ -330,7 +335,9 @@ impl ShardSender {
         for (position, buffered) in messages.into_iter().enumerate() {
             let (Message { id, is_call, .. }, why) = (&buffered.message, failure(&buffered.message));
             let is_taken = position < done && why.is_none();
-            // A call that has had its outcome gets no other, and is not sent again.
+            // `is_taken` means that the actor has received the message. Any other message is *open*: it still has to be
+            // sent again or reported as failed. But a call that has already had its outcome is not open, so it gets no
+            // second outcome and is not sent again.
             let is_open = !is_taken && (!is_call || owed.calls.remove(id).is_some());
             if is_open && why.is_none() {
                 returned.push(buffered);

@@ -19,10 +19,10 @@ impl Tasks {
     /// Returns all tasks as records of a snapshot image, then the rows of all features, and the limits last.
     pub(crate) fn into_entries(self) -> impl Iterator<Item = ImageEntry> {
         let tasks = self.records.into_stored().flat_map(StoredTask::into_entries);
-        let plans = self.stopping.into_items().chain(self.workflows.into_items());
-        let plans = plans.chain(self.jobs.into_items()).chain(self.plans.into_items());
-        let plans = plans.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
-        let plans = plans
+        let rows = self.stopping.into_items().chain(self.workflows.into_items());
+        let rows = rows.chain(self.jobs.into_items()).chain(self.plans.into_items());
+        let rows = rows.chain(self.undo.into_items()).chain(self.unmet.into_items()).chain(self.runners.into_items());
+        let rows = rows
             .chain(self.reports.into_items())
             .chain(self.in_doubt.into_items())
             .chain(self.acknowledged.into_items())
@@ -32,7 +32,7 @@ impl Tasks {
             .chain(self.pins.into_items())
             .chain(self.attachments.into_rows().map(|(task, row)| Item::Attachments(task, row.bytes)))
             .chain(self.archive.into_items());
-        tasks.chain(plans.chain(self.permits.into_items()).map(ImageEntry::Item))
+        tasks.chain(rows.chain(self.permits.into_items()).map(ImageEntry::Item))
     }
 
     /// Restores the numbers that cannot be computed from the records, from a snapshot image.
@@ -47,8 +47,8 @@ impl Tasks {
         let id = record.id();
         let has_long_key = record.spec().once_key.as_ref().is_some_and(|key| key.len() > MAX_KEY);
         let has_bad_id = id > self.records.last_id() || self.records.contains_key(&id);
-        // No plan may have been restored yet. Plans come after all tasks, because their effect depends on which tasks
-        // have ended.
+        // An image in which a task follows a plan is invalid. Plans must come after all tasks, because their effect
+        // depends on which tasks have ended.
         !has_long_key && !has_bad_id && self.plans.is_empty() && self.enter(record)
     }
 

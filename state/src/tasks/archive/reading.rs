@@ -4,6 +4,10 @@
 //! memory, and hands it to another thread. That thread reads the task from its file, puts the record back into the
 //! copy, and runs the ordinary query on the copy. So the same code answers for a task in memory and in the archive.
 //!
+//! In the archive, a task is a sequence of *frames*, which are its encoded record and its other rows, such as its
+//! steps. The *catalog* is the part of the replicated state that says which bundle contains which task. A bundle is
+//! *stored* once a quorum has its file. Until then, its frames are read from the catalog.
+//!
 //! # Invariants
 //!
 //! * An answer is about the state at the time of the copy.
@@ -103,7 +107,7 @@ impl ArchiveRead {
     ///
     /// # Errors
     ///
-    /// [`Unavailable`] names a file that is needed. The read can be repeated when that is there.
+    /// [`Unavailable`] names a file that is needed. The read can be repeated when this node has fetched that file.
     pub fn answer(&self, files: &mut dyn BundleFiles) -> Result<Answer, Unavailable> {
         let (unstored, children, past_keep, lost, bytes) = Default::default();
         let mut reader =
@@ -180,6 +184,8 @@ impl ArchiveReader<'_> {
         self.bytes = 0;
     }
 
+    /// Returns the frames of a task, from the catalog or from the file of its bundle. Returns none if the task is not
+    /// archived or is lost. In the second case, it also sets `lost`.
     fn frames(&mut self, task: TaskId) -> Result<Vec<Bytes>, Unavailable> {
         let catalog = self.state.catalog();
         let Some(bundle) = catalog.bundle_of(task) else { return Ok(Vec::new()) };
@@ -197,6 +203,7 @@ impl ArchiveReader<'_> {
         Ok(by_task.get(&task).cloned().unwrap_or_default())
     }
 
+    /// Returns true if the task's own retention period (`keep`) has passed.
     fn is_past_keep(&self, record: &Record) -> bool {
         let of_bundle = || self.state.catalog().bundle_of(record.id()).map(|bundle| bundle.term.keep_until);
         // A child lasts as long as its parent, whose retention period its bundle has taken over. A task that another

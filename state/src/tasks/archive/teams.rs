@@ -7,6 +7,10 @@
 //! The disk space for a team's results within their retention period is limited. At that limit, further results stay in
 //! memory, where they fill the team's quota, and the team's new tasks are refused. Other teams are not affected.
 //!
+//! A team is identified by the `index` of its prefix among the quotas. A *result* is the record of a done or cancelled
+//! task that is still in memory. `Pressure` carries the cluster's quota, the size of its other data and the current
+//! time.
+//!
 //! # Invariants
 //!
 //! * A sweep that leaves records behind is repeated only when they have grown by an eighth, or after a pause.

@@ -6,6 +6,10 @@
 //! has ended, the one before it follows, and so on. Meanwhile, the next attempt of the original task has to wait: the
 //! task is pending until [`ClusterTime::NEVER`].
 //!
+//! In this file, a *record* is an undo record, and `self.records` in `Tasks` is the table of the tasks themselves. The
+//! variable `by` is the id of an undo task. The parameter `step` is the context of the command that is being applied,
+//! and not a step of a workflow.
+//!
 //! # Invariants
 //!
 //! * Undo records belong to a task with a live or stopping attempt, to one whose last attempt is being undone, or
@@ -93,7 +97,7 @@ impl Undo {
         self.of(task).next().is_some()
     }
 
-    /// Returns the task of each record with this guarantee.
+    /// Returns the original task of each undo record whose undo task would have this delivery guarantee.
     pub(in crate::tasks) fn owners_of(&self, delivery: Delivery) -> impl Iterator<Item = TaskId> {
         self.records.iter().filter(move |(_, undo)| undo.spec.delivery == delivery).map(|((task, _), _)| *task)
     }
@@ -103,7 +107,7 @@ impl Undo {
         while self.pop(task).is_some() {}
     }
 
-    /// Sets the earliest time of the next attempt of a task whose last one is being undone.
+    /// Sets the earliest time of a task's next attempt, if its last attempt is being undone.
     pub(super) fn set_next_attempt(&mut self, task: TaskId, not_before: ClusterTime) {
         if let Some(by) = self.task_of(task) {
             self.end(by);
@@ -192,7 +196,7 @@ impl Tasks {
         Ok(Answer::Ok)
     }
 
-    /// Refuses a valid undo task that this task cannot have.
+    /// Refuses an undo task that is valid in itself, but not for the task `id`.
     pub(in crate::tasks) fn check_undo_of(&self, id: TaskId, undo: &TaskDefinition) -> Result<(), Refused> {
         if self.undo.tasks.contains_key(&id) {
             return Err(Refused::Invalid(format!("{id} is an undo task, and cannot be undone itself")));

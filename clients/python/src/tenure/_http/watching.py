@@ -1,6 +1,9 @@
 """The parts that all watches share: long polls that outlast an outage, and the iterators.
 
 A watch is a generator of short steps (see :mod:`.polling`), and yields ``PENDING`` after each request without news.
+A ``Poller`` sends the requests for that generator. The application gets a ``Watch`` or an ``AsyncWatch``, which runs
+each step in a thread and hides ``PENDING``. So Ctrl-C or a cancellation ends only the wait for the thread, and loses
+no value.
 """
 
 from __future__ import annotations

@@ -1,5 +1,9 @@
 """The membership of this process in a set of shards. One thread follows its grants, and one writes its releases.
 
+The cluster divides the shards of a set among its members. When another member joins, the cluster *revokes* some grants:
+it asks their holder to stop working on these shards and to *release* them. Here, a granted shard is first *offered*,
+and is *taken* once ``next`` has returned it to the application. ``session._is_own()`` is false in a forked child.
+
 Invariants:
 
 * A shard that the application has taken is released only by the application. Until then the session is not closed.
@@ -57,6 +61,8 @@ class ShardMembership:
         self._taken: dict[int, Shard] = {}
         #: The fencing tokens of the shards that are released here, but not yet in the cluster.
         self._released: list[int] = []
+        # `_is_lost` means that the membership has ended other than by an orderly leave, and `_knows_of_loss` that
+        # `Lost` has been raised to the application.
         self._is_leaving = self._has_ended = self._is_lost = self._knows_of_loss = False
         self._cause: TenureError | None = None
         open_ones.add(self)

@@ -1,5 +1,9 @@
 //! The delivery of ended lines: to stdout, as JSON, or into the directory of `--results`.
 //!
+//! `tenure map` runs one task for each *line* of its input, and a line has *ended* when its task has finished. The
+//! task's result has a small output in full. Of a large output it has only the end, and the whole output is in a file
+//! on a node.
+//!
 //! A line takes three steps. [`LinePrinter::fetch`] runs for many lines concurrently. [`LinePrinter::print`] and
 //! [`LinePrinter::report`] follow in the order of the lines. If the output turns out to be missing, a caller can begin
 //! again with another task.
@@ -144,7 +148,7 @@ impl LinePrinter {
         self.folder.iter().flat_map(|folder| folder.warnings(first_line)).for_each(|text| self.output.warning(&text));
     }
 
-    /// Tells the user that a line runs again for its output.
+    /// Tells the user that a line runs again, because the output of its first task cannot be delivered.
     pub(super) fn note_remake(&self, ended: &EndedLine, why: &Diagnostic) {
         self.output.note(format!("line {} runs again: {}", ended.task.line.number, why.message));
     }

@@ -1,4 +1,9 @@
 //! The output of a finished command: the part that is in the task's result, and references to the files with the rest.
+//!
+//! A result has a size limit, so it contains only the end of a long stdout or stderr. A `Cut` says how many bytes of
+//! each stream it lacks. The node that ran the command usually has the whole stream in a file, which `OutputFetcher`
+//! can download. So `cut_in_report` returns what is missing from the result, and `cut` only what is missing from the
+//! files, too.
 
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{Task, TaskState};

@@ -1,5 +1,12 @@
 //! `tenure run`: runs one command in the cluster as if it ran here, with its stdin, its output and its exit code.
 //!
+//! The command becomes an `exec` task, and `printer` prints its output while it runs. A task without `--key` is
+//! *attached* to a session of this process, so the cluster cancels it even if this process is killed.
+//!
+//! A build tool such as `make` can run its rules this way. The *targets* are the files that such a rule makes (see
+//! `files`). If the command is interrupted, the targets that it has changed are removed, because the build tool would
+//! otherwise take a half-written file for an up-to-date one.
+//!
 //! # Invariants
 //!
 //! * The task ends with this program, unless it has an idempotency key. It is submitted once.
@@ -122,6 +129,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             Err(exit) => Ok(exit),
         },
         exit = interrupts.next() => Ok(exit),
+        // The reader of our stdout has closed the pipe, as `head` does.
         exit = unread() => Ok(exit),
         error = expiry => Err(error),
     };

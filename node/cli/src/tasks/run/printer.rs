@@ -1,5 +1,9 @@
 //! The output of a command: from the logs of its streams while it runs, and the rest from its result.
 //!
+//! `tenure run` starts a `TaskPrinter` after it has submitted its task. While the command runs, the printer follows the
+//! task logs of stdout and stderr, which may have gaps or be out of reach. When the task has finished, it prints
+//! whatever is still missing from the task's result, which is the authoritative output.
+//!
 //! # Invariants
 //!
 //! * Stdout gets each byte of an attempt once and in order. After a gap in the log, printing stops until the task's
@@ -79,6 +83,7 @@ impl TaskPrinter {
 
     async fn print(&self) -> Result<PrintedTask, Exit> {
         let (cluster, output) = (self.frame.cluster().map_err(|error| self.fail(&error))?, &self.frame.output);
+        // In these formats, the command's output is printed as it is. The others print a description of the task.
         let is_raw = matches!(output.format(), Format::Table | Format::Wide);
         let end = async {
             let mut wait_state = task::WaitState { begin: Instant::now(), has_responded: true };

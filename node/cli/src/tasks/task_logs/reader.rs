@@ -1,4 +1,9 @@
 //! The logs of a task's attempts, read part by part. Each part is a request of its own, which any node can serve.
+//!
+//! A log is what an attempt has printed. It is stored on the node that ran the attempt, and the contacted node fetches
+//! it from there. So a log can be *out of reach* although the cluster responds. A `LogReader` belongs to one task, and
+//! creates a `LogCursor` for each attempt that is read. The *standing* of a workflow says that it currently has no
+//! attempt, for example because it sleeps or is paused.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,8 @@
 //! `tenure task cancel`: cancels named tasks, or all that meet some conditions.
+//!
+//! With conditions, the command first lists the unfinished tasks that match, and then cancels them in concurrent
+//! batches. It *spares* hooks and undo tasks, which clean up after other tasks: those are cancelled only if the user
+//! names them.
 
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};

@@ -1,4 +1,9 @@
 //! One attempt of `tenure worker exec`: its program, output, checkpoint and report.
+//!
+//! `tenure worker exec` is an external worker that runs a program for each task, and calls `run` for each attempt that
+//! it receives. To *hand back* an attempt is to tell the node that its task should run again, without reporting a
+//! failure. A *move* is the worker's change to another node (see `link`). An *outage* is a time in which the worker's
+//! lease has ended because it reaches no master. Only attempts with `--survive-outage` keep running then.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -65,6 +70,7 @@ pub(super) async fn run(
             return link.report(Err(failure), Duration::ZERO).await;
         }
     };
+    // `outage` is the longest outage that this attempt survives, and `limit` is its time limit. Zero means none.
     let (outage, limit) = (survival(task), Duration::from_millis(task.timeout_ms));
     // These record why the program was stopped: it has exceeded its time limit, or it keeps the worker from exiting.
     let (is_late, is_stalled) = (CancellationToken::new(), CancellationToken::new());
@@ -142,6 +148,8 @@ pub(super) async fn run(
         link.output.note(format!("{}: is handed back: {STALLED}", task.attempt));
         return release(link, task.fence, STALLED).await;
     }
+    // The report of an attempt that survives outages is retried for a long time. If the attempt is stopped meanwhile,
+    // the worker gives the report up after one more lease period.
     let given_up = async {
         stop.cancelled().await;
         tokio::time::sleep(link.ttl).await;

@@ -6,6 +6,9 @@
 //! An attempt that waits for other tasks is a *parent*. While it waits, its CPUs are *lent* to other tasks, which is
 //! called a *loan*.
 //!
+//! The type `WorkerLink` is this registration over HTTP, and is unrelated to the links between nodes. Attempts are
+//! named by their fencing tokens, so the lists `held` and `waiting` contain such tokens.
+//!
 //! # Invariants
 //!
 //! * [`WorkerLink::keep_lease`] lets no program run beyond the lease, except for tasks that survive outages.
@@ -145,7 +148,8 @@ impl WorkerLink {
         drop(self.place.subscribe().wait_for(|place| place.is_settled).await);
     }
 
-    /// Asks for attempts. `key` changes whenever a response was read.
+    /// Asks for attempts. `key` is the poll's idempotency key. The caller changes it only after it has read a response,
+    /// so a poll whose response was lost is repeated with the same key.
     pub(super) async fn poll(
         &self,
         running: &RunningAttempts,
@@ -154,6 +158,7 @@ impl WorkerLink {
     ) -> Result<PolledTasks, Diagnostic> {
         self.settled().await;
         let (held, waiting, wait) = (running.fences(), running.waiting(), self.ttl / 2);
+        // The number of free slots. A waiting attempt lends its slot, so that slot counts as free.
         let max = u32::try_from((slots + waiting.len()).saturating_sub(held.len())).ok();
         let body = PollTasks { max, wait_ms: Some(millis(wait)), held: Some(held), ..self.lending(&waiting) };
         let request = workers::POLL.request(&self.worker, &body).header("idempotency-key", &key.to_string());
@@ -374,6 +379,8 @@ impl WorkerLink {
             Ok(result) => crate::compat::complete(&self.worker, result, |request| self.deliver(request, outage)).await,
             Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure), outage).await,
         };
+        // Success and `Fenced`, which means that the attempt was replaced, are final. After any other error, a short
+        // failure report without output is sent instead, so that the attempt still ends.
         let error = match sent {
             Err(error) if error.code != Code::Fenced => error,
             judged => return judged,

@@ -1,4 +1,8 @@
 //! The form in which a message of ractor is stored or sent. It never changes, because nodes of two releases read it.
+//!
+//! ractor serializes a message into the name of its enum variant, its arguments and optional metadata. The *envelope*
+//! is these three in one byte string: `seal` makes it, and `open` turns it back into a message. A *call* is a message
+//! with a port for its reply. The port cannot be encoded, so both functions pass it beside the bytes.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

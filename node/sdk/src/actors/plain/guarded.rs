@@ -69,6 +69,7 @@ impl<A> GuardedActor<A> {
         callback: impl Future<Output = GuardedOutcome<T>>,
     ) -> GuardedOutcome<T> {
         let has_begun = AtomicBool::new(is_post_stop);
+        // The exception for a shutdown of the whole cluster, which the comment on this function describes.
         let is_exempt = || has_begun.load(Ordering::Relaxed) && self.member.signals.no_quorum.is_cancelled();
         let HostSession { kind, session, .. } = &self.member;
         // The lock is held during the callback, so a reader of the failure waits until the callback has ended.

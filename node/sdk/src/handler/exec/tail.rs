@@ -1,5 +1,10 @@
 //! One output stream of a command while it is being read. Its end is kept in memory. Earlier bytes are written to a
 //! file (the *spool*), or are discarded if the stream has none.
+//!
+//! A command may print gigabytes, but a task's result has room only for `OUTPUT_MAX` bytes of stdout and stderr
+//! together. So the handler of commands reads each of the two pipes into a `Tail`. When the command has ended,
+//! `Tail::within` returns the part that goes into the result, and `Tail::store` completes the file with the whole
+//! stream.
 
 use std::io;
 
@@ -20,7 +25,7 @@ pub(super) struct Tail {
     earlier: u64,
     /// The receiver of the earlier bytes. Without one, they are dropped.
     spool: Option<OutputSpool>,
-    /// Cancelled when the spool has failed.
+    /// Cancelled when the spool has failed, so that the whole stream cannot be stored any more.
     pub(super) is_lost: CancellationToken,
 }
 
@@ -29,7 +34,8 @@ impl Tail {
         Self { spool, ..Self::default() }
     }
 
-    /// Reads a whole stream, and also passes it to `log`. If the future is dropped, no byte that was read is lost.
+    /// Reads a whole stream, and also passes it to `log`. `leader` is the command's main process. If the future is
+    /// dropped, no byte that was read is lost.
     pub(super) async fn read(
         &mut self,
         mut from: impl AsyncRead + Unpin,

@@ -4,6 +4,11 @@
 //! The node that runs the attempt stores both in their order of arrival. It keeps the output in files of its data
 //! directory, or in memory if it has no such directory. Other nodes read it over HTTP (`http::task_logs`).
 //!
+//! A node has one `TaskLogs`, which gives each attempt an `AttemptLog` to write to. That handle does not touch the
+//! disk. It sends the output as a `WriteRequest` to one writer thread, which appends it to the `LogTable`, the
+//! collection of all stored logs of the node (see `table`). A `WritingAttempt` is the state that the handle, the thread
+//! and the readers of one running attempt share. Output is *lost* if it was dropped because it could not be stored.
+//!
 //! # Invariants
 //!
 //! * A slow or full disk fails no attempt and delays none for longer than `TIMEOUT` at a time. The output that could

@@ -1,5 +1,10 @@
 //! The check for voters that take no part in the quorum.
 //!
+//! This is one of the checks that list the problems of a cluster for operators. Any node may run it, and that node's
+//! own view can mislead: a voter that it cannot reach may work well with the master. So the check combines gossip, this
+//! node's links and the master's reports. The master *hears* a voter if that voter responds to it. A voter can also be
+//! running and still be *unheard*, for example because its disk hangs.
+//!
 //! # Invariants
 //!
 //! * A voter that the master hears is never reported as down, whatever gossip says. An operator might remove it.
@@ -42,6 +47,7 @@ pub(super) async fn check(
     facts.heard.extend(status.leader.filter(|_| status.master_fresh));
     // A master from which this node is cut off is working, too.
     facts.heard.extend(node.last_alarms(node.identity().node).symptoms.cut_off_from);
+    // The master is asked only if this node can tell of some voter neither that it runs nor that it has stopped.
     let is_in_doubt = |voter: &NodeId| !facts.runs(*voter) && !reach.has_stopped(*voter, &members);
     let master = master.filter(|_| status.role != Role::Leader && voters.iter().any(is_in_doubt));
     let (heard, seats) = tokio::join!(heard_by(master), super::seats::check(voters.len(), &members, client, report));

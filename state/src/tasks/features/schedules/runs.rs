@@ -1,6 +1,11 @@
 //! Handles the end of a schedule's run: updates the schedule's summary, which outlasts the records of the runs, and
 //! submits the failure hook.
 //!
+//! A *run* is a task that a schedule has submitted. Suppose that a nightly backup fails. The record of that task is
+//! removed sooner or later, but an operator still wants to see when the last backup succeeded and how many have failed
+//! since. The *failure hook* is a task, such as an alert, that the schedule submits after each run that has failed or
+//! was lost. Jobs have such hooks, too, and the ends of their hook tasks are also noticed here.
+//!
 //! # Invariants
 //!
 //! * The command that ends a run also submits its hook. A task ends once, so no fault repeats or loses a hook (N1 in
@@ -26,13 +31,14 @@ numbered! {
         1, V8 => pub last_success: Option<UnixTime>,
         /// The date at which a run last failed or was lost.
         2, V8 => pub last_failure: Option<UnixTime>,
-        /// That run.
+        /// The run that last failed or was lost.
         3, V8 => pub last_failed_task: Option<TaskId>,
-        /// The number of such runs since the last success.
+        /// The number of failed or lost runs since the last success.
         4, V8 => pub failures_in_a_row: u64,
         /// The last task of the hook.
         5, V8 => pub last_hook: Option<TaskId>,
-        /// The last dead task of the hook, until a later one is done or the hook changes.
+        /// The last task of the hook that failed or was lost. It is cleared when a later task of the hook is done, or
+        /// the hook changes.
         6, V8 => pub failed_hook: Option<TaskId>,
         /// The number of failures for which the hook was not submitted (N4).
         7, V8 => pub skipped_hooks: u64,
@@ -118,6 +124,7 @@ impl State {
             return self.tasks.jobs.follow_hook(job, task, is_dead);
         }
         let is_hook = hook_for.is_some() && !is_on(Bug::HookStartsHook);
+        // A hook names its schedule in the failure notice that it was submitted with, and a run in its own option.
         let Some(name) = hook_for.map_or(schedule, |notice| notice.schedule) else { return };
         let Ok(mut record) = self.schedules.record(&name) else { return };
         if is_hook {
@@ -143,9 +150,9 @@ impl State {
     ) {
         let Some(hook) = &record.schedule.on_failure else { return };
         // A long queue of small runs could otherwise turn into hooks of many times the quota (N4).
-        let most = if is_on(Bug::HookNeedsRoom) { self.quota.0 } else { self.quota.with_results() };
+        let bytes_max = if is_on(Bug::HookNeedsRoom) { self.quota.0 } else { self.quota.with_results() };
         let last = record.runs.last_hook.and_then(|task| self.tasks.stage(task));
-        if self.tasks.bytes() > most && last.is_some_and(|stage| !stage.is_final()) {
+        if self.tasks.bytes() > bytes_max && last.is_some_and(|stage| !stage.is_final()) {
             record.runs.skipped_hooks = record.runs.skipped_hooks.saturating_add(1);
             return;
         }

@@ -125,7 +125,7 @@ impl Tasks {
         }
     }
 
-    /// Stores a round. Returns true if its place had none.
+    /// Stores a round. Returns true if its place had no stored round before.
     pub(super) fn put_round(&mut self, line: TaskId, place: ChildKeyHash, round: u32) -> bool {
         let is_new = self.workflows.lines.rounds.insert(&(line, place), Round(round)).is_none();
         self.discard_line_if_unused(line);

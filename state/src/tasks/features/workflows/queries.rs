@@ -1,4 +1,8 @@
 //! Responses to queries about steps, and about paused tasks.
+//!
+//! Workers read the steps of a task to skip those that have finished, and users read them with `tenure task steps`.
+//! Both get `StepRecord`s: the stored record, plus fields that are computed here for the response. The *standing* of a
+//! task says whether it sleeps, is paused or is closing.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,4 +1,12 @@
 //! The record of a step, and the other stored rows of workflows.
+//!
+//! `StepRecord` serves both as the stored form of a step and as its form in responses, so some fields are filled only
+//! in responses. In `numbered!`, a line such as `13, V9 =>` gives the number of a field in the encoding, and the
+//! cluster version that has introduced it.
+//!
+//! A *race* is a step that waits for the first of several signals or steps, which are its *sources*. An attempt
+//! *reaches* a step when its code asks for it. A client can send a signal before that, so a step can have an outcome
+//! although no attempt has reached it.
 
 use std::sync::Arc;
 
@@ -44,7 +52,7 @@ numbered! {
         5, V8 => pub children: Option<StepChildren>,
         /// True if it has an undo task.
         6, V8 => pub has_undo: bool,
-        /// That undo task, once it is submitted.
+        /// The id of its undo task, once that is submitted.
         7, V8 => pub undone_by: Option<TaskId>,
         /// The time at which its wait ends at the latest. Only in responses. It moves if a date is corrected.
         8, V8 => pub until: Option<ClusterTime>,
@@ -74,7 +82,7 @@ numbered! {
         19, V9 => pub unread_by: Option<u32>,
         /// The number of the tries of its code that have failed and were [retried](super::StepAction::Retry).
         20, V9 => pub tries: u32,
-        /// The error of the last of them.
+        /// The error of the last failed try.
         21, V9 => pub last_error: Option<String>,
         /// The [`key_hash`] of each key that its effects have set or removed.
         22, V9 => pub written: Vec<u64>,

@@ -5,6 +5,10 @@
 //! `item` then get one value each. Queued signals are not steps, so an attempt never has to read the queue, and a
 //! restart leaves it unchanged.
 //!
+//! The sender gives each signal an *id*, by which a repeated request is recognised. A *row* is one stored signal,
+//! queued or taken, and the rows of all tasks are in `workflows.inbox`. A taken signal can *return* to the queue, for
+//! example because the handler has cancelled the wait that took it (see `withdrawals`).
+//!
 //! # Invariants
 //!
 //! * A taken signal stays without its value, so that a duplicate of it is recognised.
@@ -79,6 +83,8 @@ impl Tasks {
             return Ok(());
         }
         self.check_may_receive(task)?;
+        // A signal that a wait takes immediately counts against the limit for the values of steps. Any other signal
+        // counts against the limits of the queue.
         if self.has_wait_for_signal(task, name, step.time) {
             self.workflows.check_values(task, value.len())?;
         } else {

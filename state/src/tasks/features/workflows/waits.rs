@@ -4,6 +4,14 @@
 //! with `signal` or `skip`, even before the attempt has reached it. Such a signal is *plain*: it is stored in the step
 //! with its name, unlike a queued signal (see `signal_queues`). A *race* is a wait for the first of several signals or
 //! steps (see `first`).
+//!
+//! The *sources* of a race, in its field `of`, are the names of these signals and steps. A wait is *withdrawn* if the
+//! handler has stopped awaiting it (see `withdrawals`). A step is *resting* while it waits for the retry delay after a
+//! failed try of its code. Its timer is handled here, too. A signal is *unread* if the handler could not decode its
+//! value, which pauses the task.
+//!
+//! The parameter `step` is the context of the command that is being applied, with its time. The step of the workflow is
+//! `target`, and its stored row is `stored`.
 
 use std::sync::Arc;
 
@@ -39,6 +47,8 @@ impl Tasks {
         let skipped = self.workflows.step(target.task, target.name).map(|stored| &stored.record);
         let is_skipped = skipped.is_some_and(|record| record.kind == StepKind::Sleep && record.began.is_none());
         let mut stored = self.reach_step(target, if is_skipped { StepKind::Sleep } else { kind })?;
+        // The wait has begun before, so this request is a repetition, for example by a later attempt. Only the sources
+        // of a race may change.
         if stored.record.began.is_some() && !(stored.timer().is_some() && is_on(Bug::WaitsMoveTheirTime)) {
             return self.change_sources(target, stored, of, step.time);
         }
@@ -202,7 +212,8 @@ impl Tasks {
     fn first_timer(&self) -> Option<(ClusterTime, StepKey)> {
         let timers = &self.workflows.timers;
         let first = timers.get_min()?;
-        // The times of the cluster's clock come before all dates.
+        // A timer ends either at a cluster time or at a wall-clock date, and all cluster times sort before all dates.
+        // So the earliest timer of each kind is converted to cluster time, and the two are compared.
         let has_dates = matches!(timers.get_max(), Some((Moment::Date(_), _)));
         let first_date = has_dates.then(|| timers.get_next(&(Moment::Date(UnixTime(0)), (TaskId(0), Arc::default()))));
         let heads = std::iter::once(first).chain(first_date.flatten());

@@ -18,7 +18,7 @@ use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 use crate::{Assigned, HistoryEvent, State, TaskState};
 
-/// The ends since [`State::collect_endings`]. `None` while none are collected.
+/// The tasks that have finished since [`State::collect_endings`]. `None` while the collection is off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Endings(Option<Vec<Collected>>);
 
@@ -36,7 +36,8 @@ impl State {
         self.tasks.endings.0.get_or_insert_default();
     }
 
-    /// Returns the collected ends in their order. Call it before the next entry, because they get the present date.
+    /// Returns the collected ends in their order. This also turns the collection off. Call it before the next log entry
+    /// is applied, because the tasks get the state's current date as their finish time.
     pub fn take_endings(&mut self) -> impl Iterator<Item = EndedTask> {
         let collected = self.tasks.endings.0.take().unwrap_or_default();
         let (state, ended) = (&*self, self.date());
@@ -56,6 +57,8 @@ impl State {
         Mark { serial: self.tasks.last_serial(), date: self.date() }
     }
 
+    /// Returns the name of the worker that got this grant: the label in its session, or else the name that was recorded
+    /// for the attempt (its *runner*), or else the id of its node.
     fn name_of_worker(&self, task: TaskId, grant: Assigned) -> String {
         let of_session = self.nodes.sessions().get(grant.session).map(|session| session.holder.offer.label.clone());
         let of_runner = || self.tasks.runners_of(task).pop().filter(|(number, _)| *number == grant.number);
@@ -92,6 +95,8 @@ impl Tasks {
             HistoryEvent::Assigned(node) => Some(node),
             _ => None,
         });
+        // A field with a version check is filled only from the cluster version that has introduced it. The times and
+        // the worker are left empty here, and `take_endings` adds them.
         let task = PastTask {
             key,
             node: node.filter(|_| self.version >= Version::V9),

@@ -1,6 +1,9 @@
 //! The upload of `tenure map --job`: it creates the job, or finds it again if the same command is repeated after an
 //! interruption, and sends the lines that the cluster lacks.
 //!
+//! `JobInput::read` first reads the whole input into a *spool*, a temporary file, because the job's signature depends
+//! on all lines. `JobInput::send` then sends one task for each line.
+//!
 //! The signature of the job has four hashes: of the command, of the options of the tasks, of all payloads, and of the
 //! numbers of their lines. So the cluster refuses a changed input even if it has not received the changed line yet, and
 //! the lines that it has are not sent again.

@@ -1,4 +1,7 @@
 //! The limits and the waits of tasks, as users see them.
+//!
+//! These are the read-only methods of `Permits`, which answer queries about limits and about the reason why a task
+//! waits. The *key* of a task is its option `one_per`: tasks with the same key run one at a time.
 
 use std::ops::Bound;
 
@@ -32,6 +35,7 @@ impl Permits {
     /// is free, and a similar task has found no worker, which closes their lane (see `lanes`).
     pub(in crate::tasks) fn wait_of(&self, id: TaskId, now: ClusterTime) -> Option<LimitWait> {
         let task = self.tasks.get(&id).filter(|task| task.stage.is_waiting())?;
+        // The other task that holds or has reserved this task's key, if there is one.
         let running =
             task.one_per.as_ref().and_then(|key| self.busy.get(key).copied().or_else(|| self.reserved_by(task)));
         let is_closed = task.lane(task.position(id)).is_some_and(|lane| self.lanes.is_closed(&lane));
