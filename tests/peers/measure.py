@@ -7,12 +7,14 @@ import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
+from typing import NamedTuple
 
 from checks import expect
 
 Figures = dict[str, float]
 
 VALUE = "v" * 256
+CONNECTIONS = 128
 COMMAND_SLOTS = 6
 WORKER_PROCESSES = 2
 CALLERS = 8
@@ -22,6 +24,19 @@ TASKS = 3000
 WORKFLOWS = 600
 WARM_UP = 100
 ROUND_TRIPS = 50
+
+# wrk calls this Lua function at the end of a run. Its latencies are in microseconds.
+PERCENTILES = """
+function done(summary, latency)
+    print(string.format("Percentiles: %f %f", latency:percentile(50), latency:percentile(99)))
+end
+"""
+
+
+class Request(NamedTuple):
+    method: str
+    url: str
+    body: str = ""
 
 
 def seconds(run: Callable[[int], object], count: int) -> float:
@@ -40,12 +55,30 @@ def round_trip(run: Callable[[int], object]) -> Figures:
     return {"one_ms": 1000 * statistics.median(seconds(run, 1) for _ in range(ROUND_TRIPS))}
 
 
-def requests_per_s(method: str, url: str, body: str = "") -> float:
-    Path("request.lua").write_text(f"wrk.method, wrk.body = [[{method}]], [[{body}]]")
-    report = subprocess.check_output(["wrk", "-t1", "-c128", "-d4s", "--script=request.lua", url], text=True)
+def requests(request: Request, connections: int) -> Figures:
+    """Repeat a request on each connection. Return the rate, and the median and 99th percentile of the latency."""
+    Path("request.lua").write_text(f"wrk.method, wrk.body = [[{request.method}]], [[{request.body}]]\n{PERCENTILES}")
+    command = ["wrk", "-t1", f"-c{connections}", "-d4s", "--script=request.lua", request.url]
+    report = subprocess.check_output(command, text=True)
     expect("the errors of wrk", re.findall(r"Non-2xx.*|Socket errors.*", report), [])
     (per_s,) = re.findall(r"Requests/sec: +(\S+)", report)
-    return float(per_s)
+    ((p50_us, p99_us),) = re.findall(r"Percentiles: (\S+) (\S+)", report)
+    return {"per_s": float(per_s), "p50_ms": float(p50_us) / 1000, "p99_ms": float(p99_us) / 1000}
+
+
+def keys(write: Request, read: Request) -> Figures:
+    """Measure the writes and reads of one key.
+
+    The latency under full load mostly reflects the rate, so the writes are also measured one at a time.
+    """
+    loaded, alone = requests(write, CONNECTIONS), requests(write, 1)
+    return {
+        "writes_per_s": loaded["per_s"],
+        "write_p99_ms": loaded["p99_ms"],
+        "one_write_p50_ms": alone["p50_ms"],
+        "one_write_p99_ms": alone["p99_ms"],
+        "reads_per_s": requests(read, CONNECTIONS)["per_s"],
+    }
 
 
 def lines(command_for: Callable[[int], list[str]]) -> Figures:

@@ -34,7 +34,7 @@ def run(name: str) -> None:
     socket.sethostname("localhost")
     tool, function = name.split(".")
     figures = getattr(importlib.import_module(f"with_{tool}"), function)()
-    Path("figures.json").write_text(json.dumps({figure: round(value, 1) for figure, value in figures.items()}))
+    Path("figures.json").write_text(json.dumps({figure: round(value, 2) for figure, value in figures.items()}))
 
 
 if __name__ == "__main__":

@@ -22,7 +22,5 @@ def keys() -> measure.Figures:
     with Etcd(Path("etcd")) as members:
         (port,) = filter(is_leader, members.http_ports)
         url = f"http://{HOST}:{port}/v3/kv"
-        return {
-            "writes_per_s": measure.requests_per_s("POST", f"{url}/put", body(key="k", value=measure.VALUE)),
-            "reads_per_s": measure.requests_per_s("POST", f"{url}/range", body(key="k")),
-        }
+        write = measure.Request("POST", f"{url}/put", body(key="k", value=measure.VALUE))
+        return measure.keys(write, measure.Request("POST", f"{url}/range", body(key="k")))

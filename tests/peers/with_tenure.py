@@ -55,10 +55,7 @@ def client_with_workers(processes: int, *options: str) -> Iterator[tenure.Client
 def keys() -> measure.Figures:
     with ready_nodes() as nodes:
         url = f"http://{HOST}:{nodes.master().connection.port}/v1/kv/k"
-        return {
-            "writes_per_s": measure.requests_per_s("PUT", url, measure.VALUE),
-            "reads_per_s": measure.requests_per_s("GET", url),
-        }
+        return measure.keys(measure.Request("PUT", url, measure.VALUE), measure.Request("GET", url))
 
 
 def commands() -> measure.Figures:
