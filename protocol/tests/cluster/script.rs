@@ -7,36 +7,38 @@
 //!
 //! The command `state` begins with a new [`BareState`] instead of a cluster, and `workflows` with [`BareWorkflows`].
 
+mod calls;
+mod counts;
+mod output;
+mod words;
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use protocol::client::{CallError, CallWork, Consistency};
-use protocol::durable::{Ballot, GENESIS};
-use protocol::effects::{Event, LocalInput, Role};
+use protocol::client::{CallWork, Consistency};
+use protocol::effects::LocalInput;
 use protocol::message::Body;
 use protocol::state::bounds::Quota;
 use protocol::state::{
-    self, About, Answer, AttemptReport, ClientEnd, Delivery, Expect, MasterCommand, OpenSession, Operation, Outcome,
-    Put, Query, RosterChange, StepAction, TaskLimits, TaskPlan, TaskSpec, TaskState, When,
+    self, About, AttemptReport, ClientEnd, Expect, OpenSession, Operation, Put, Query, RosterChange, StepAction,
 };
-use protocol::types::{Attempt, NodeId, TaskId, UnixTime};
+use protocol::types::TaskId;
 use protocol::version::Version;
 use protocol::{Incarnation, Profile, founding, replica, worker};
 
+pub use self::words::{Words, span};
 use crate::bare_state::BareState;
 use crate::calls::work::value;
-use crate::checks::oracle::Decided;
 use crate::files::FileLoad;
 use crate::host::Part;
 use crate::hosting::ActorLoad;
 use crate::jobs;
 use crate::load::SlowDisks;
 use crate::options::{MS, Options, Replacement, SECOND};
-use crate::travel::place;
-use crate::workflows::{self, BareWorkflows};
-use crate::world::{Seen, World};
+use crate::workflows::BareWorkflows;
+use crate::world::World;
 
 #[test]
 fn every_script_says_what_is_so() {
@@ -107,24 +109,6 @@ impl Player for Stage {
 
     fn output(&mut self) -> Vec<String> {
         self.seen()
-    }
-}
-
-/// The words of a command: plain words, and values by name.
-pub struct Words<'a> {
-    pub plain: Vec<&'a str>,
-    pub named: BTreeMap<&'a str, &'a str>,
-}
-
-impl<'a> Words<'a> {
-    pub fn of(line: &'a str) -> Self {
-        let words = line.split_whitespace();
-        let (named, plain): (Vec<&str>, Vec<&str>) = words.partition(|word| word.contains('='));
-        Self { plain, named: named.into_iter().filter_map(|word| word.split_once('=')).collect() }
-    }
-
-    pub fn number(&self, name: &str, otherwise: u64) -> u64 {
-        self.named.get(name).map_or(otherwise, |text| text.parse().expect("a number"))
     }
 }
 
@@ -444,207 +428,6 @@ impl Stage {
         }
     }
 
-    /// Adds a count to the output: by default the grants and fences of these tasks, otherwise the versions of a key,
-    /// the voters, the promises, the replicas or the cluster version.
-    fn count(&mut self, words: &Words) {
-        let line = match words.plain[0] {
-            "versions" => {
-                let key = words.plain[1];
-                format!("{key} has been written {} times", self.world.check.oracle.versions(key).len() - 1)
-            }
-            "deadlocks" => {
-                let answer = self.world.check.oracle.state.query(&Query::Stalls { prefix: String::new() });
-                let found = state::Stalls::try_from(answer).expect("the answer fits").deadlocks;
-                format!("deadlocks: {:?}", Vec::from_iter(found.iter().map(|it| (&self.tasks[&it.task], &it.cause))))
-            }
-            "records" => {
-                let kept = self.tasks.iter().filter(|(id, _)| self.world.check.oracle.state.task_stage(**id).is_some());
-                let names: Vec<&str> = kept.map(|(_, name)| name.as_str()).collect();
-                format!("records of {}", names.join(", "))
-            }
-            "archive" => {
-                let line = |(id, name)| format!("{name} {}", self.world.whereabouts(id, |at| self.name(at)));
-                self.tasks.iter().map(|(id, name)| line((*id, name))).collect::<Vec<_>>().join("\n")
-            }
-            "repairs" => {
-                let at = self.host(words.plain[1]);
-                format!("{}: {}", words.plain[1], self.world.archive_health(at).expect("it has an archiver"))
-            }
-            "deaths" => {
-                let view = self.world.check.oracle.state.master_view(protocol::Epoch(0));
-                let tasks = view.tasks.into_iter().chain(view.returned);
-                let deaths = tasks.map(|it| (&self.tasks[&it.id], it.failure_history.map_or(0, |it| it.deaths)));
-                format!("deaths: {:?}", BTreeMap::from_iter(deaths))
-            }
-            "refills" => {
-                format!("{} members were granted in the entry of a result", self.world.check.oracle.jobs.refills)
-            }
-            "retries" => {
-                let stats = self.world.hosts.iter().filter_map(|host| host.replica()?.stats());
-                format!("the masters have counted {} retries", stats.map(|stats| stats.tasks.retries).sum::<u64>())
-            }
-            "ends" => {
-                let ends = self.world.endings.tasks.values().map(|it| (it.serial, &self.tasks[&it.id], it.stage));
-                format!("ends: {:?}", Vec::from_iter(ends))
-            }
-            "cuts" => {
-                let cut = self.world.hosts.iter().filter(|host| host.disk.durable.base.index > GENESIS.index);
-                format!("{} logs are cut", cut.count())
-            }
-            "voters" => self.voters(),
-            "promises" => self.promises(),
-            "version" => self.version(),
-            "replicas" => {
-                let digests: Vec<u64> =
-                    self.world.hosts.iter().filter_map(|host| Some(host.replica()?.state().digest())).collect();
-                let is_equal = digests.windows(2).all(|pair| pair[0] == pair[1]);
-                format!("{} replicas, {}", digests.len(), if is_equal { "all equal" } else { "not equal" })
-            }
-            _ => {
-                let ids = self.tasks.iter().filter(|(_, name)| words.plain.contains(&name.as_str()));
-                let ids: Vec<TaskId> = ids.map(|(id, _)| *id).collect();
-                let tasks = ids.iter().filter_map(|id| self.world.check.oracle.tasks.get(id.0 as usize - 1));
-                let mut fences: Vec<_> = tasks.flat_map(|task| task.fences.clone()).collect();
-                let grants = fences.len();
-                fences.sort_unstable();
-                fences.dedup();
-                format!("{grants} grants, {} fences", fences.len())
-            }
-        };
-        self.calls.insert(u64::MAX - self.calls.len() as u64, (line, Vec::new()));
-    }
-
-    /// Returns the voters and learners by name. A node that has lost its disk is still a voter under its old identity
-    /// until another one replaces it.
-    fn voters(&self) -> String {
-        let conf = self.world.check.oracle.conf.as_ref().expect("a cluster began");
-        let names = |nodes: &[NodeId]| {
-            let name = |node: &NodeId| {
-                let (at, is_gone) = (place(*node), self.world.hosts[place(*node)].id != *node);
-                format!("{}{}", self.name(at), if is_gone { " (lost)" } else { "" })
-            };
-            let mut names: Vec<String> = nodes.iter().map(name).collect();
-            names.sort();
-            names.join(", ")
-        };
-        let learners =
-            if conf.learners.is_empty() { String::new() } else { format!("; learns: {}", names(&conf.learners)) };
-        format!("votes: {}{learners}", names(&conf.voters))
-    }
-
-    /// Returns the version of the cluster, and the newest one that each running node speaks.
-    fn version(&self) -> String {
-        let is_running = |(_, at): &(&String, &usize)| self.world.hosts[**at].replica().is_some();
-        let nodes = self.hosts.iter().filter(is_running);
-        let nodes: Vec<_> = nodes.map(|(name, at)| format!("{name} speaks {}", self.world.hosts[*at].speaks)).collect();
-        format!("version {}; {}", self.world.check.oracle.version(), nodes.join(", "))
-    }
-
-    /// Returns the promise and the genesis on the disk of each running node.
-    fn promises(&self) -> String {
-        let hosts = self.world.hosts.iter().filter(|host| host.machines.is_some() && host.is_node);
-        let told = hosts.map(|host| {
-            let durable = &host.disk.durable;
-            let Ballot { round, node } = durable.promised;
-            let rival =
-                if round == 0 { "nobody".into() } else { format!("round {round} of {}", self.name(place(node))) };
-            let begun = if durable.genesis.is_some() { "a genesis" } else { "none" };
-            format!("{} has promised {rival} and holds {begun}", self.name(place(host.id)))
-        });
-        told.collect::<Vec<_>>().join("\n")
-    }
-
-    fn submit(&mut self, words: &Words) {
-        let names: Vec<String> = words.plain[1..].iter().map(|name| (*name).to_owned()).collect();
-        let kind = words.named.get("kind").copied().unwrap_or("quick").to_owned();
-        let label = |name: &&str| if *name == "outside" { (*name).into() } else { format!("n{}", self.host(name) + 1) };
-        let place = words.named.get("at").map(label);
-        let is_once = words.named.get("run") == Some(&"once");
-        let key = words.named.get("key").map(|key| (*key).to_owned());
-        let timeout = Duration::from_millis(words.number("timeout", 0));
-        let outage = Duration::from_nanos(words.named.get("survive").copied().map_or(0, span));
-        let count = names.len() as u64;
-        let now = self.world.hosts[0].usual_date(self.world.time);
-        let date = |word| words.named.get(word).map(|text| When::At(UnixTime(now.0 + span(text) / MS)));
-        let text = |word| words.named.get(word).map(|text| (*text).to_owned());
-        let limits = words.named.get("limit").into_iter().flat_map(|names| names.split(','));
-        let limits = TaskLimits { names: limits.map(str::to_owned).collect(), one_per: text("one-per") };
-        let after = words.named.get("after").map(|name| self.named(name)).into_iter().collect();
-        let keep = words.named.get("keep").map(|text| Duration::from_nanos(span(text)));
-        let plan = TaskPlan { start: date("start"), deadline: date("deadline"), after, limits, ..TaskPlan::default() };
-        let parent = words.named.get("parent").map(|name| {
-            let task = self.named(name);
-            let fence = self.world.check.oracle.task(task).expect("a recorded task").fences[0];
-            state::Parent { task, fence: protocol::Fence(words.number("fence", fence.0)) }
-        });
-        let tasks = |call| {
-            let specs = (0..count).map(|place_in_batch| {
-                let mut spec = TaskSpec::new(kind.clone(), value(call, place_in_batch));
-                spec.needs = place.iter().map(|place| ("at".to_owned(), place.clone())).collect();
-                (spec.timeout, spec.once_key) = (timeout, key.clone());
-                spec.retries = words.number("retries", spec.retries.into()) as u32;
-                spec.keep = keep.unwrap_or(spec.keep);
-                if is_once {
-                    (spec.delivery, spec.retries) = (Delivery::AtMostOnce, 0);
-                }
-                spec
-            });
-            let tasks = specs.map(|spec| {
-                let mut task = state::TaskDefinition::new(spec, plan.clone());
-                task.options.parent = parent;
-                task.options.tenant = words.named.get("tenant").map(|name| (*name).to_owned());
-                task.options.submitter = words.named.get("by").map(|name| (*name).to_owned());
-                task.options.on_failure =
-                    words.named.get("hook").map(|&kind| state::TaskDefinition::from(TaskSpec::new(kind, "")).into());
-                task.options.resources = jobs::words::amounts(words);
-                task.options.survive_outage = outage;
-                task.options.headers.extend(words.named.get("program").copied().map(workflows::program_header));
-                task
-            });
-            CallWork::Write(Operation::submit(tasks.collect()))
-        };
-        let call = self.call(words, tasks);
-        self.calls.get_mut(&call).expect("made just now").1 = names;
-    }
-
-    fn call(&mut self, words: &Words, work: impl FnOnce(u64) -> CallWork) -> u64 {
-        let at = self.host(words.plain[0]);
-        let (call, work) = self.world.history.scripted(at, self.world.time, work);
-        let name = match &work {
-            CallWork::Write(Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. }) => {
-                "submit".to_owned()
-            }
-            CallWork::Write(Operation::Report { report: AttemptReport::Awaits(_), .. }) => {
-                format!("wait of {}", words.plain[1])
-            }
-            CallWork::Write(Operation::Report { .. }) => format!("checkpoint of {}", words.plain[1]),
-            CallWork::Write(Operation::DecideHeld(..)) => format!("release {}", words.plain[1]),
-            CallWork::Write(Operation::Cancel { .. }) => format!("cancel {}", words.plain[1]),
-            CallWork::Write(Operation::Roster(RosterChange::Promote(_))) => format!("promote {}", words.plain[1]),
-            CallWork::Write(Operation::Roster(RosterChange::Demote(_))) => format!("demote {}", words.plain[1]),
-            CallWork::Write(Operation::Roster(RosterChange::Remove(_))) => format!("remove {}", words.plain[1]),
-            CallWork::Write(Operation::Acknowledge(_)) => format!("acknowledge {}", words.plain[1]),
-            CallWork::Write(Operation::Erase(_)) => format!("erase {}", words.plain[1]),
-            CallWork::Write(Operation::Step { name, .. }) => format!("signal {name}"),
-            CallWork::Write(Operation::Limit(_)) => format!("limit {}", words.plain[1]),
-            CallWork::Write(Operation::Pause(_)) => format!("drain of {}", words.plain[1]),
-            CallWork::Write(Operation::SetQuota(_)) => "quota".to_owned(),
-            CallWork::Write(Operation::Job(..)) | CallWork::Read(Query::Jobs(_), _) => words.plain[1..3].join(" "),
-            CallWork::Read(Query::Watch(_), _) => format!("watch {}", words.plain[1]),
-            CallWork::Read(Query::Await(_), _) => format!("wait for {}", words.plain[1]),
-            CallWork::Read(..) => format!("get {}", words.plain[1]),
-            CallWork::HandOver { .. } => "hand over".to_owned(),
-            CallWork::Write(Operation::EndSession { .. }) => format!("end {}", words.plain[1]),
-            CallWork::Write(_) => format!("put {}", words.plain[1]),
-            CallWork::Keep(_) => format!("open {}", words.plain[1]),
-            CallWork::Renew(_) | CallWork::RenewAll(_) => panic!("no script renews by hand"),
-        };
-        let name = format!("{name} by {}", words.plain[0]);
-        self.calls.insert(call, (name, Vec::new()));
-        self.world.call(at, call, work, Duration::from_millis(words.number("within", 20_000)));
-        call
-    }
-
     fn advance(&mut self, span: u64) {
         let until = self.world.time + span;
         self.world.run_until(until).expect("no script breaks an invariant");
@@ -660,137 +443,5 @@ impl Stage {
 
     fn host(&self, name: &str) -> usize {
         *self.hosts.get(name).unwrap_or_else(|| panic!("no host is called {name}"))
-    }
-
-    // ---- telling ----
-
-    /// Returns the output since the last call.
-    fn seen(&mut self) -> Vec<String> {
-        let mut lines = Vec::new();
-        for seen in self.world.seen.replace(Vec::new()).unwrap_or_default() {
-            let line = match seen {
-                Seen::Said(at, event) => self.said(at, event),
-                Seen::Decided(decided) => self.decided(decided),
-                Seen::Fetched(attempt, at) => {
-                    Some(format!("{} starts in the program, through {}", self.attempt(attempt), self.name(at)))
-                }
-                Seen::Line(line) => Some(line),
-                Seen::Did(at, action) => Some(format!("{} {action}", self.name(at))),
-            };
-            lines.extend(line);
-        }
-        // Counts come last, like their command in the step.
-        let counts = self.calls.split_off(&(u64::MAX / 2));
-        lines.extend(counts.into_values().rev().map(|(line, _)| line));
-        lines
-    }
-
-    fn said(&mut self, at: usize, event: Event) -> Option<String> {
-        let who = self.name(at);
-        match event {
-            Event::Role { role: Role::Leader, .. } => Some(format!("{who} leads")),
-            Event::Start(run) => Some(format!("{} starts at {who}", self.attempt(run.grant.attempt))),
-            Event::Abort { attempt, why, .. } => {
-                Some(format!("{} is stopped at {who}: {why:?}", self.attempt(attempt)))
-            }
-            Event::Completed { call, result } => {
-                let (name, tasks) = self.calls.remove(&call)?;
-                if let Ok(Answer::Submitted(submitted)) = &result {
-                    for (task, name) in submitted.iter().zip(tasks) {
-                        self.tasks.entry(task.task).or_insert(name);
-                    }
-                }
-                Some(format!("{name}: {}", result_in_words(&result)))
-            }
-            Event::Ended { session, why } => {
-                let name = self.world.check.oracle.owners.label(session).unwrap_or("a session");
-                Some(format!("{name} is over for {who}: {why:?}"))
-            }
-            Event::Outside(_, worker::ExternalWorkerEvent::Silent) => Some(format!("the program is silent for {who}")),
-            Event::Drained => Some(format!("{who} is drained")),
-            _ => None,
-        }
-    }
-
-    fn decided(&self, decided: Decided) -> Option<String> {
-        match decided {
-            Decided::Master(MasterCommand::Release { task, cause, .. }, Answer::Ok) => {
-                Some(format!("{} is taken back: {cause:?}", self.task(task)))
-            }
-            Decided::Master(MasterCommand::Finish { task, outcome: Outcome::Suspended(why), .. }, Answer::Ok) => {
-                Some(format!("{} is suspended: {why:?}", self.task(task)))
-            }
-            Decided::Master(MasterCommand::Finish { task, .. }, answer) => {
-                let verdict = if answer == Answer::Ok { "counts" } else { "is refused" };
-                Some(format!("a result of {} {verdict}", self.task(task)))
-            }
-            Decided::Master(MasterCommand::AssignSubmitted { .. }, Answer::Ok) if self.tells_grants => {
-                Some("a task is granted in the entry that records it".into())
-            }
-            Decided::Master(
-                MasterCommand::Assign { attempt, .. } | MasterCommand::AssignGpus { attempt, .. },
-                Answer::Ok,
-            ) if self.tells_grants => Some(format!("{} is granted", self.attempt(attempt))),
-            Decided::Master(MasterCommand::Stopped { task, .. }, _) => Some(format!("{} has stopped", self.task(task))),
-            Decided::Master(MasterCommand::Excuse { task, .. }, _) => Some(format!("{} is excused", self.task(task))),
-            Decided::Master(..) => None,
-            Decided::Over(name, cause) => Some(format!("{name} ends: {cause:?}")),
-            Decided::Ended(task, state) => {
-                let state = match state {
-                    TaskState::Done { .. } => "Done",
-                    TaskState::Failed { .. } => "Failed",
-                    TaskState::Cancelled { .. } => "Cancelled",
-                    TaskState::Lost { .. } => "Lost",
-                    TaskState::Pending { .. } | TaskState::Assigned { .. } => "not at all",
-                };
-                Some(format!("{} ends {state}", self.task(task)))
-            }
-        }
-    }
-
-    fn name(&self, at: usize) -> String {
-        self.hosts
-            .iter()
-            .find(|(_, host)| **host == at)
-            .map_or_else(|| format!("n{}", at + 1), |(name, _)| name.clone())
-    }
-
-    fn attempt(&self, attempt: Attempt) -> String {
-        format!("{}#{}", self.task(attempt.task), attempt.number)
-    }
-
-    /// Returns the name of a task. A task gets its name when the submission is answered; before that, the number is
-    /// shown.
-    fn task(&self, task: TaskId) -> String {
-        self.tasks.get(&task).cloned().unwrap_or_else(|| task.to_string())
-    }
-}
-
-fn result_in_words(result: &Result<Answer, CallError>) -> String {
-    match result {
-        Ok(Answer::Submitted(tasks)) if tasks.iter().all(|task| task.fresh) => "recorded".into(),
-        Ok(Answer::Submitted(_)) => "recorded before".into(),
-        Ok(Answer::Written(_)) => "written".into(),
-        Ok(Answer::Value { found, .. }) => found.as_ref().map_or("nothing", |_| "a value").into(),
-        Ok(answer @ Answer::Jobs(_)) => jobs::words::in_words(answer),
-        Ok(Answer::Task(_) | Answer::Step(_)) => "done".into(),
-        Ok(Answer::Purged { count, .. }) => format!("{count} changed"),
-        Ok(Answer::Changes(told)) => format!("{:?} changed", Vec::from_iter(told.changes.iter().map(|it| &it.key))),
-        Ok(Answer::Registered(_)) => "opened".into(),
-        Ok(other) => format!("{other:?}"),
-        Err(CallError::Deadline { maybe_applied: true, .. } | CallError::SessionExpired { maybe_applied: true }) => {
-            "maybe done".into()
-        }
-        Err(_) => "certainly not done".into(),
-    }
-}
-
-pub fn span(text: &str) -> u64 {
-    let (number, unit) = text.split_at(text.find(|letter: char| letter.is_alphabetic()).expect("a time has a unit"));
-    let number: u64 = number.parse().expect("a number");
-    match unit {
-        "s" => number * SECOND,
-        "ms" => number * MS,
-        other => panic!("unknown unit {other}"),
     }
 }
