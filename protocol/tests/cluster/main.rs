@@ -32,6 +32,7 @@ mod mutants;
 mod naive_tree;
 mod net;
 mod options;
+#[path = "../support/queue.rs"]
 mod queue;
 mod released_logs;
 mod run;

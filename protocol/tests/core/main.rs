@@ -11,6 +11,8 @@ mod laws;
 mod model;
 #[cfg(feature = "mutants")]
 mod mutants;
+#[path = "../support/queue.rs"]
+mod queue;
 mod script;
 mod swarm;
 mod text;

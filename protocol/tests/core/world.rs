@@ -6,8 +6,7 @@
 //! * A crash loses the batches that were not synced, except the first few, which may just have reached the disk.
 //! * A message whose `after` names a batch is sent when that batch is synced.
 
-use std::cmp::Reverse;
-use std::collections::{BTreeSet, BinaryHeap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use protocol::consensus::mutants::{Bug, is_on};
@@ -16,6 +15,8 @@ use protocol::durable::{Durable, Entry, Genesis, Persist, SnapMeta, Snapshot};
 use protocol::effects::{MasterAuthority, Role};
 use protocol::state::dice::Dice;
 use protocol::{ClusterId, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Profile};
+
+use crate::queue::Queue;
 
 /// One millisecond.
 pub const MS: u64 = 1_000_000;
@@ -44,8 +45,7 @@ pub struct World {
     pub fetch_delay: u64,
     /// Maximum time to write a snapshot, in nanoseconds.
     pub save_delay: u64,
-    queue: BinaryHeap<Reverse<Scheduled>>,
-    order: u64,
+    queue: Queue<Happening>,
 }
 
 /// One simulated node.
@@ -145,13 +145,6 @@ pub enum Seen {
     Wrote(Box<Persist>),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Scheduled {
-    at: u64,
-    order: u64,
-    what: Happening,
-}
-
 #[derive(Clone, Debug)]
 enum Happening {
     Arrival { from: usize, to: usize, message: Message },
@@ -161,24 +154,6 @@ enum Happening {
     Staged { node: usize, run: u64, meta: Box<SnapMeta> },
     Saved { node: usize, run: u64, meta: Box<SnapMeta>, trailing: u64 },
     Surrendered { node: usize, run: u64, epoch: Epoch },
-}
-
-/// All events compare as equal, because the queue orders them only by time and age.
-impl PartialEq for Happening {
-    fn eq(&self, _: &Self) -> bool {
-        true
-    }
-}
-impl Eq for Happening {}
-impl PartialOrd for Happening {
-    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
-        Some(self.cmp(other))
-    }
-}
-impl Ord for Happening {
-    fn cmp(&self, _: &Self) -> std::cmp::Ordering {
-        std::cmp::Ordering::Equal
-    }
 }
 
 impl World {
@@ -195,7 +170,6 @@ impl World {
         let nodes = (0..count).map(|at| Node::founded(&voters, at, profile(at), dice.any())).collect();
         let net =
             Net { loss: 0, twice: 0, delay: (MS / 5, MS / 5), slow: 0, slow_delay: 800 * MS, cut: BTreeSet::new() };
-        let queue = BinaryHeap::new();
         let mut world = Self {
             time: 1,
             nodes,
@@ -208,8 +182,7 @@ impl World {
             is_tapped: false,
             fetch_delay: 5 * MS,
             save_delay: MS,
-            queue,
-            order: 0,
+            queue: Queue::new(),
         };
         for at in 0..count {
             world.restart(at);
@@ -255,9 +228,9 @@ impl World {
         self.nodes[at].disk = Durable { incarnation, ..disk };
         let is_of_node =
             |what: &Happening| matches!(what, Happening::Arrival { from, to, .. } if *from == at || *to == at);
-        self.queue.retain(|Reverse(scheduled)| !is_of_node(&scheduled.what));
+        self.queue.retain(|what| !is_of_node(what));
         for node in (0..self.nodes.len()).filter(|node| *node != at) {
-            self.schedule(self.time, Happening::LinkDown { node, of: at });
+            self.queue.add(self.time, Happening::LinkDown { node, of: at });
         }
         self.restart(at);
     }
@@ -282,12 +255,10 @@ impl World {
 
     /// Handles the next event. Returns false if there is none up to `until`.
     pub fn advance(&mut self, until: u64) -> bool {
-        let is_due = self.queue.peek().is_some_and(|Reverse(next)| next.at <= until);
-        if !is_due {
+        let Some((at, what)) = self.queue.next(until) else {
             self.time = self.time.max(until);
             return false;
-        }
-        let Reverse(Scheduled { at, what, .. }) = self.queue.pop().expect("just seen");
+        };
         self.time = self.time.max(at);
         let (Happening::Arrival { to: node, .. }
         | Happening::LinkDown { node, .. }
@@ -298,7 +269,7 @@ impl World {
         | Happening::Surrendered { node, .. }) = what;
         let resumes = self.nodes[node].paused_until;
         if resumes > self.time {
-            self.schedule(resumes, what);
+            self.queue.add(resumes, what);
             return true;
         }
         match what {
@@ -401,7 +372,7 @@ impl World {
             let (least, most) = self.net.delay;
             let most = if self.dice.happens(self.net.slow) { self.net.slow_delay.max(most) } else { most };
             let at = self.time + self.dice.between(least, most);
-            self.schedule(at, Happening::Arrival { from, to, message: message.clone() });
+            self.queue.add(at, Happening::Arrival { from, to, message: message.clone() });
         }
     }
 
@@ -464,7 +435,7 @@ impl World {
         let Some(meta) = self.next_image(at) else { return };
         self.seen.push((at, Seen::Saves(meta.last)));
         let (run, due) = (self.nodes[at].run, self.time + self.dice.between(0, self.save_delay));
-        self.schedule(due, Happening::Saved { node: at, run, meta: Box::new(meta), trailing });
+        self.queue.add(due, Happening::Saved { node: at, run, meta: Box::new(meta), trailing });
     }
 
     /// Returns the metadata of a new snapshot, if it would be newer than the present one.
@@ -478,7 +449,7 @@ impl World {
     fn note_saved(&mut self, at: usize, meta: SnapMeta, trailing: u64) {
         if self.nodes[at].core.as_ref().is_some_and(|core| core.durable() < meta.last.index && !core.is_installing()) {
             let run = self.nodes[at].run;
-            return self.schedule(self.time + MS, Happening::Saved { node: at, run, meta: Box::new(meta), trailing });
+            return self.queue.add(self.time + MS, Happening::Saved { node: at, run, meta: Box::new(meta), trailing });
         }
         let held = self.nodes[at].core.as_ref().map(|core| (core.is_installing(), core.snapshot()));
         let Some((false, held)) = held else { return };
@@ -532,7 +503,7 @@ impl World {
                         continue;
                     }
                     let (run, due) = (self.nodes[at].run, self.time + self.dice.between(MS, self.fetch_delay));
-                    self.schedule(due, Happening::Staged { node: at, run, meta: Box::new(meta) });
+                    self.queue.add(due, Happening::Staged { node: at, run, meta: Box::new(meta) });
                 }
                 Effect::Installed { meta } => {
                     self.nodes[at].applied.clear();
@@ -550,7 +521,7 @@ impl World {
                     self.seen.push((at, Seen::Surrender(epoch, why)));
                     let (least, most) = self.surrender;
                     let (run, due) = (self.nodes[at].run, self.time + self.dice.between(least, most));
-                    self.schedule(due, Happening::Surrendered { node: at, run, epoch });
+                    self.queue.add(due, Happening::Surrendered { node: at, run, epoch });
                 }
                 Effect::Resume { epoch } => self.seen.push((at, Seen::Resume(epoch))),
                 Effect::Fatal(why) => {
@@ -574,7 +545,7 @@ impl World {
         };
         node.unsynced.push_back((batch, due));
         let run = node.run;
-        self.schedule(due, Happening::Synced { node: at, run });
+        self.queue.add(due, Happening::Synced { node: at, run });
     }
 
     /// Schedules the next deadline of a core.
@@ -591,13 +562,8 @@ impl World {
         if due < node.wake {
             let run = node.run;
             self.nodes[at].wake = due;
-            self.schedule(due, Happening::Wake { node: at, run });
+            self.queue.add(due, Happening::Wake { node: at, run });
         }
-    }
-
-    fn schedule(&mut self, at: u64, what: Happening) {
-        self.order += 1;
-        self.queue.push(Reverse(Scheduled { at, order: self.order, what }));
     }
 }
 

@@ -3,11 +3,16 @@
 //! The log is one state without faults of its own. Consensus has its own tests, so every failure here is a bug of these
 //! three state machines.
 //!
+//! Unlike the simulation of whole nodes, it also has worlds whose only fault is a broken node or a task that kills its
+//! workers. Only those can show that such a fault fails no other task.
+//!
 //! A failing seed is printed. `TENURE_SEED=7 cargo test -p tenure-protocol --test machines -- --nocapture` runs only
 //! seed 7. `TENURE_SEEDS` is the number of seeds.
 
 #![allow(clippy::disallowed_methods)] // The test reads its seed from the environment, which the state machines must not use.
 
+#[path = "../support/queue.rs"]
+mod queue;
 mod world;
 
 use std::env;

@@ -29,15 +29,18 @@ use protocol::worker::{self, Worker};
 use protocol::{Attempt, ClusterTime, Epoch, Fence, Incarnation, Nanos, NodeId, Profile, Seq, SessionId, TaskId};
 use protocol::{replica, route};
 
+use crate::queue::Queue;
+
 /// The state of the simulation.
 pub struct World {
     dice: Dice,
     now: Nanos,
-    agenda: BTreeMap<(Nanos, u64), Happening>,
-    happened: u64,
+    queue: Queue<Happening>,
     nodes: BTreeMap<NodeId, Node>,
     /// Links that exist at both ends, each with its number.
     links: BTreeMap<(NodeId, NodeId), u64>,
+    /// The number of the newest link.
+    last_link: u64,
     /// Arrival time of the last message from one node to another.
     busy: BTreeMap<(NodeId, NodeId), Nanos>,
     log: Log,
@@ -151,10 +154,10 @@ impl World {
         let mut world = Self {
             dice,
             now: START,
-            agenda: BTreeMap::new(),
-            happened: 0,
+            queue: Queue::new(),
             nodes: BTreeMap::new(),
             links: BTreeMap::new(),
+            last_link: 0,
             busy: BTreeMap::new(),
             log: Log {
                 state: State::default(),
@@ -203,16 +206,11 @@ impl World {
 
     /// Runs the simulation to its end.
     pub fn run(&mut self) {
-        while let Some(entry) = self.agenda.first_entry() {
-            let (at, _) = *entry.key();
-            let happening = entry.remove();
-            if at > START + END {
-                break;
-            }
-            self.now = at;
+        while let Some((at, happening)) = self.queue.next((START + END).0) {
+            self.now = Nanos(at);
             self.counts.steps += 1;
             if self.trace && !matches!(happening, Happening::Tick { .. }) {
-                println!("{:>9.3} {happening:?}", at.since(START).as_secs_f64() * 1e3);
+                println!("{:>9.3} {happening:?}", self.now.since(START).as_secs_f64() * 1e3);
             }
             self.happen(happening);
         }
@@ -287,8 +285,7 @@ impl World {
     }
 
     fn at_time(&mut self, at: Nanos, happening: Happening) {
-        self.happened += 1;
-        self.agenda.insert((at, self.happened), happening);
+        self.queue.add(at.0, happening);
     }
 
     fn has_faults(&self) -> bool {

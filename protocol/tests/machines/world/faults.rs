@@ -87,8 +87,8 @@ impl World {
         if self.links.contains_key(&pair(a, b)) || !self.nodes[&a].is_up || !self.nodes[&b].is_up {
             return;
         }
-        self.happened += 1;
-        self.links.insert(pair(a, b), self.happened);
+        self.last_link += 1;
+        self.links.insert(pair(a, b), self.last_link);
         for (one, other) in [(a, b), (b, a)] {
             let incarnation = self.nodes[&other].incarnation;
             self.hand_over_all(one, route::link_up(other, incarnation, true));

@@ -1,4 +1,4 @@
-//! The queue of future events, ordered by time and then by age.
+//! The queue of future events in the simulations `core`, `machines` and `cluster`, ordered by time and then by age.
 //!
 //! # Invariants
 //!
@@ -44,5 +44,19 @@ impl<T> Queue<T> {
         self.heap.pop();
         self.free.push(place);
         Some((at, self.slab[place as usize].take().expect("what is in the heap is in the slab")))
+    }
+
+    /// Removes the events for which `keep` returns false.
+    #[allow(dead_code, reason = "only the simulation of the core removes events")]
+    pub fn retain(&mut self, keep: impl Fn(&T) -> bool) {
+        let Self { heap, slab, free, .. } = self;
+        heap.retain(|&Reverse((_, _, place))| {
+            let is_kept = keep(slab[place as usize].as_ref().expect("what is in the heap is in the slab"));
+            if !is_kept {
+                slab[place as usize] = None;
+                free.push(place);
+            }
+            is_kept
+        });
     }
 }
