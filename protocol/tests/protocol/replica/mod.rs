@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
 use protocol::durable::Durable;
-use protocol::effects::{Effects, LocalInput};
+use protocol::effects::{Effects, LocalInput, OutgoingMessage};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::profile::Profile;
 use protocol::replica::inspection::{self, HOLD, WATCH_TIMEOUT};
@@ -28,6 +28,31 @@ use protocol::version::Version;
 use protocol::waits::TaskWait;
 use protocol::{master, wire};
 
+/// Returns the settings of a node that bootstraps a cluster alone.
+fn default_config(node: NodeId) -> Config {
+    Config {
+        node,
+        profile: Profile::LAN,
+        name: "test".into(),
+        join: Vec::new(),
+        voters: None,
+        seed: 1,
+        cluster: ClusterId(7),
+        replace_after: REPLACE_AFTER,
+        is_ephemeral: false,
+        speaks: Version::NEWEST,
+        compaction: Compaction::default(),
+    }
+}
+
+/// Returns the responses to clients among these messages.
+fn responses_in(sent: Vec<OutgoingMessage>) -> impl Iterator<Item = Response> {
+    sent.into_iter().filter_map(|outgoing| match outgoing.body {
+        protocol::message::Body::Response(response) => Some(response),
+        _ => None,
+    })
+}
+
 /// A cluster of one node, with a virtual disk that answers immediately.
 struct Alone {
     replica: Replica,
@@ -37,20 +62,7 @@ struct Alone {
 impl Alone {
     fn new() -> Self {
         let node = NodeId(1);
-        let config = Config {
-            node,
-            profile: Profile::LAN,
-            name: "test".into(),
-            join: Vec::new(),
-            voters: None,
-            seed: 1,
-            cluster: ClusterId(7),
-            replace_after: REPLACE_AFTER,
-            is_ephemeral: false,
-            speaks: Version::NEWEST,
-            compaction: Compaction::default(),
-        };
-        let replica = Replica::new(config, Durable::fresh(node, Incarnation(1)), Nanos(1));
+        let replica = Replica::new(default_config(node), Durable::fresh(node, Incarnation(1)), Nanos(1));
         let mut alone = Self { replica, now: Nanos(1) };
         for _ in 0..5 {
             alone.pass(Duration::from_secs(1));
@@ -82,10 +94,7 @@ impl Alone {
                 }
                 _ => None,
             }));
-            responses.extend(effects.send.into_iter().filter_map(|outgoing| match outgoing.body {
-                protocol::message::Body::Response(response) => Some(response),
-                _ => None,
-            }));
+            responses.extend(responses_in(effects.send));
         }
         responses
     }

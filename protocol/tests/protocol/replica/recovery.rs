@@ -6,11 +6,7 @@ use protocol::client::{Consistency, Origin, Request, RequestBody, Response};
 use protocol::durable::{Ballot, ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist, SnapMeta};
 use protocol::effects::{Effects, LocalInput};
 use protocol::image::{CHUNK_BYTES, ImageWork};
-use protocol::message::Body;
-use protocol::profile::Profile;
-use protocol::replica::{
-    Compaction, Config, Input, REPLACE_AFTER, RecoveredIdentity, Remembered, Replica, Unrecoverable,
-};
+use protocol::replica::{Config, Input, RecoveredIdentity, Remembered, Replica, Unrecoverable};
 use protocol::state::{
     Add, Answer, Claim, ClaimState, Command, Connect, Connection, CounterOperation, Delivery, LEAP, MasterCommand,
     Mode, Offer, Operation, Put, Query, Refused, RightId, RightKind, RightOperation, TaskSpec, TaskState, TokenHash,
@@ -19,8 +15,9 @@ use protocol::state::{
 use protocol::types::{
     Attempt, ClusterId, ClusterTime, Epoch, Fence, Incarnation, LogId, Nanos, NodeId, Seq, SessionId, TaskId, UnixTime,
 };
-use protocol::version::Version;
 use protocol::wire;
+
+use super::{default_config, responses_in};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const OLD: NodeId = NodeId(1);
@@ -100,19 +97,8 @@ struct Recovered {
 
 impl Recovered {
     fn start(durable: Durable) -> Self {
-        let config = Config {
-            node: durable.node,
-            profile: Profile::LAN,
-            name: "test".into(),
-            join: vec!["old:1".into(), "old:2".into(), "old:3".into()],
-            voters: None,
-            seed: 1,
-            cluster: ClusterId(100),
-            replace_after: REPLACE_AFTER,
-            is_ephemeral: false,
-            speaks: Version::NEWEST,
-            compaction: Compaction::default(),
-        };
+        let join = vec!["old:1".into(), "old:2".into(), "old:3".into()];
+        let config = Config { join, cluster: ClusterId(100), ..default_config(durable.node) };
         let mut recovered = Self { replica: Replica::new(config, durable, Nanos(1)), now: Nanos(1) };
         for _ in 0..5 {
             recovered.now = recovered.now + Duration::from_secs(1);
@@ -133,10 +119,7 @@ impl Recovered {
                 LocalInput::Replica(input) => Some(input),
                 _ => None,
             }));
-            responses.extend(effects.send.into_iter().filter_map(|outgoing| match outgoing.body {
-                Body::Response(response) => Some(response),
-                _ => None,
-            }));
+            responses.extend(responses_in(effects.send));
         }
         responses
     }

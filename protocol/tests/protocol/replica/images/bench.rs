@@ -13,12 +13,13 @@ use protocol::image::{ImageWork, Message};
 use protocol::master;
 use protocol::message::Body;
 use protocol::profile::Profile;
-use protocol::replica::{Compaction, Config, Input, REPLACE_AFTER, Replica, inspection};
+use protocol::replica::{Compaction, Config, Input, Replica, inspection};
 use protocol::state::{Command, Operation, Put, State};
 use protocol::types::{
     ClusterId, ClusterTime, Epoch, Incarnation, Index, LogId, Nanos, NodeId, Revision, Seq, SessionId,
 };
-use protocol::version::Version;
+
+use crate::replica::default_config;
 
 /// A replica for tests, with its disk and the messages that it has sent.
 pub(super) struct Bench {
@@ -35,17 +36,9 @@ pub(super) struct Bench {
 impl Bench {
     fn start(node: u64, disk: Durable, join: &[&str]) -> Self {
         let config = Config {
-            node: NodeId(node),
-            profile: Profile::LAN,
-            name: "test".into(),
             join: join.iter().map(|&address| address.to_owned()).collect(),
-            voters: None,
-            seed: 1,
-            cluster: ClusterId(7),
-            replace_after: REPLACE_AFTER,
-            is_ephemeral: false,
-            speaks: Version::NEWEST,
             compaction: Compaction { entries: 5, bytes: 1 << 30, trailing: 1 },
+            ..default_config(NodeId(node))
         };
         let replica = Replica::new(config, disk.clone(), Nanos(1));
         let (works, sent, masters, notes) = (VecDeque::new(), Vec::new(), Vec::new(), Vec::new());
