@@ -6,12 +6,13 @@ import os
 import subprocess
 import sys
 import tempfile
-import time
 import unittest
 from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
+
+from waiting import until
 
 import tenure.testing
 
@@ -49,10 +50,7 @@ class RealCluster(unittest.TestCase):
         return subprocess.run([os.environ["TENURE_BINARY"], *words], capture_output=True, text=True, check=True).stdout
 
     def until(self, condition: Callable[[], object]) -> None:
-        end = time.monotonic() + 60
-        while not condition():
-            assert time.monotonic() < end, "it never happened"
-            time.sleep(0.01)
+        until(condition)
 
     def begun(self, name: str) -> int:
         """Wait until a function has begun, and return the id of its process."""

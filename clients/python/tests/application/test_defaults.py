@@ -12,8 +12,9 @@ import unittest
 import warnings
 from unittest import mock
 
-from coordination.shared import LONG, SharedCluster, until
+from coordination.shared import SharedCluster
 from real_cluster import TESTS
+from waiting import LONG, until
 
 import tenure
 

@@ -8,7 +8,7 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from coordination.shared import LONG
+from waiting import LONG
 
 LOAD = "import sys; from tenure._worker import modules; print(*(one.__name__ for one in modules.load(sys.argv[1:])))"
 

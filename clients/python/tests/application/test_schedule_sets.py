@@ -7,7 +7,8 @@ import sys
 import tempfile
 from pathlib import Path
 
-from coordination.shared import LONG, SharedCluster, until
+from coordination.shared import SharedCluster
+from waiting import LONG, until
 
 import tenure
 from tenure._deployment.obsolete_runs import _has_never_begun

@@ -2,18 +2,16 @@
 
 from __future__ import annotations
 
-import time
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from unittest import mock
 
+from waiting import until
+
 import tenure.testing
 from tenure._http import Transport
 from tenure._http.proxies import Unreached
-
-#: A time in seconds that no test reaches, even on a busy machine.
-LONG = 60
 
 
 class SharedCluster(unittest.TestCase):
@@ -40,13 +38,6 @@ class SharedCluster(unittest.TestCase):
 
     def until_waiting(self, kinds, count):
         until(lambda: self.send("GET", f"/v1/{kinds}/{self.name}")["waiting"] == count)
-
-
-def until(condition):
-    end = time.monotonic() + LONG
-    while not condition():
-        assert time.monotonic() < end, "it never happened"
-        time.sleep(0.01)
 
 
 @contextmanager

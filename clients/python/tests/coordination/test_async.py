@@ -7,10 +7,12 @@ import functools
 import threading
 from unittest import mock
 
+from waiting import LONG, until
+
 import tenure
 from tenure import txn
 
-from .shared import LONG, SharedCluster, until
+from .shared import SharedCluster
 
 
 def with_client(test):

@@ -6,10 +6,12 @@ import os
 import threading
 from unittest import mock
 
+from waiting import LONG, until
+
 import tenure
 from tenure import txn
 
-from .shared import LONG, SharedCluster, losing_response, until
+from .shared import SharedCluster, losing_response
 
 
 def texts(holders):

@@ -5,9 +5,9 @@ from __future__ import annotations
 import unittest
 from concurrent.futures import ThreadPoolExecutor
 
-import tenure.testing
+from waiting import LONG, until
 
-from .shared import LONG, until
+import tenure.testing
 
 
 class Failover(unittest.TestCase):

@@ -8,9 +8,11 @@ import threading
 from datetime import timedelta
 from unittest import mock
 
+from waiting import LONG, until
+
 import tenure
 
-from .shared import LONG, SharedCluster, until
+from .shared import SharedCluster
 from .test_async import with_client
 
 

@@ -5,12 +5,14 @@ from __future__ import annotations
 from contextlib import contextmanager
 from unittest import mock
 
+from waiting import LONG, until
+
 import tenure
 from tenure import txn
 from tenure._http import Transport
 from tenure._http.proxies import Unreached
 
-from .shared import LONG, SharedCluster, losing_response, until
+from .shared import SharedCluster, losing_response
 
 
 def as_old_cluster():

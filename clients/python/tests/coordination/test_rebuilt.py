@@ -5,12 +5,14 @@ from __future__ import annotations
 import copy
 from unittest import mock
 
+from waiting import LONG
+
 import tenure
 from tenure import txn
 from tenure._http import Transport
 from tenure.coordination.registrations import _Member
 
-from .shared import LONG, SharedCluster
+from .shared import SharedCluster
 from .test_async import with_client
 
 EARLIER = {"x-cluster-id": "the-cluster-before-the-rebuild"}

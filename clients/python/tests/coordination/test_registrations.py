@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 
+from waiting import LONG, until
+
 import tenure
 
-from .shared import LONG, SharedCluster, losing_response, until
+from .shared import SharedCluster, losing_response
 
 
 class Registrations(SharedCluster):

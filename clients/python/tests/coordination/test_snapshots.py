@@ -6,10 +6,12 @@ import asyncio
 import pickle
 from itertools import islice
 
+from waiting import LONG
+
 import tenure
 from tenure import Change, Resync, SnapshotEnd, txn
 
-from .shared import LONG, SharedCluster
+from .shared import SharedCluster
 from .test_watches import before_requests
 
 #: The number of large values that fill more than one page.

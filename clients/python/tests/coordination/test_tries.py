@@ -8,10 +8,12 @@ import time
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 
+from waiting import LONG
+
 import tenure
 from tenure._http.transport import SHARE_MAX
 
-from .shared import LONG, SharedCluster
+from .shared import SharedCluster
 
 
 class Commits(unittest.TestCase):

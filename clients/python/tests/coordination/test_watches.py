@@ -8,10 +8,12 @@ import threading
 from concurrent.futures import ThreadPoolExecutor
 from unittest import mock
 
+from waiting import LONG, until
+
 import tenure
 from tenure import Change, Resync, SnapshotEnd
 
-from .shared import LONG, SharedCluster, until
+from .shared import SharedCluster
 
 
 def before_requests(client, hook):

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import os
 import subprocess
-import time
-from collections.abc import Callable
 from pathlib import Path
+
+from waiting import until
 
 import tenure
 
@@ -44,10 +44,3 @@ def states(*pids: int) -> set[str]:
         except OSError:
             continue
     return found - {"Z", "X"}
-
-
-def until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 60
-    while not condition():
-        assert time.monotonic() < deadline, "it never happened"
-        time.sleep(0.01)

@@ -8,11 +8,13 @@ import tempfile
 import unittest
 from pathlib import Path
 
+from waiting import until
+
 import tenure
 from tenure import testing
 from tenure._testing.family import _processes
 
-from .held import doubled, hold, processes_of_hold, states, until
+from .held import doubled, hold, processes_of_hold, states
 
 FREEZES_EVERYTHING = """
 import sys, tempfile, tenure.testing

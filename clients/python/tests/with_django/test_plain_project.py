@@ -12,7 +12,7 @@ import unittest
 from contextlib import contextmanager
 from pathlib import Path
 
-from coordination.shared import LONG, until
+from waiting import LONG, until
 
 import tenure.testing
 

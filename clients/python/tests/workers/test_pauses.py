@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from coordination.shared import SharedCluster, until
+from coordination.shared import SharedCluster
+from waiting import until
 
 import tenure
 from tenure._testing.cluster import running
