@@ -13,7 +13,7 @@ import sys
 from pathlib import Path
 
 sys.dont_write_bytecode = True
-# The module `nginx` is shared with the test of proxies.
+# The modules `nginx` and `processes` are shared with other tests.
 sys.path.append(str(Path(__file__).resolve().parents[1]))
 
 import access

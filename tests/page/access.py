@@ -4,14 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import json
-import socket
 import subprocess
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
 from browser import Browser
-from nginx import nginx, running
+from nginx import nginx
+from processes import reserve_address, running
 
 KINDS = ["ours/a", "theirs/a", "exec"]
 
@@ -19,11 +19,8 @@ KINDS = ["ours/a", "theirs/a", "exec"]
 @contextlib.contextmanager
 def protected(binary: str, secret: Path, cluster: str) -> Iterator[tuple[str, list[str]]]:
     """Run a node that speaks HTTPS and needs tokens. Yield its address, and the command of its administrator."""
-    with tempfile.TemporaryDirectory() as folder, socket.socket() as port:
-        # The port stays reserved, because the node may use it together with this socket.
-        port.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        port.bind(("127.0.0.1", 0))
-        node = f"127.0.0.1:{port.getsockname()[1]}"
+    with tempfile.TemporaryDirectory() as folder, contextlib.ExitStack() as stack:
+        node = reserve_address(stack)
         flags = ["--ephemeral", "--listen=127.0.0.1:0", f"--http={node}", f"--http-socket={folder}/http"]
         flags += ["--https", "--require-token", f"--secret={secret}", f"--cluster={cluster}"]
         with running([binary, "node", *flags], stderr=subprocess.DEVNULL):

@@ -21,7 +21,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from nginx import PATIENCE, running
+from processes import PATIENCE, running
 
 # The settings of an authority that Chromium trusts, as a message of Protocol Buffers.
 TRUSTED = bytes([0x0A, 2, 0x08, 3])

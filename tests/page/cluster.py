@@ -14,7 +14,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
-from nginx import PATIENCE, running
+from processes import PATIENCE, environment, running
 
 MARKUP = "<img src=x onerror=alert(1)><b>bold</b>"
 # A name for a set of shards and an actor, as a part of an address.
@@ -29,8 +29,7 @@ class Cluster:
     def __init__(self, stack: contextlib.ExitStack, binary: str, *flags: str) -> None:
         self.binary = binary
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.env = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-        self.env["TENURE_CONTEXT"] = str(self.folder / "context")
+        self.env = {**environment(), "TENURE_CONTEXT": str(self.folder / "context")}
         command = [binary, "dev", "--demo-actors", "--no-restart", "-o", "jsonl", *flags]
         dev = stack.enter_context(running(command, stdout=subprocess.PIPE, env=self.env))
         assert dev.stdout is not None

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from browser import Browser
 from cluster import MARKUP, ended, post, send, shell
-from nginx import PATIENCE
+from processes import PATIENCE
 
 OUTPUT = "log-view pre"
 

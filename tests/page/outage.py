@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import socket
 import subprocess
 import tempfile
 import time
@@ -12,7 +11,7 @@ from pathlib import Path
 
 from browser import Browser
 from cluster import MARKUP
-from nginx import PATIENCE, running
+from processes import PATIENCE, reserve_address, running
 
 # The exit code of `tenure status` at a node that knows of no working master.
 NO_MASTER = 4
@@ -24,17 +23,10 @@ class Voters:
     def __init__(self, stack: contextlib.ExitStack, binary: str, secret: Path) -> None:
         self.stack, self.binary, self.secret = stack, binary, secret
         self.folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
-        self.links, self.http = ([self.reserve() for _ in range(3)] for _ in range(2))
+        self.links, self.http = ([reserve_address(stack) for _ in range(3)] for _ in range(2))
         self.processes = [self.start(number) for number in range(3)]
         for number in range(3):
             self.run("status", "--exit-when-ready", "--timeout=60s", at=number)
-
-    def reserve(self) -> str:
-        """Return an address that stays reserved, because a node may use it together with this socket."""
-        port = self.stack.enter_context(socket.socket())
-        port.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        port.bind(("127.0.0.1", 0))
-        return f"127.0.0.1:{port.getsockname()[1]}"
 
     def start(self, number: int) -> subprocess.Popen[bytes]:
         flags = [f"--listen={self.links[number]}", f"--http={self.http[number]}", f"--join={','.join(self.links)}"]

@@ -9,7 +9,7 @@ from pathlib import Path
 
 from browser import Browser
 from cluster import LARGE, MARKUP, Cluster, ended, post, send
-from nginx import running
+from processes import running
 
 HERE = Path(__file__).resolve().parent
 

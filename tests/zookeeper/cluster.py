@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import os
 import socket
 import subprocess
 import tempfile
@@ -13,7 +12,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import NamedTuple, TypeVar
 
-HOST = "127.0.0.1"
+from processes import HOST, environment, reserve_address, reserve_port
+
 # The longest wait for any condition, in seconds. Only a failing test waits that long.
 PATIENCE = 60.0
 # A ZooKeeper server that is starting may accept a connection and never close it, so a probe is given up and repeated.
@@ -34,11 +34,6 @@ def wait_until(condition: Callable[[], T | None], what: str) -> T:
             raise AssertionError(f"waited {PATIENCE:.0f} s for {what}")
         time.sleep(0.02)
     return value
-
-
-def environment() -> dict[str, str]:
-    """Return the environment of this process without the variables that configure Tenure."""
-    return {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
 
 
 @dataclass(eq=False)
@@ -136,25 +131,11 @@ class Cluster(contextlib.ExitStack):
     def starting_with(self, first: Server) -> list[Server]:
         return [first, *(server for server in self.servers if server is not first)]
 
-    def _port(self) -> int:
-        """Return a port that is free for TCP and UDP, and reserve it until the cluster ends.
-
-        A bound socket that does not listen keeps the kernel from giving the port to another process, also while
-        the server is dead. The server can still listen there, because both sockets have SO_REUSEADDR.
-        """
-        while True:
-            reservation = self.enter_context(socket.socket())
-            reservation.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-            reservation.bind((HOST, 0))
-            with socket.socket(type=socket.SOCK_DGRAM) as gossip, contextlib.suppress(OSError):
-                gossip.bind(reservation.getsockname())
-                return reservation.getsockname()[1]
-
     def _nodes(self, binary: str) -> list[Server]:
-        peers = [f"{HOST}:{self._port()}" for _ in self.numbers]
+        peers = [reserve_address(self) for _ in self.numbers]
         servers = []
         for number, listen in enumerate(peers, 1):
-            name, port, http = f"n{number}", self._port(), f"{HOST}:{self._port()}"
+            name, port, http = f"n{number}", reserve_port(self), reserve_address(self)
             command = [binary, "node", "--cluster", "test", "--data", str(self.folder / name), "--listen", listen]
             command += ["--http", http, "--join", ",".join(peers), "--label", f"name={name}"]
             command += ["--zookeeper", f"{HOST}:{port}", *self.additions.flags]
@@ -162,14 +143,14 @@ class Cluster(contextlib.ExitStack):
         return servers
 
     def _ensemble(self) -> list[Server]:
-        shared = [f"server.{number}={HOST}:{self._port()}:{self._port()}" for number in self.numbers]
+        shared = [f"server.{number}={reserve_address(self)}:{reserve_port(self)}" for number in self.numbers]
         shared += ["tickTime=2000", "initLimit=5", "syncLimit=5", "maxClientCnxns=0", f"clientPortAddress={HOST}"]
         shared += ["admin.enableServer=false", "4lw.commands.whitelist=*", *self.additions.lines]
         java = ["java", *SMALL_JVM, "-Dzookeeper.extendedTypesEnabled=true", "-Dznode.container.checkIntervalMs=1000"]
         java += [*self.additions.options, "-cp", f"{CLASS_PATH}:/usr/share/java/slf4j-simple.jar"]
         servers = []
         for number in self.numbers:
-            data, port = self.folder / f"n{number}", self._port()
+            data, port = self.folder / f"n{number}", reserve_port(self)
             data.mkdir()
             (data / "myid").write_text(str(number))
             (data / "zoo.cfg").write_text("\n".join([*shared, f"dataDir={data}", f"clientPort={port}"]))

@@ -6,9 +6,10 @@ import json
 import subprocess
 
 from case import Case
-from cluster import PATIENCE, Cluster, environment
+from cluster import PATIENCE, Cluster
 from kazoo.client import KazooClient
 from kazoo.security import make_acl, make_digest_acl
+from processes import environment
 from wire import Connection, create, create_container, create_ttl, multi
 
 PASSWORD = "ada:secret"

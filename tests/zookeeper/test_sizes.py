@@ -7,7 +7,8 @@ import unittest
 from concurrent.futures import ThreadPoolExecutor
 
 from case import Case
-from cluster import PATIENCE, Additions, Cluster, Server, environment, wait_until
+from cluster import PATIENCE, Additions, Cluster, Server, wait_until
+from processes import environment
 from wire import (
     CLOSE_SESSION,
     DELETED,

@@ -6,7 +6,8 @@ import itertools
 import subprocess
 
 from case import Case
-from cluster import PATIENCE, environment
+from cluster import PATIENCE
+from processes import environment
 from wire import (
     ALL,
     CHANGED,

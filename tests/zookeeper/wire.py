@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterable, Sequence
 from enum import IntEnum
 from typing import Any, NamedTuple
 
-from cluster import HOST, PATIENCE
+from cluster import PATIENCE
 from kazoo.protocol.states import ZnodeStat
+from processes import HOST
 
 Error = IntEnum(
     "Error",
