@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use protocol::client::{Consistency, Denied, Origin, Request, RequestBody, Response};
 use protocol::durable::Durable;
-use protocol::effects::{Effects, LocalInput, OutgoingMessage};
+use protocol::effects::{Effects, LocalInput};
 use protocol::events::{EventId, EventPage, EventsAfter};
 use protocol::profile::Profile;
 use protocol::replica::inspection::{self, HOLD, WATCH_TIMEOUT};
@@ -45,12 +45,27 @@ fn default_config(node: NodeId) -> Config {
     }
 }
 
-/// Returns the responses to clients among these messages.
-fn responses_in(sent: Vec<OutgoingMessage>) -> impl Iterator<Item = Response> {
-    sent.into_iter().filter_map(|outgoing| match outgoing.body {
-        protocol::message::Body::Response(response) => Some(response),
-        _ => None,
-    })
+/// Handles an input and all inputs that follow from it, and returns the responses to clients. The disk syncs each batch
+/// immediately, and `react` stands in for the other state machines of the node.
+fn step_until_idle(
+    replica: &mut Replica,
+    now: Nanos,
+    input: Input,
+    react: fn(LocalInput) -> Option<Input>,
+) -> Vec<Response> {
+    let mut inputs = vec![input];
+    let mut responses = Vec::new();
+    while let Some(input) = inputs.pop() {
+        let mut effects = Effects::new();
+        replica.step(now, input, &mut effects);
+        inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
+        inputs.extend(effects.local.into_iter().filter_map(react));
+        responses.extend(effects.send.into_iter().filter_map(|outgoing| match outgoing.body {
+            protocol::message::Body::Response(response) => Some(response),
+            _ => None,
+        }));
+    }
+    responses
 }
 
 /// A cluster of one node, with a virtual disk that answers immediately.
@@ -78,25 +93,16 @@ impl Alone {
 
     /// Handles one input and the responses of the disk. Returns the responses to clients.
     fn step(&mut self, input: Input) -> Vec<Response> {
-        let mut inputs = vec![input];
-        let mut responses = Vec::new();
-        while let Some(input) = inputs.pop() {
-            let mut effects = Effects::new();
-            self.replica.step(self.now, input, &mut effects);
-            inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
-            inputs.extend(effects.local.iter().filter_map(|local| match local {
-                LocalInput::Master(master::Input::Explain { context, .. }) => {
-                    Some(Input::Explained { context: *context, waits: Some(vec![of_master()]) })
-                }
-                // No worker has room.
-                LocalInput::Master(master::Input::Submitting { epoch, .. }) => {
-                    Some(Input::Placed { epoch: *epoch, commands: Vec::new() })
-                }
-                _ => None,
-            }));
-            responses.extend(responses_in(effects.send));
-        }
-        responses
+        step_until_idle(&mut self.replica, self.now, input, |local| match local {
+            LocalInput::Master(master::Input::Explain { context, .. }) => {
+                Some(Input::Explained { context, waits: Some(vec![of_master()]) })
+            }
+            // No worker has room.
+            LocalInput::Master(master::Input::Submitting { epoch, .. }) => {
+                Some(Input::Placed { epoch, commands: Vec::new() })
+            }
+            _ => None,
+        })
     }
 
     /// Registers a client with request 1.

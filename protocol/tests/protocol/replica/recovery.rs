@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use protocol::client::{Consistency, Origin, Request, RequestBody, Response};
 use protocol::durable::{Ballot, ConfState, Durable, Entry, GENESIS, Genesis, HardState, Payload, Persist, SnapMeta};
-use protocol::effects::{Effects, LocalInput};
+use protocol::effects::LocalInput;
 use protocol::image::{CHUNK_BYTES, ImageWork};
 use protocol::replica::{Config, Input, RecoveredIdentity, Remembered, Replica, Unrecoverable};
 use protocol::state::{
@@ -17,7 +17,7 @@ use protocol::types::{
 };
 use protocol::wire;
 
-use super::{default_config, responses_in};
+use super::{default_config, step_until_idle};
 
 const NOW_MS: u64 = 1_800_000_000_000;
 const OLD: NodeId = NodeId(1);
@@ -109,19 +109,10 @@ impl Recovered {
     }
 
     fn step(&mut self, input: Input) -> Vec<Response> {
-        let mut inputs = vec![input];
-        let mut responses = Vec::new();
-        while let Some(input) = inputs.pop() {
-            let mut effects = Effects::new();
-            self.replica.step(self.now, input, &mut effects);
-            inputs.extend(effects.persist.iter().map(|batch| Input::Persisted { seq: batch.seq }));
-            inputs.extend(effects.local.into_iter().filter_map(|local| match local {
-                LocalInput::Replica(input) => Some(input),
-                _ => None,
-            }));
-            responses.extend(responses_in(effects.send));
-        }
-        responses
+        step_until_idle(&mut self.replica, self.now, input, |local| match local {
+            LocalInput::Replica(input) => Some(input),
+            _ => None,
+        })
     }
 
     fn read(&mut self, query: Query) -> Answer {
