@@ -334,6 +334,24 @@ impl Options {
             .draw_plans(seed)
     }
 
+    /// Draws the settings of `seed` for a run with one main load, which the caller adds. All builds are the newest, and
+    /// the other loads are small.
+    pub fn draw_with_small_loads(seed: u64) -> Self {
+        let drawn = Self::draw(seed);
+        Self {
+            speaks: Version::NEWEST,
+            upgrade: 0,
+            backlog: None,
+            plans: 0,
+            programs: 0,
+            sessions: 0,
+            rights: 0,
+            has_only_slow_disks: false,
+            pace: drawn.pace.max(SECOND),
+            ..drawn
+        }
+    }
+
     /// For some seeds, draws attempts and disconnections that last longer than a session. A disconnected worker must
     /// stop by its own clock (D5).
     fn draw_long_attempts(mut self, dice: &mut Dice) -> Self {

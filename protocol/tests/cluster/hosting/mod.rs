@@ -89,21 +89,11 @@ pub enum Purpose {
 impl Options {
     /// Draws the settings of `seed` with shards and actors. All builds have them, and other loads are small.
     pub fn draw_with_actors(seed: u64) -> Self {
-        let drawn = Self::draw(seed);
         Self {
             actors: Some(ActorLoad::Random(Dice(seed ^ 0xac70_ac70_ac70_ac70).pick(&[150, 300, 600]) * MS)),
-            speaks: Version::NEWEST,
-            upgrade: 0,
-            backlog: None,
-            plans: 0,
-            programs: 0,
-            sessions: 0,
-            rights: 0,
-            has_only_slow_disks: false,
-            pace: drawn.pace.max(SECOND),
             faults: 40 * SECOND,
             end: 75 * SECOND,
-            ..drawn
+            ..Self::draw_with_small_loads(seed)
         }
     }
 }

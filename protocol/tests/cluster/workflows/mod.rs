@@ -20,7 +20,6 @@ use std::time::Duration;
 use protocol::Fence;
 use protocol::client::{CallError, CallWork};
 use protocol::state::{Answer, Refused};
-use protocol::version::Version;
 
 pub use self::bare::BareWorkflows;
 use self::handlers::Handler;
@@ -58,23 +57,13 @@ struct Request {
 impl Options {
     /// Draws the settings of `seed` with workflows. All builds have them, and other loads are small.
     pub fn draw_with_workflows(seed: u64) -> Self {
-        let drawn = Self::draw(seed);
         Self {
             // A pause makes a run a minute longer.
             workflows: Some(if seed.is_multiple_of(3) { 30 } else { 0 }),
             has_archive: seed % 4 == 1,
-            speaks: Version::NEWEST,
-            upgrade: 0,
-            backlog: None,
-            plans: 0,
-            programs: 0,
-            sessions: 0,
-            rights: 0,
-            has_only_slow_disks: false,
-            pace: drawn.pace.max(SECOND),
             faults: 30 * SECOND,
             end: 65 * SECOND,
-            ..drawn
+            ..Self::draw_with_small_loads(seed)
         }
     }
 }
