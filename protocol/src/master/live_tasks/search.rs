@@ -125,23 +125,25 @@ mod tests {
     use crate::state::{FailureHistory, LiveTask, TaskSpec};
     use crate::types::{ClusterTime, NodeId, TaskId};
 
+    /// Returns a task that has had one attempt, and whose retry is due at `ClusterTime(1)`.
+    fn task_to_retry(id: u64, spec: TaskSpec) -> LiveTask {
+        LiveTask {
+            id: TaskId(id),
+            spec: Arc::new(spec),
+            options: Default::default(),
+            attempts: 1,
+            not_before: ClusterTime(1),
+            assigned: None,
+            failure_history: None,
+        }
+    }
+
     #[test]
     fn among_many_tasks_to_retry_those_that_a_worker_can_run_are_found() {
         let mut live_tasks = LiveTasks::default();
         let mut add = |id: u64, zone: &str| {
             let needs = [("zone".to_owned(), zone.to_owned())].into();
-            let spec = Arc::new(TaskSpec { needs, ..TaskSpec::new("a", "") });
-            let not_before = ClusterTime(1);
-            let task = LiveTask {
-                id: TaskId(id),
-                spec,
-                options: Default::default(),
-                attempts: 1,
-                not_before,
-                assigned: None,
-                failure_history: None,
-            };
-            live_tasks.insert(task, not_before);
+            live_tasks.insert(task_to_retry(id, TaskSpec { needs, ..TaskSpec::new("a", "") }), ClusterTime(1));
         };
         (1..1_000).for_each(|id| add(id, &format!("far{id}")));
         add(1_000, "near");
@@ -161,25 +163,12 @@ mod tests {
     fn tasks_with_one_need_are_all_found_wherever_they_have_failed() {
         let (mut live_tasks, now) = (LiveTasks::default(), ClusterTime(1_000_000));
         for id in 1..=200 {
-            let spec = Arc::new(TaskSpec::new("a", ""));
             let failure_history = Some(Box::new(FailureHistory {
                 failures: 1,
                 failed_on: vec![NodeId(id).into()],
                 ..FailureHistory::default()
             }));
-            let not_before = ClusterTime(1);
-            live_tasks.insert(
-                LiveTask {
-                    id: TaskId(id),
-                    spec,
-                    options: Default::default(),
-                    attempts: 1,
-                    not_before,
-                    assigned: None,
-                    failure_history,
-                },
-                now,
-            );
+            live_tasks.insert(LiveTask { failure_history, ..task_to_retry(id, TaskSpec::new("a", "")) }, now);
         }
         let offer = WorkerOffer { slots: 1, kinds: ["a".to_owned()].into(), ..WorkerOffer::default() };
         let ready = live_tasks.ready(&[&offer], "").flat_map(|(_, tasks)| tasks.ranks());
