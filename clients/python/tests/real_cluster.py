@@ -7,7 +7,6 @@ import subprocess
 import sys
 import tempfile
 import unittest
-from collections.abc import Callable
 from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
@@ -49,8 +48,7 @@ class RealCluster(unittest.TestCase):
     def tenure(self, *words: str) -> str:
         return subprocess.run([os.environ["TENURE_BINARY"], *words], capture_output=True, text=True, check=True).stdout
 
-    def until(self, condition: Callable[[], object]) -> None:
-        until(condition)
+    until = staticmethod(until)
 
     def begun(self, name: str) -> int:
         """Wait until a function has begun, and return the id of its process."""

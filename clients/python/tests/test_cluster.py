@@ -15,6 +15,7 @@ from typing import Any
 from unittest import mock
 
 from mock_cluster import MockCluster
+from waiting import until
 
 import tenure
 from tenure._worker.children import Child
@@ -55,11 +56,7 @@ class Cluster(unittest.TestCase):
         self.addCleanup(worker.stop)
         return worker
 
-    def until(self, condition: Callable[[], object]) -> None:
-        end = time.monotonic() + 20
-        while not condition():
-            assert time.monotonic() < end, "it never happened"
-            time.sleep(0.005)
+    until = staticmethod(until)
 
 
 class OnceKeys(Cluster):

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
+from typing import TypeVar
 
 #: A time in seconds that no test reaches, even on a busy machine.
 LONG = 60
 
+T = TypeVar("T")
 
-def until(condition: Callable[[], object]) -> None:
+
+def until(condition: Callable[[], T]) -> T:
+    """Wait until the condition returns a true value, and return that value."""
     end = time.monotonic() + LONG
-    while not condition():
+    while not (value := condition()):
         assert time.monotonic() < end, "it never happened"
         time.sleep(0.01)
+    return value

@@ -9,14 +9,15 @@ import subprocess
 import sys
 import tempfile
 import threading
-import time
 import unittest
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from datetime import date
 from pathlib import Path
 from typing import Any
 from unittest import mock
+
+from waiting import until
 
 import tenure.testing
 from steps import drawn, events, flows
@@ -53,12 +54,7 @@ class Base(unittest.TestCase):
         cls.addClassCleanup(cls.stack.close)
         cls.client = cls.connect(cls.stack)
 
-    def until(self, condition: Callable[[], Any]) -> Any:
-        end = time.monotonic() + 60
-        while not (value := condition()):
-            assert time.monotonic() < end, "it never happened"
-            time.sleep(0.01)
-        return value
+    until = staticmethod(until)
 
     def await_wait(self, task: tenure.Task, name: str) -> None:
         def is_waiting() -> bool:
