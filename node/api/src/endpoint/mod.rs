@@ -7,7 +7,7 @@
 //!     group "limits";
 //!
 //!     /// Add or replace a limit.
-//!     SET: Endpoint<Name, Body<NewLimit>, Limit> = PUT "/v1/limits/{name}", "setLimit", repeatable;
+//!     SET: Endpoint<Name, UnparsedBody<NewLimit>, Limit> = PUT "/v1/limits/{name}", "setLimit", repeatable;
 //! }
 //!
 //! routes.add(limits::SET, set);                                // the node
