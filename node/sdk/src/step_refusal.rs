@@ -139,7 +139,7 @@ impl fmt::Display for StepRefusal {
             Self::UnfitRemedy => write!(
                 f,
                 "the remedy does not fit the step: a value is for code or a received signal, and a rerun for a stored \
-                 step without running children, but not for a wait whose queued signal is followed by finished steps"
+                 step without running children"
             ),
             Self::MemberInput => write!(f, "a child or a member of a job must keep its input"),
         }

@@ -27,6 +27,7 @@ from ._submission.describe import resolve
 from ._submission.released import describe as describe
 from ._submission.released import planned as planned
 from ._submission.released import running as running
+from ._submission.previews import preview
 from ._submission.replays import warning_of_repeats
 from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved
@@ -173,8 +174,9 @@ class Task(Generic[R_co]):
         result, and undoes nothing. ``restart`` is for a task that has reached the maximum number of steps: every step
         runs again with a new idempotency key, and nothing is undone.
 
-        ``rerun`` repeats all children of a step with new keys, and the step keeps its first undo task. It is refused
-        for a wait that has taken a queued signal if finished steps follow that wait.
+        ``rerun`` undoes nothing, and repeats no other step. The step keeps its idempotency key and its first undo task,
+        and a child gets a new key if its input has changed. A :class:`RuntimeWarning` precedes the rerun of a step with
+        an undo task, and of a wait whose queued signal is followed by finished steps.
         """
         body = {name: it for name, it in (("step", step), ("rerun", rerun), ("restart", restart)) if it}
         if value is not _ABSENT:
@@ -184,7 +186,10 @@ class Task(Generic[R_co]):
             body["input"] = resolve(input, (), "task")[0]["payload_text"] if is_call else encode([input], {})
         if result is not _ABSENT:
             body["result"] = dumps(result)
-        self._http.send("POST", f"/v1/tasks/{escape(self.id)}/resume", body)
+        path = f"/v1/tasks/{escape(self.id)}/resume"
+        if rerun and (warning := preview(self._http, path, body).get("warning")):
+            warnings.warn(warning, RuntimeWarning, stacklevel=2)
+        self._http.send("POST", path, body)
 
     def skip(self, name: str) -> None:
         """End the named sleep immediately, or make the wait for the named signal time out.

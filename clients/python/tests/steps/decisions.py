@@ -102,6 +102,17 @@ def accounts(case: str) -> None:
 
 
 @tenure.task(retries=0)
+def intake() -> str:
+    """Pause at a bad signal, after a step that does not depend on it."""
+    run = tenure.current()
+    item: str = run.signal("next", of="item")
+    run.call("box", pack.with_args(1), undo=pack.with_args(2))
+    if item == "bad":
+        raise NameError(item)
+    return item
+
+
+@tenure.task(retries=0)
 def shipment(case: str) -> None:
     """Rename a wait and its signal at a deployment."""
     run = tenure.current()

@@ -118,6 +118,18 @@ class Decisions(cases.Base):
         task.resume()
         task.result(60)
 
+    def test_a_rerun_warns_before_it_happens_and_is_accepted(self) -> None:
+        task = self.client.submit(decisions.intake)
+        for item in ("bad", "good"):
+            task.send("item", item)
+        assert self.settled(task)["pause"]
+        with warnings.catch_warnings(), self.assertRaisesRegex(RuntimeWarning, "keeps the undo task"):
+            warnings.simplefilter("error", RuntimeWarning)
+            task.resume(step="box", rerun=True)
+        with self.assertWarnsRegex(RuntimeWarning, "such as `box`, do not run again"):
+            task.resume(step="next", rerun=True)
+        assert task.result(60) == "good"
+
     def test_a_shortened_loop_pauses_instead_of_dropping_signals_and_resumes_after_a_rollback(self) -> None:
         for ending in ("return", "restart", "fatal", "error", "step"):
             task = self.client.submit(decisions.basket, case := f"basket-{ending}", ending)

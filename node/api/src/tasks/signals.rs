@@ -148,6 +148,9 @@ pub struct ResumeTask {
     /// The encoding of `value`, `input` or `result`. The default is `utf-8`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub encoding: Option<Encoding>,
+    /// True to resume nothing, and to return only the `warning`.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub preview: bool,
 }
 
 /// A task that was resumed.
@@ -160,6 +163,10 @@ pub struct ResumedTask {
     pub schema: Schema,
     /// The id of the task, such as `t42`.
     pub task: String,
+    /// A warning about a `rerun`: the step keeps the undo task of its first run, or finished steps follow a wait and do
+    /// not run again for its next signal.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 impl QueueSignal {

@@ -296,7 +296,7 @@ impl<'a> ActiveStep<'a> {
     pub(super) fn rerun_advice(&self) -> String {
         let caveat = match self.kind {
             StepKind::Signal => " if no finished step follows the wait",
-            StepKind::Children => ", which runs all children again with new keys and does not undo their first run",
+            StepKind::Children => ", which runs all children again and does not undo their first run",
             _ => "",
         };
         format!("`tenure task resume {} --step NAME --rerun`{caveat}", self.cx.task())

@@ -23,6 +23,7 @@ mod hashed;
 mod order;
 mod renamed_waits;
 mod requests;
+mod reruns;
 mod restarts;
 mod started;
 mod tries;
@@ -37,5 +38,7 @@ pub use self::endings::run_handler;
 pub use self::first::First;
 #[doc(hidden)]
 pub use self::requests::change_step;
+#[doc(hidden)]
+pub use self::reruns::remedy_warning;
 pub use self::started::Started;
 pub use self::waits::Signal;

@@ -8,6 +8,7 @@ use protocol::sorting::OrderBy as _;
 use protocol::state::{Operation, Query, Remedy, StepAction, StepKind, StepOutcome, StepPage, StepQuery, StepRecord};
 use serde::Serialize;
 
+use super::reruns::remedy_warning;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 use crate::step_refusal::StepRefusal;
@@ -118,8 +119,9 @@ impl Client {
     /// Resumes a paused task immediately. The remedy corrects the cause of the pause, for example by running a step
     /// again.
     ///
-    /// A rerun repeats all children of a step with new keys, and the step keeps its first undo task. It is refused for
-    /// a wait that has taken a queued signal if finished steps follow that wait.
+    /// A rerun undoes nothing, and repeats no other step. The step keeps its idempotency key and its first undo task,
+    /// and a child gets a new key if its input has changed. A warning is logged before the rerun of a step with an undo
+    /// task, and of a wait whose queued signal is followed by finished steps.
     ///
     /// ```no_run
     /// # use tenure::prelude::*;
@@ -132,10 +134,8 @@ impl Client {
     ///
     /// [`Error::Step`] if the task is not paused, or if the remedy does not apply to it; see [`Error`].
     pub async fn resume_task(&self, task: TaskId, remedy: Remedy) -> Result<(), Error> {
-        if let Remedy::Rerun { step } = &remedy
-            && would_swallow_signal(&self.steps(task).await?, step)
-        {
-            return Err(Error::Step(StepRefusal::UnfitRemedy));
+        if let Some(warning) = remedy_warning(self, task, &remedy).await? {
+            tracing::warn!("{warning}");
         }
         self.write(Operation::Remedy { task, remedy }).await.map(drop)
     }
@@ -185,12 +185,4 @@ pub async fn change_step(client: &Client, task: TaskId, name: &str, action: Step
         }
         written => Ok(written?.try_into()?),
     }
-}
-
-/// Returns true if this step is a wait that has taken a queued signal, and code or children have finished after it. If
-/// the wait began again, it would take the next signal, and the stored steps would not run for that one.
-fn would_swallow_signal(steps: &[StepRecord], name: &str) -> bool {
-    let Some(wait) = steps.iter().find(|step| step.name == name && step.queued_as.is_some()) else { return false };
-    let is_work = |step: &StepRecord| matches!(step.kind, StepKind::Run | StepKind::Children) && !step.is_patch;
-    steps.iter().any(|step| is_work(step) && step.outcome.is_some() && step.position() > wait.position())
 }

@@ -91,7 +91,8 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
     Ok(preview)
 }
 
-async fn steps_without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
+/// Reads all steps of a task, without their values.
+pub(crate) async fn steps_without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
     let (mut steps, mut query) = (Vec::<StepRecord>::new(), StepQuery::new(task));
     query.with_values = false;
     loop {

@@ -279,7 +279,7 @@ def key_hash(key: str) -> str:
 def rerun(name: str) -> str:
     """Return the remedy for the result of a child that the code cannot use."""
     command = f"`tenure task resume TASK --step {name} --rerun`"
-    return f"run all its children again with {command}, which gives them new keys and does not undo their first run"
+    return f"run all its children again with {command}, which does not undo their first run"
 
 
 def checked(call: object, role: str) -> Call[Any]:

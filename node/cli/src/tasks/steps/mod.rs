@@ -9,6 +9,13 @@ pub(super) mod timeline;
 
 use protocol::state::bounds::MAX_STEP_NAME;
 
+use crate::shell::question;
+
+/// Returns true if the operator answers this question with yes, or if there is no terminal in which to ask it.
+async fn may_proceed(text: &'static str) -> bool {
+    !question::can_be_asked() || matches!(tokio::task::spawn_blocking(move || question::ask(text)).await, Ok(Ok(true)))
+}
+
 /// Parses the name of a step. The cluster would refuse an invalid one only after the command of the step has run.
 fn parse_name(text: &str) -> Result<String, String> {
     if (1..=MAX_STEP_NAME).contains(&text.len()) && !text.contains(char::is_control) {

@@ -11,10 +11,9 @@ use api::tasks::dead_tasks;
 use api::text::counted;
 use api::types::{RepeatedStep, ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
 
-use super::timeline;
+use super::{may_proceed, timeline};
 use crate::compat;
 use crate::shell::output::Output;
-use crate::shell::question;
 
 /// Warns of the finished steps that these requests would run again although they were not undone. Also names the steps
 /// that failed child tasks keep. In a terminal, fails unless the operator agrees to the repetitions.
@@ -50,7 +49,7 @@ pub(crate) async fn announce(
     if let Some(more @ 1..) = repeated.len().checked_sub(NAMED_STEPS_MAX) {
         output.warning(&format!("the same applies to {}", counted(more as u64, "further step")));
     }
-    if repeated.is_empty() || !question::can_be_asked() || agrees().await {
+    if repeated.is_empty() || may_proceed("Run these steps again?").await {
         return Ok(());
     }
     Err(Diagnostic::new(Code::Usage, "no task was replayed").hint("name the steps to keep with --keep-step STEP"))
@@ -112,10 +111,6 @@ async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Comb
         }
     }
     Ok(preview)
-}
-
-async fn agrees() -> bool {
-    matches!(tokio::task::spawn_blocking(|| question::ask("Run these steps again?")).await, Ok(Ok(true)))
 }
 
 /// Tells the user of the failures that a new replay keeps, and of work that it repeats although that work was not

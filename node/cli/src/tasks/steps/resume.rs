@@ -2,13 +2,16 @@
 
 use std::ffi::OsString;
 
-use api::diagnostic::Diagnostic;
+use api::client::Cluster;
+use api::diagnostic::{Code, Diagnostic};
 use api::tasks::signals;
 use api::types::ResumeTask;
 use protocol::wire::MAX_VALUE;
 
+use super::may_proceed;
 use super::signals::{confirm, read_value};
 use crate::shell::frame::CommandFrame;
+use crate::shell::output::Output;
 use crate::shell::value::ShortForms;
 use crate::tasks::task_name::TaskName;
 use crate::tasks::task_name::misses::Misses;
@@ -61,11 +64,35 @@ pub(crate) async fn run(args: &Args, frame: &CommandFrame) -> Result<(), Diagnos
     let (request, cluster, mut misses) = (args.request()?, frame.cluster()?, Misses::default());
     let fact = if args.result.is_some() { "is done" } else { "is resumed" };
     for task in &args.tasks {
-        let resumed = async { cluster.call(signals::RESUME.document(), &task.id(&cluster).await?, &request).await };
+        let resumed = async {
+            let id = task.id(&cluster).await?;
+            if args.rerun {
+                announce_rerun(&cluster, &id.to_string(), &request, &frame.output).await?;
+            }
+            cluster.call(signals::RESUME.document(), &id, &request).await
+        };
         match resumed.await {
             Ok(resumed) => confirm(&resumed.task, &resumed, fact, &frame.output),
             Err(error) => misses.add(error, &frame.output)?,
         }
     }
     misses.end()
+}
+
+/// Prints the cluster's warning about a rerun, if it has one. In a terminal, then fails unless the operator agrees.
+async fn announce_rerun(cluster: &Cluster, id: &str, request: &ResumeTask, output: &Output) -> Result<(), Diagnostic> {
+    let mut preview = request.clone();
+    preview.preview = true;
+    let warning = match cluster.call(signals::RESUME, id, &preview).await {
+        // An old node has no previews. If the request is invalid for another reason, the rerun itself reports that.
+        Err(error) if error.code == Code::Invalid => None,
+        previewed => previewed?.warning,
+    };
+    let Some(warning) = warning else { return Ok(()) };
+    output.warning(&warning);
+    if may_proceed("Run this step again?").await {
+        Ok(())
+    } else {
+        Err(Diagnostic::new(Code::Usage, format!("{id} was not resumed")))
+    }
 }

@@ -7,17 +7,14 @@ use api::parse::duration_text;
 use api::text::{counted, listed, quoted};
 use api::types::{Reason, ReasonCode};
 use protocol::sorting::CollectTree as _;
-use protocol::state::{
-    HistoryEvent, HistoryLine, JobCounts, Query, StepKind, StepPage, StepQuery, StepRecord, TaskDetails, TaskStage,
-    TaskState,
-};
+use protocol::state::{HistoryEvent, HistoryLine, JobCounts, StepKind, StepRecord, TaskDetails, TaskStage, TaskState};
 use protocol::{ClusterTime, TaskId};
 
 use super::{ExplanationFacts, NAMED_MAX, reason};
-use crate::client::{Client, ClientInternals as _};
+use crate::client::Client;
 use crate::error::Error;
 use crate::tasks::jobs::calls::JobCalls;
-use crate::tasks::replays::describe_own;
+use crate::tasks::replays::{describe_own, steps_without_values};
 
 /// The facts about steps that the details of a task lack.
 #[derive(Clone, Debug, Default)]
@@ -50,7 +47,7 @@ impl ExplanationFacts {
         let is_closing = self.details.as_ref().is_some_and(|known| known.is_closing);
         let lacks_result = self.task.state.is_final() && !matches!(self.task.state, TaskState::Done { .. });
         if (is_closing || lacks_result) && self.details.as_ref().is_some_and(|known| known.steps > 0) {
-            let steps = without_values(client, self.task.id).await?;
+            let steps = steps_without_values(client, self.task.id).await?;
             self.steps.failed_undos = failed_undos(client, &steps).await?;
             if is_closing {
                 self.steps.closing = steps;
@@ -243,21 +240,6 @@ async fn failed_undos(client: &Client, steps: &[StepRecord]) -> Result<Vec<Faile
         .zip(stages)
         .map(|((task, step), stage)| FailedUndo { step: step.clone(), task, stage })
         .collect())
-}
-
-/// Reads all steps of a task, without their values.
-async fn without_values(client: &Client, task: TaskId) -> Result<Vec<StepRecord>, Error> {
-    let mut steps: Vec<StepRecord> = Vec::new();
-    loop {
-        let mut query = StepQuery::new(task);
-        query.with_values = false;
-        query.after = steps.last().map(|last| last.name.clone()).unwrap_or_default();
-        let page: StepPage = client.read(Query::Steps(query)).await?.try_into()?;
-        steps.extend(page.steps);
-        if !page.has_more {
-            return Ok(steps);
-        }
-    }
 }
 
 /// Returns the numbers that are not zero, such as ` (2 done, 1 running)`.

@@ -20,7 +20,9 @@ use api::types::{
     WithdrawStep,
 };
 use axum::http::HeaderMap;
-use protocol::state::{self, Calendar, NewSteps, Query, StepAction, StepCursor, StepPage, StepQuery, StepRecord};
+use protocol::state::{
+    self, Calendar, NewSteps, Operation, Query, StepAction, StepCursor, StepPage, StepQuery, StepRecord,
+};
 use protocol::{Fence, TaskId};
 use sdk::client::{Client, ClientInternals as _};
 use sdk::error::Error;
@@ -241,11 +243,16 @@ async fn resume(
     body: UnparsedBody<ResumeTask>,
 ) -> HandlerResult<ResumedTask> {
     let hint = r#"values are strings, as in {"step": "charge", "value": "42"}"#;
-    let remedy = actions::remedy(parsed_or_default(body).map_err(|why| why.hint(hint))?)?;
-    let (task, mut resumed) = (task_id(&id)?, ResumedTask::default());
-    state.answer(state.client(&headers).resume_task(task, remedy)).await.map_err(|why| naming_task(task, why))?;
-    record_signal(task, "resume", None);
+    let wanted: ResumeTask = parsed_or_default(body).map_err(|why| why.hint(hint))?;
+    let (is_preview, remedy) = (wanted.preview, actions::remedy(wanted)?);
+    let (task, client, mut resumed) = (task_id(&id)?, state.client(&headers), ResumedTask::default());
     resumed.task = task.to_string();
+    let warning = state.answer(sdk::steps::remedy_warning(&client, task, &remedy)).await;
+    resumed.warning = warning.map_err(|why| naming_task(task, why))?;
+    if !is_preview {
+        state.answer(client.write(Operation::Remedy { task, remedy })).await.map_err(|why| naming_task(task, why))?;
+        record_signal(task, "resume", None);
+    }
     Ok(resumed)
 }
 

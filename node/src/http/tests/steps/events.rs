@@ -6,6 +6,13 @@ impl Workflow {
     async fn explanation(&self) -> String {
         self.get("/explain").await["reasons"].to_string()
     }
+
+    /// Runs a step again, or previews that. Returns the warning.
+    async fn rerun(&self, step: &str, is_preview: bool) -> Option<String> {
+        let body = json!({ "step": step, "rerun": true, "preview": is_preview });
+        let resumed = self.fixture.post(&format!("/v1/tasks/{}/resume", self.task), body).await.unwrap();
+        resumed["warning"].as_str().map(str::to_owned)
+    }
 }
 
 #[tokio::test]
@@ -99,7 +106,7 @@ async fn each_remedy_ends_a_pause() {
 }
 
 #[tokio::test]
-async fn a_wait_for_a_queued_signal_is_not_repeated_in_front_of_finished_steps() {
+async fn the_rerun_of_a_wait_in_front_of_finished_steps_is_accepted_with_a_warning() {
     let flow = Workflow::start().await;
     let wait = |name: &str| json!({ "name": name, "for": "signal", "of": ["item"] });
     for item in ["tea", "milk"] {
@@ -109,9 +116,32 @@ async fn a_wait_for_a_queued_signal_is_not_repeated_in_front_of_finished_steps()
     flow.step("store", json!({ "name": "handle" })).await.unwrap();
     flow.step("wait", wait("second")).await.unwrap();
     flow.report("suspend", json!({ "name": "handle", "pause": "renamed" })).await.unwrap();
-    let refused = flow.send("resume", json!({ "step": "first", "rerun": true })).await.unwrap_err();
-    assert!(refused.message.contains("followed by finished steps"), "{refused:?}");
-    flow.send("resume", json!({ "step": "second", "rerun": true })).await.unwrap();
+    assert_eq!(flow.rerun("second", true).await, None);
+    let warning = flow.rerun("first", true).await.unwrap();
+    assert!(warning.contains("such as `handle`, do not run again"), "{warning}");
+    assert_eq!(flow.get("/steps?name=first").await["steps"][0]["state"], "done");
+    assert_eq!(flow.rerun("first", false).await, Some(warning));
+    assert_eq!(flow.get("/steps?name=first").await["steps"][0]["state"], "pending");
+}
+
+#[tokio::test]
+async fn a_rerun_warns_of_the_undo_task_that_the_step_keeps() {
+    let flow = Workflow::start().await;
+    let undo = json!({ "kind": "refund" });
+    flow.step("undo", json!({ "name": "charge", "task": undo })).await.unwrap();
+    for name in ["charge", "quote"] {
+        flow.step("store", json!({ "name": name })).await.unwrap();
+    }
+    let child = json!({ "name": "pack", "total": 1, "first": 1, "tasks": [{ "kind": "resize" }], "undo": undo });
+    flow.step("children", child).await.unwrap();
+    flow.fixture.toy.finish(flow.fixture.toy.session(), flow.task.next(), Outcome::done("box"));
+    assert_eq!(flow.rerun("charge", true).await, None, "the task is not paused");
+    flow.report("suspend", json!({ "name": "pack", "pause": "unreadable" })).await.unwrap();
+    assert_eq!(flow.rerun("quote", true).await, None);
+    for (name, difference) in [("charge", "keeps its idempotency key"), ("pack", "gets a new idempotency key")] {
+        let warning = flow.rerun(name, true).await.unwrap();
+        assert!(warning.contains("keeps the undo task") && warning.contains(difference), "{warning}");
+    }
 }
 
 #[tokio::test]
