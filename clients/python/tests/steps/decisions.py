@@ -102,6 +102,16 @@ def accounts(case: str) -> None:
 
 
 @tenure.task(retries=0)
+def checkout(is_child: bool = False) -> None:
+    """Fail in a child, whose undo task fails too."""
+    run = tenure.current()
+    if not is_child:
+        run.call("pay", checkout.with_args(True))
+    run.step("charge", int, undo=pack.with_args(-1))
+    raise tenure.Fatal("no stock")
+
+
+@tenure.task(retries=0)
 def intake() -> str:
     """Pause at a bad signal, after a step that does not depend on it."""
     run = tenure.current()

@@ -227,6 +227,12 @@ class Decisions(cases.Base):
             self.client.submit(decisions.window, "window", 2 * LINGER_STEPS).result(120)
         assert sorted(it for it in SEEN["window"] if it >= LINGER_STEPS) == [*range(LINGER_STEPS, 2 * LINGER_STEPS)]
 
+    def test_a_replay_warns_of_the_failed_undo_task_of_a_child(self) -> None:
+        task = self.client.submit(decisions.checkout)
+        self.until(lambda: (status := task.status())["is_final"] and not status.get("is_closing"))
+        with self.assertWarnsRegex(RuntimeWarning, r"have no result: t\d+ for `charge` of t\d+$"):
+            task.replay()
+
     def test_a_replay_warns_of_the_steps_that_a_child_repeats(self) -> None:
         task = self.client.submit(decisions.market, "market")
         self.until(lambda: (status := task.status())["is_final"] and not status.get("is_closing"))

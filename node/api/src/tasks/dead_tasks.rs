@@ -63,7 +63,8 @@ pub struct WantedDeadTasks {
     /// lists a single task, each name must belong to a finished step without an undo task.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_steps: Vec<String>,
-    /// For a replay only: true to replay nothing, and to return only `repeated_steps` and `kept_in_children`.
+    /// For a replay only: true to replay nothing, and to return only `repeated_steps`, `kept_in_children` and
+    /// `failed_undos`.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub preview: bool,
 }
@@ -94,6 +95,24 @@ pub struct ReplayedTasks {
     /// such as `import/read`. A path that ends with `*` stands for further steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_in_children: Vec<String>,
+    /// In a preview: the undo tasks without a result, of the dead tasks and of their descendants. Replay them first. For
+    /// the children of one step, at most 16 are listed.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub failed_undos: Vec<FailedUndoTask>,
+}
+
+/// An undo task that has failed or was cancelled, or its unfinished replay. The work of its step was not undone.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FailedUndoTask {
+    /// The id of the undo task, or of its newest replay.
+    pub id: String,
+    /// The id of the task that has the step.
+    pub task: String,
+    /// The name of the step.
+    pub step: String,
 }
 
 /// A finished step that a replay runs again with a new idempotency key, because an earlier step was undone.

@@ -67,6 +67,9 @@ pub struct Preview {
     pub repeated: BTreeMap<(String, bool), Vec<TaskId>>,
     /// The paths of the steps that do not run again, in descendants that ended without a result.
     pub kept_in_children: BTreeSet<String>,
+    /// The undo tasks without a result, of the dead tasks and of their descendants. Each has the task and the name of the
+    /// step that it undoes.
+    pub failed_undos: BTreeMap<TaskId, (TaskId, String)>,
 }
 
 /// Returns the preview of the replays of these tasks.
@@ -74,6 +77,7 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
     let mut preview = Preview::default();
     for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
         let steps = steps_without_values(client, dead.task).await?;
+        preview.failed_undos.extend(failed_undos_of(dead.task, &steps));
         let first = steps.iter().find(|step| Some(&step.name) == wanted.from_step.as_ref()).map(StepRecord::position);
         for step in &steps {
             let is_chosen = wanted.kept_steps.contains(&step.name);
@@ -89,6 +93,17 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
         }
     }
     Ok(preview)
+}
+
+/// Returns the undo tasks without a result that the steps of a task name, in the form of [`Preview::failed_undos`].
+pub(crate) fn failed_undos_of(task: TaskId, steps: &[StepRecord]) -> BTreeMap<TaskId, (TaskId, String)> {
+    let mut found = BTreeMap::new();
+    for step in steps {
+        found.extend(step.failed_undo().map(|by| (by, (task, step.name.clone()))));
+        found
+            .extend(step.failed_undos_in_children.iter().map(|(undone, by)| (*by, (undone.task, undone.name.clone()))));
+    }
+    found
 }
 
 /// Reads all steps of a task, without their values.

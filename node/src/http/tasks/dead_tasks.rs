@@ -5,7 +5,9 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::UnparsedBody;
 use api::tasks::dead_tasks;
-use api::types::{DroppedTasks, LeftOutTask, RepeatedStep, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks};
+use api::types::{
+    DroppedTasks, FailedUndoTask, LeftOutTask, RepeatedStep, ReplayedTask, ReplayedTasks, Schema, WantedDeadTasks,
+};
 use axum::http::HeaderMap;
 use protocol::TaskId;
 use protocol::state::{Operation, ReplayChoice, Replayed, Submitted, TaskDefinition, TaskSpec};
@@ -53,7 +55,12 @@ async fn replay(
             step
         });
         let (repeated_steps, kept_in_children) = (repeated_steps.collect(), Vec::from_iter(preview.kept_in_children));
-        return Ok(ReplayedTasks { next, repeated_steps, kept_in_children, ..ReplayedTasks::default() });
+        let failed_undos = Vec::from_iter(preview.failed_undos.into_iter().map(|(id, (task, step))| {
+            let mut undo = FailedUndoTask::default();
+            (undo.id, undo.task, undo.step) = (id.to_string(), task.to_string(), step);
+            undo
+        }));
+        return Ok(ReplayedTasks { next, repeated_steps, kept_in_children, failed_undos, ..ReplayedTasks::default() });
     }
     let keys = Vec::from_iter(dead.iter().map(|it| (it.task, it.definition.chosen_key().map(str::to_owned))));
     let results = state.answer(replays::replay(&client, dead, &wanted)).await?;

@@ -1,4 +1,4 @@
-"""Warns about the finished steps that the replay of a task would run again."""
+"""Warns about the steps that the replay of a task would run again, although they were not undone."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from typing import Any
 from .._base.text import printable
 from .._http import Transport, escape, is_transient, with_query
 from ..errors import TenureError
+from .previews import preview
 
 
 def warning_of_repeats(http: Transport, id: str, known: Collection[str | None]) -> str | None:
@@ -32,6 +33,16 @@ def warning_of_repeats(http: Transport, id: str, known: Collection[str | None]) 
     if names:
         text += f"; to keep their values, pass keep_steps={names!r}"
     return printable(text + ("; the steps of children cannot be kept" if in_children else ""))
+
+
+def warning_of_failed_undos(http: Transport, id: str) -> str | None:
+    """Return the warning about the undo tasks without a result, of a dead task and of its descendants."""
+    undos = preview(http, "/v1/tasks:replay", {"tasks": [id]}).get("failed_undos")
+    if not undos:
+        return None
+    listed = ", ".join(f"{undo['id']} for `{undo['step']}` of {undo['task']}" for undo in undos)
+    text = f"the replay of {id} may repeat steps that were not undone, with new idempotency keys"
+    return printable(f"{text}; first replay their undo tasks, which have no result: {listed}")
 
 
 def _steps(http: Transport, path: str) -> list[Any]:

@@ -9,14 +9,15 @@ use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::tasks::dead_tasks;
 use api::text::counted;
-use api::types::{RepeatedStep, ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
+use api::types::{FailedUndoTask, RepeatedStep, ReplayedTask, Step, StepKind, StepState, WantedDeadTasks};
 
 use super::{may_proceed, timeline};
 use crate::compat;
 use crate::shell::output::Output;
 
-/// Warns of the finished steps that these requests would run again although they were not undone. Also names the steps
-/// that failed child tasks keep. In a terminal, fails unless the operator agrees to the repetitions.
+/// Warns of the finished steps that these requests would run again although they were not undone, and of failed undo
+/// tasks. Also names the steps that failed child tasks keep. In a terminal, fails unless the operator agrees to the
+/// repetitions.
 pub(crate) async fn announce(
     cluster: &Cluster,
     requests: &[WantedDeadTasks],
@@ -25,7 +26,7 @@ pub(crate) async fn announce(
     for request in requests {
         check_kept_steps(cluster, request).await?;
     }
-    let CombinedPreview { repeated, kept_in_children } = preview(cluster, requests).await?;
+    let CombinedPreview { repeated, kept_in_children, failed_undos } = preview(cluster, requests).await?;
     if !kept_in_children.is_empty() {
         output.note(note_on_kept_steps(&kept_in_children));
     }
@@ -49,10 +50,28 @@ pub(crate) async fn announce(
     if let Some(more @ 1..) = repeated.len().checked_sub(NAMED_STEPS_MAX) {
         output.warning(&format!("the same applies to {}", counted(more as u64, "further step")));
     }
-    if repeated.is_empty() || may_proceed("Run these steps again?").await {
+    warn_of_failed_undos(&failed_undos, output);
+    if (repeated.is_empty() && failed_undos.is_empty()) || may_proceed("Run these steps again?").await {
         return Ok(());
     }
-    Err(Diagnostic::new(Code::Usage, "no task was replayed").hint("name the steps to keep with --keep-step STEP"))
+    let hint = match failed_undos.first() {
+        Some(FailedUndoTask { id, .. }) => format!("replay the undo tasks first, as in `tenure task replay {id}`"),
+        None => "name the steps to keep with --keep-step STEP".to_owned(),
+    };
+    Err(Diagnostic::new(Code::Usage, "no task was replayed").hint(hint))
+}
+
+fn warn_of_failed_undos(undos: &[FailedUndoTask], output: &Output) {
+    for FailedUndoTask { id, task, step, .. } in undos.iter().take(NAMED_STEPS_MAX) {
+        output.warning(&format!(
+            "the step `{}` of {task} was not undone, because its undo task {id} has no result, and the replay may repeat \
+             the step with a new idempotency key; first finish the undo, for example with `tenure task replay {id}`",
+            step.escape_debug()
+        ));
+    }
+    if let Some(more @ 1..) = undos.len().checked_sub(NAMED_STEPS_MAX) {
+        output.warning(&format!("the same applies to at least {}", counted(more as u64, "further undo task")));
+    }
 }
 
 /// Fails if `--keep-step` names a step that the task does not have, or that was undone. This is checked only for a
@@ -79,6 +98,7 @@ struct CombinedPreview {
     /// or a further descendant.
     repeated: BTreeMap<(String, bool), Vec<String>>,
     kept_in_children: BTreeSet<String>,
+    failed_undos: Vec<FailedUndoTask>,
 }
 
 fn note_on_kept_steps(paths: &BTreeSet<String>) -> String {
@@ -106,6 +126,7 @@ async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Comb
                 preview.repeated.entry((name, is_in_child)).or_default().extend(tasks);
             }
             preview.kept_in_children.extend(part.kept_in_children);
+            preview.failed_undos.extend(part.failed_undos);
             let Some(next) = part.next else { break };
             request.after = Some(next);
         }

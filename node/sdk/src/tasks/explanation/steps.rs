@@ -1,12 +1,11 @@
 //! The reasons that come from the steps of a task: it sleeps, it pauses, or it has ended and is still closing.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use api::parse::duration_text;
 use api::text::{counted, listed, quoted};
 use api::types::{Reason, ReasonCode};
-use protocol::sorting::CollectTree as _;
 use protocol::state::{HistoryEvent, HistoryLine, JobCounts, StepKind, StepRecord, TaskDetails, TaskStage, TaskState};
 use protocol::{ClusterTime, TaskId};
 
@@ -14,14 +13,14 @@ use super::{ExplanationFacts, NAMED_MAX, reason};
 use crate::client::Client;
 use crate::error::Error;
 use crate::tasks::jobs::calls::JobCalls;
-use crate::tasks::replays::{describe_own, steps_without_values};
+use crate::tasks::replays::{describe_own, failed_undos_of, steps_without_values};
 
 /// The facts about steps that the details of a task lack.
 #[derive(Clone, Debug, Default)]
 pub(super) struct StepFacts {
     /// The steps of a closing task, without their values.
     pub(super) closing: Vec<StepRecord>,
-    /// The steps whose undo has failed.
+    /// The steps whose undo has failed, including those of descendants.
     pub(super) failed_undos: Vec<FailedUndo>,
     /// The first of the awaited children that has not ended.
     pub(super) unfinished_child: Option<TaskId>,
@@ -35,6 +34,8 @@ pub(super) struct StepFacts {
 #[derive(Clone, Debug)]
 pub(super) struct FailedUndo {
     step: String,
+    /// The task that has the step: the explained task, or one of its descendants.
+    owner: TaskId,
     /// The newest replay of the undo task, or else that task.
     task: TaskId,
     /// The stage of that task, unless its record is gone or the client may not see it.
@@ -48,7 +49,7 @@ impl ExplanationFacts {
         let lacks_result = self.task.state.is_final() && !matches!(self.task.state, TaskState::Done { .. });
         if (is_closing || lacks_result) && self.details.as_ref().is_some_and(|known| known.steps > 0) {
             let steps = steps_without_values(client, self.task.id).await?;
-            self.steps.failed_undos = failed_undos(client, &steps).await?;
+            self.steps.failed_undos = failed_undos(client, self.task.id, &steps).await?;
             if is_closing {
                 self.steps.closing = steps;
             }
@@ -160,7 +161,8 @@ impl ExplanationFacts {
 
     /// Returns a reason for each step whose undo task has ended without a result.
     pub(super) fn failed_undos(&self) -> impl Iterator<Item = Reason> {
-        self.steps.failed_undos.iter().map(|FailedUndo { step, task, stage }| {
+        let id = self.task.id;
+        self.steps.failed_undos.iter().map(move |FailedUndo { step, owner, task, stage }| {
             let advice = format!("see {task}, and run it again with `tenure task replay {task}`");
             let fate = match stage {
                 Some(TaskStage::Cancelled) => format!("was cancelled: {advice}"),
@@ -168,7 +170,8 @@ impl ExplanationFacts {
                 Some(_) => format!("has no result yet: see its replay {task}"),
                 None => format!("has no result: {task} was removed, or belongs to another team"),
             };
-            reason(ReasonCode::Failed, format!("the undo of step `{}` {fate}", step.escape_debug()))
+            let place = if *owner == id { String::new() } else { format!(" of its descendant {owner}") };
+            reason(ReasonCode::Failed, format!("the undo of step `{}`{place} {fate}", step.escape_debug()))
         })
     }
 
@@ -230,16 +233,12 @@ pub fn paused_at(step: &str) -> String {
     if step.is_empty() { "paused".to_owned() } else { format!("paused at the step `{}`", step.escape_debug()) }
 }
 
-async fn failed_undos(client: &Client, steps: &[StepRecord]) -> Result<Vec<FailedUndo>, Error> {
-    let names: BTreeMap<TaskId, &String> =
-        steps.iter().filter_map(|it| Some((it.failed_undo()?, &it.name))).collect_tree();
-    let known = describe_own(client, &Vec::from_iter(names.keys().copied())).await?;
+async fn failed_undos(client: &Client, id: TaskId, steps: &[StepRecord]) -> Result<Vec<FailedUndo>, Error> {
+    let undone = Vec::from_iter(failed_undos_of(id, steps).into_iter().take(FAILED_UNDOS_MAX));
+    let known = describe_own(client, &Vec::from_iter(undone.iter().map(|(task, _)| *task))).await?;
     let stages = known.into_iter().map(|known| known.map(|known| known.stage));
-    Ok(names
-        .into_iter()
-        .zip(stages)
-        .map(|((task, step), stage)| FailedUndo { step: step.clone(), task, stage })
-        .collect())
+    let all = undone.into_iter().zip(stages);
+    Ok(all.map(|((task, (owner, step)), stage)| FailedUndo { step, owner, task, stage }).collect())
 }
 
 /// Returns the numbers that are not zero, such as ` (2 done, 1 running)`.
@@ -269,3 +268,6 @@ fn is_grant(line: &HistoryLine) -> bool {
 fn is_late_result(line: &HistoryLine) -> bool {
     matches!(line.what, HistoryEvent::LateResultRefused(_))
 }
+
+/// The number of failed undo tasks that one explanation names. A task has at most 64 undo tasks of its own.
+const FAILED_UNDOS_MAX: usize = 100;

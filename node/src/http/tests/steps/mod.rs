@@ -294,6 +294,31 @@ async fn a_failed_undo_is_explained_with_the_way_to_its_replay() {
 }
 
 #[tokio::test]
+async fn the_failed_undo_of_a_child_is_named_by_the_explanation_and_the_preview_of_its_parent() {
+    let mut flow = Workflow::start().await;
+    let (parent, child) = (flow.task, flow.task.next());
+    let (by, task) = (child.next(), json!({ "kind": flow.polled["kind"] }));
+    flow.step("children", json!({ "name": "pay", "total": 1, "first": 1, "tasks": [task] })).await.unwrap();
+    flow.suspend("pay").await.unwrap();
+    flow.task = child;
+    flow.wake().await;
+    flow.step("undo", json!({ "name": "charge", "task": task })).await.unwrap();
+    let failure = json!({ "message": "no", "retry": false });
+    flow.report("fail", failure.clone()).await.unwrap();
+    for next in [by, parent] {
+        flow.task = next;
+        flow.wake().await;
+        flow.report("fail", failure.clone()).await.unwrap();
+    }
+
+    let why = flow.get("/explain").await["reasons"][1]["text"].as_str().unwrap().to_owned();
+    assert!(why.contains(&format!("`charge` of its descendant {child} has failed")), "{why}");
+    assert!(why.ends_with(&format!("`tenure task replay {by}`")), "{why}");
+    let preview = flow.replay(json!({ "tasks": [parent.to_string()], "preview": true })).await.unwrap();
+    assert_eq!(preview["failed_undos"], json!([{ "id": by.to_string(), "task": child.to_string(), "step": "charge" }]));
+}
+
+#[tokio::test]
 async fn a_replay_has_the_steps_and_the_keys_of_the_dead_task() {
     let mut flow = Workflow::start().await;
     let key = flow.polled["step_key"].clone();

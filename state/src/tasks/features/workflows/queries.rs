@@ -75,11 +75,13 @@ impl Tasks {
         // For a task that has failed, the response also previews what its replay would repeat or keep. The budget
         // bounds the number of children and steps that this preview visits.
         let budget = Cell::new(PREVIEW_BUDGET);
+        let failed_undos = self.failed_undos_below(query.task);
         let view = |stored: &Arc<StoredStep>| {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
             record.is_repeated_by_replay = is_repeated(&stored.record);
             record.is_unreceived = record.can_withdraw
                 && record.is_unreceived_at(last_reached, self.records[&query.task].record().attempts);
+            record.failed_undos_in_children = failed_undos.get(record.name.as_str()).cloned().unwrap_or_default();
             if let Some(&job) = continued.get(&record.name) {
                 let mut left = budget.get();
                 self.preview_children(job, &stored.record.name, &mut left, &mut record);

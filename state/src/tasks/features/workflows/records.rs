@@ -126,6 +126,9 @@ numbered! {
         37, V11 => pub kept_in_children: Vec<String>,
         /// If it has taken a signal: the first attempt whose code can see that signal.
         38, V11 => pub first_reader: u32,
+        /// Up to 16 steps of its children and their descendants whose undo has failed, each with its
+        /// [`Self::failed_undo`]. Only in the response to a query about a task that has ended without a result.
+        39, V11 => pub failed_undos_in_children: Vec<(UndoneStep, TaskId)>,
     }
 }
 
@@ -262,7 +265,8 @@ impl StepRecord {
         let child = if self.only_child.is_some() || !self.small_children.is_empty() { self.fields_size() } else { 0 };
         let paths: usize =
             self.repeated_in_children.iter().chain(&self.kept_in_children).map(|path| 5 + path.len()).sum();
-        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + paths
+        let undos: usize = self.failed_undos_in_children.iter().map(|(step, _)| 25 + step.name.len()).sum();
+        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + paths + undos
     }
 
     /// Returns its value, if it is a signal that no attempt has reached and no wait has taken.

@@ -65,7 +65,7 @@ impl Tasks {
         self.workflows.has_lasting_work(dead, step) || self.children_to_continue(dead, step).is_some()
     }
 
-    fn has_failed(&self, task: TaskId) -> bool {
+    pub(super) fn has_failed(&self, task: TaskId) -> bool {
         self.stage(task).is_some_and(|stage| stage.is_final() && stage != TaskStage::Done)
     }
 

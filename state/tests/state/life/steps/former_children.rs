@@ -127,3 +127,28 @@ fn a_child_that_outlasts_its_job_cannot_be_replayed() {
     world.pass(Duration::ZERO);
     assert_eq!(code_of(world.try_replay(child)), RefusalCode::REPLAYED_CHILD);
 }
+
+#[test]
+fn the_failed_undo_task_of_a_descendant_is_named_until_its_replay_is_done() {
+    let mut world = limited();
+    let root = world.start();
+    let child = world.spawn(root, 1)[0];
+    let child = world.grant_next(child);
+    let grandchild = world.spawn(child, 1)[0];
+    let (_, fence) = world.grant_next(grandchild);
+    world.step(grandchild, "reserve", undoing(fence, task()));
+    world.finish(grandchild, fence, failed("no", false));
+    let undo = world.submitted()[0];
+    world.end(undo, failed("no", false));
+    world.finish(child.0, child.1, done("the failure was caught"));
+    world.finish(root.0, root.1, failed("no", false));
+    let named = |world: &World| {
+        let listed = world.steps(root.0).remove(0).failed_undos_in_children;
+        Vec::from_iter(listed.into_iter().map(|(step, by)| (step.task, step.name, by)))
+    };
+    assert_eq!(named(&world), [(grandchild, "reserve".to_owned(), undo)]);
+    let replay = world.replay(undo);
+    assert_eq!(named(&world), [(grandchild, "reserve".to_owned(), replay)]);
+    world.end(replay, done(""));
+    assert_eq!(named(&world), []);
+}
