@@ -103,7 +103,7 @@ words! {
         /// subject is their task type.
         PausedTasks = "paused-tasks",
         /// Within the last day, workflows have returned their results without receiving signals that they had accepted.
-        /// The subject is their task type.
+        /// Or dead workflows have queued signals, which only their replays can receive. The subject is their task type.
         UndeliveredSignals = "undelivered-signals",
         /// A task type is draining, so it accepts no new tasks. The subject is the task type.
         Draining = "draining",

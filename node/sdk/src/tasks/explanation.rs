@@ -167,6 +167,7 @@ impl ExplanationFacts {
         }
         reasons.extend(self.closing());
         reasons.extend(self.failed_undos());
+        reasons.extend(self.stranded_signals());
         reasons
     }
 

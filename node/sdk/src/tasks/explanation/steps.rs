@@ -12,6 +12,7 @@ use protocol::{ClusterTime, TaskId};
 use super::{ExplanationFacts, NAMED_MAX, reason};
 use crate::client::Client;
 use crate::error::Error;
+use crate::tasks::dead_tasks::is_listed;
 use crate::tasks::jobs::calls::JobCalls;
 use crate::tasks::replays::{describe_own, failed_undos_of, steps_without_values};
 
@@ -173,6 +174,17 @@ impl ExplanationFacts {
             let place = if *owner == id { String::new() } else { format!(" of its descendant {owner}") };
             reason(ReasonCode::Failed, format!("the undo of step `{}`{place} {fate}", step.escape_debug()))
         })
+    }
+
+    /// Returns a reason if the task is dead, and keeps queued signals for a replay that it does not have yet.
+    pub(super) fn stranded_signals(&self) -> Option<Reason> {
+        let known = self.details.as_ref().filter(|known| known.queued_signals > 0 && known.stage.is_dead())?;
+        let (signals, id) = (counted(known.queued_signals, "queued signal"), self.task.id);
+        let text = format!(
+            "it has {signals} that only its replay can receive; run `tenure task replay {id}` when no other task with \
+             its key is unfinished"
+        );
+        is_listed(known).then(|| reason(ReasonCode::Failed, text))
     }
 
     /// Returns true if the newest attempt follows one that was suspended. A suspension adds no line to the history, so

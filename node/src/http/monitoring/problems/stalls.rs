@@ -32,8 +32,16 @@ pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), E
     problems.for_each(|problem| report.add(critical_if(true, problem)));
     stalls.actors.iter().for_each(|actor| report.add(super::actors::stuck(actor)));
     let query = Query::UndeliveredSignals { prefix: String::new() };
-    let kinds = client.read_if_known::<Vec<UndeliveredSignals>>(query).await?;
-    kinds.iter().flatten().for_each(|kind| report.add(undelivered(kind)));
+    let kinds = client.read_if_known::<Vec<UndeliveredSignals>>(query).await?.unwrap_or_default();
+    if kinds.is_empty() {
+        return Ok(());
+    }
+    let examples = client.describe(&Vec::from_iter(kinds.iter().map(|kind| kind.example))).await?;
+    for (kind, example) in kinds.iter().zip(examples) {
+        // An example without a record was removed just now.
+        let Some(example) = example else { continue };
+        report.add(if example.stage.is_dead() { stranded(kind) } else { undelivered(kind) });
+    }
     Ok(())
 }
 
@@ -85,6 +93,16 @@ fn undelivered(UndeliveredSignals { kind, tasks, example, signal, .. }: &Undeliv
     );
     let hint = "check the name of the signal, and send it again if it is still needed; with `tenure task signal --start`, \
                 a signal that comes too late for one task starts the next one";
+    ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::UndeliveredSignals, kind, message, hint) }
+}
+
+fn stranded(UndeliveredSignals { kind, tasks, example, signal, .. }: &UndeliveredSignals) -> ClusterProblem {
+    let (tasks, name, signal) = (counted(*tasks, "task"), kind.escape_debug(), signal.escape_debug());
+    let message = format!("{tasks} of the kind `{name}` failed with queued signals, such as `{signal}` in {example}");
+    let hint = format!(
+        "only a replay receives them, so do not send them again; remove the cause, and run `tenure task replay {example}` \
+         when no other task with its key is unfinished; `tenure task dead drop {example}` discards them"
+    );
     ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::UndeliveredSignals, kind, message, hint) }
 }
 

@@ -145,6 +145,22 @@ async fn a_rerun_warns_of_the_undo_task_that_the_step_keeps() {
 }
 
 #[tokio::test]
+async fn the_queued_signals_of_a_dead_task_are_reported_until_its_replay() {
+    let flow = Workflow::start().await;
+    let problems = async || flow.fixture.get("/v1/problems").await["problems"].to_string();
+    flow.send("signals/item/queue", json!({ "value": "tea" })).await.unwrap();
+    assert!(!problems().await.contains("undelivered-signals"));
+    flow.report("fail", json!({ "message": "no mail", "retry": false })).await.unwrap();
+    let (found, why) = (problems().await, flow.explanation().await);
+    let cure = format!("`tenure task replay {}`", flow.task);
+    assert!(found.contains("failed with queued signals, such as `item`") && found.contains(&cure), "{found}");
+    assert!(why.contains("1 queued signal that only its replay can receive") && why.contains(&cure), "{why}");
+
+    flow.replay(json!({ "tasks": [flow.task.to_string()] })).await.unwrap();
+    assert!(!problems().await.contains("undelivered-signals") && !flow.explanation().await.contains("queued signal"));
+}
+
+#[tokio::test]
 async fn an_unreadable_signal_is_replaced() {
     let mut flow = Workflow::start().await;
     let wait = json!({ "name": "count", "for": "signal" });

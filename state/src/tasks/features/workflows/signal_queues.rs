@@ -189,6 +189,13 @@ impl SignalQueues {
         (*owner == task).then_some(name)
     }
 
+    /// Returns the tasks that have untaken signals, newest first.
+    pub(super) fn tasks_with_queued(&self) -> impl Iterator<Item = TaskId> {
+        // No signal has an empty name, so this key precedes all keys of the task.
+        let previous = |task: &TaskId| self.queued.get_prev(&(*task, Arc::default(), 0)).map(|(owner, ..)| *owner);
+        std::iter::successors(self.queued.get_max().map(|(owner, ..)| *owner), previous)
+    }
+
     /// Removes one row of a task, and returns its size in bytes.
     pub(super) fn discard_one(&mut self, task: TaskId) -> Option<usize> {
         let number = self.numbers(task).next()?;

@@ -13,7 +13,7 @@
 //!
 //! * A request starts a task only if the newest task of its key has finished.
 //! * A queued signal belongs to one task that can still receive it, or to one that an operator is told about: a dead
-//!   task keeps its signals for its replay, and a done task's signals are [reported](super::undelivered).
+//!   task keeps its signals for its replay, and the signals of dead and done tasks are [reported](super::undelivered).
 //! * A task is followed by another one only if it has taken a signal or got a new one, so a chain of tasks ends.
 
 use std::sync::Arc;

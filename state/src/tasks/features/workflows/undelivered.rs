@@ -1,7 +1,10 @@
-//! Signals that a task has not received when it returns its result (W25 in `docs/internals/rules.md`).
+//! Signals that a task has not received when it finishes (W25 in `docs/internals/rules.md`).
 //!
 //! For example, a client may add an item to a cart that is already checking out. The client was told that the signal
 //! was accepted, but the task will never read it. So the cluster reports such tasks to operators as a problem.
+//!
+//! A dead task keeps its queued signals for its replay. Their senders do not know of the failure, and a signal-with-start
+//! simply starts another task. So a dead task with such signals is reported, too, until it is replayed or removed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,10 +13,12 @@ use serde::{Deserialize, Serialize};
 
 use super::Workflows;
 use crate::bounds::MAX_PAGE;
-use crate::tasks::Tasks;
+use crate::tasks::{TaskStage, Tasks};
 use crate::types::{ClusterTime, TaskId};
+use crate::version::Version;
 
-/// The tasks of one task type that have finished with signals that they had not received.
+/// The tasks of one task type that have finished with signals that they had not received. Either all of them are done, or
+/// all of them are dead.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UndeliveredSignals {
@@ -39,21 +44,33 @@ impl Tasks {
         }
     }
 
-    /// Returns the tasks of the last day with such signals, for the task types that begin with the prefix.
+    /// Returns the tasks with such signals, for the task types that begin with the prefix: the done tasks of the last day,
+    /// and the dead tasks that await a replay.
     pub(crate) fn undelivered_signals(&self, prefix: &str, now: ClusterTime) -> Vec<UndeliveredSignals> {
+        let done = self.workflows.undelivered.iter().rev().take(VISITED_MAX).map(|task| (*task, false));
+        // A node of an earlier release would describe a dead task as done, and advise sending its signals again.
+        let queues = self.workflows.inbox.tasks_with_queued().take_while(|_| self.version >= Version::V11);
+        let dead = queues.take(QUEUES_MAX).filter(|task| self.awaits_replay(*task)).take(VISITED_MAX);
         let mut by_kind = BTreeMap::new();
-        for &example in self.workflows.undelivered.iter().rev().take(VISITED_MAX) {
+        for (example, is_dead) in done.chain(dead.map(|task| (task, true))) {
             let record = self.records[&example].record();
             let (kind, is_recent) = (&record.spec().kind, record.ended().is_some_and(|end| now < end + REPORTED_FOR));
-            if is_recent && kind.starts_with(prefix) {
+            if (is_recent || is_dead) && kind.starts_with(prefix) {
                 let first = || {
                     let signal = self.workflows.undelivered_signal(example).unwrap_or_default().to_owned();
                     UndeliveredSignals { kind: kind.clone(), tasks: 0, example, signal }
                 };
-                by_kind.entry(kind.clone()).or_insert_with(first).tasks += 1;
+                by_kind.entry((kind.clone(), is_dead)).or_insert_with(first).tasks += 1;
             }
         }
         by_kind.into_values().take(MAX_PAGE).collect()
+    }
+
+    /// Returns true if a task is dead and has no successor. A child does not count, because its parent handles its failure.
+    fn awaits_replay(&self, task: TaskId) -> bool {
+        self.stage(task).is_some_and(TaskStage::is_dead)
+            && self.lineages.successor(task).is_none()
+            && self.parent_of_dead(task).is_none()
     }
 }
 
@@ -66,8 +83,11 @@ impl Workflows {
     }
 }
 
-/// The time for which a task is reported, if its record stays so long.
+/// The time for which a done task is reported, if its record stays so long.
 const REPORTED_FOR: Duration = Duration::from_secs(24 * 3600);
 
-/// The number of tasks that one query visits. Each record has to be decoded.
+/// The number of done tasks, and of dead ones, that one query visits. Each record has to be decoded.
 const VISITED_MAX: usize = 4_096;
+
+/// The number of the newest tasks with queued signals among which one query looks for dead ones.
+const QUEUES_MAX: usize = 20_000;
