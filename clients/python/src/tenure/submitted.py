@@ -24,10 +24,10 @@ from ._http.polling import PENDING, Steps, end_of, poll, ready
 from ._http.threads import each_in_own_thread
 from ._submission.describe import call_of as call_of
 from ._submission.describe import resolve
+from ._submission.previews import preview
 from ._submission.released import describe as describe
 from ._submission.released import planned as planned
 from ._submission.released import running as running
-from ._submission.previews import preview
 from ._submission.replays import warning_of_failed_undos, warning_of_repeats
 from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved

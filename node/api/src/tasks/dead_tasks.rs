@@ -95,8 +95,8 @@ pub struct ReplayedTasks {
     /// such as `import/read`. A path that ends with `*` stands for further steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_in_children: Vec<String>,
-    /// In a preview: the undo tasks without a result, of the dead tasks and of their descendants. Replay them first. For
-    /// the children of one step, at most 16 are listed.
+    /// In a preview: the undo tasks without a result, of the dead tasks and of their descendants. Replay them first.
+    /// For the children of one step, at most 16 are listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub failed_undos: Vec<FailedUndoTask>,
 }

@@ -35,9 +35,9 @@ fn kept_undo(task: TaskId, step: &StepRecord) -> Option<String> {
     };
     step.has_undo.then(|| {
         format!(
-            "the rerun of `{name}` in {task} does not undo the first run, and keeps the undo task of that run: that task \
-             has its old input, but `undone_value` returns the new value; {difference}; to undo the first run instead, \
-             cancel {task} and submit it again"
+            "the rerun of `{name}` in {task} does not undo the first run, and keeps the undo task of that run: that \
+             task has its old input, but `undone_value` returns the new value; {difference}; to undo the first run \
+             instead, cancel {task} and submit it again"
         )
     })
 }

@@ -67,8 +67,8 @@ pub struct Preview {
     pub repeated: BTreeMap<(String, bool), Vec<TaskId>>,
     /// The paths of the steps that do not run again, in descendants that ended without a result.
     pub kept_in_children: BTreeSet<String>,
-    /// The undo tasks without a result, of the dead tasks and of their descendants. Each has the task and the name of the
-    /// step that it undoes.
+    /// The undo tasks without a result, of the dead tasks and of their descendants. Each has the task and the name of
+    /// the step that it undoes.
     pub failed_undos: BTreeMap<TaskId, (TaskId, String)>,
 }
 

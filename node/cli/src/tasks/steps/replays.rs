@@ -64,8 +64,8 @@ pub(crate) async fn announce(
 fn warn_of_failed_undos(undos: &[FailedUndoTask], output: &Output) {
     for FailedUndoTask { id, task, step, .. } in undos.iter().take(NAMED_STEPS_MAX) {
         output.warning(&format!(
-            "the step `{}` of {task} was not undone, because its undo task {id} has no result, and the replay may repeat \
-             the step with a new idempotency key; first finish the undo, for example with `tenure task replay {id}`",
+            "the step `{}` of {task} was not undone, because its undo task {id} has no result, and the replay may \
+             repeat it with a new idempotency key; first finish the undo, for example with `tenure task replay {id}`",
             step.escape_debug()
         ));
     }

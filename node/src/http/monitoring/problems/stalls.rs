@@ -40,7 +40,8 @@ pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), E
     for (kind, example) in kinds.iter().zip(examples) {
         // An example without a record was removed just now.
         let Some(example) = example else { continue };
-        report.add(if example.stage.is_dead() { stranded(kind) } else { undelivered(kind) });
+        let awaits_replay = example.stage.is_dead() && example.replay.is_none();
+        report.add(if awaits_replay { stranded(kind) } else { undelivered(kind) });
     }
     Ok(())
 }
@@ -100,8 +101,8 @@ fn stranded(UndeliveredSignals { kind, tasks, example, signal, .. }: &Undelivere
     let (tasks, name, signal) = (counted(*tasks, "task"), kind.escape_debug(), signal.escape_debug());
     let message = format!("{tasks} of the kind `{name}` failed with queued signals, such as `{signal}` in {example}");
     let hint = format!(
-        "only a replay receives them, so do not send them again; remove the cause, and run `tenure task replay {example}` \
-         when no other task with its key is unfinished; `tenure task dead drop {example}` discards them"
+        "only a replay receives them, so do not send them again; remove the cause, and run `tenure task replay \
+         {example}` when no other task with its key is unfinished; `tenure task dead drop {example}` discards them"
     );
     ClusterProblem { task: Some(example.to_string()), ..warning(ProblemCode::UndeliveredSignals, kind, message, hint) }
 }

@@ -3,8 +3,8 @@
 //! For example, a client may add an item to a cart that is already checking out. The client was told that the signal
 //! was accepted, but the task will never read it. So the cluster reports such tasks to operators as a problem.
 //!
-//! A dead task keeps its queued signals for its replay. Their senders do not know of the failure, and a signal-with-start
-//! simply starts another task. So a dead task with such signals is reported, too, until it is replayed or removed.
+//! A dead task keeps its queued signals for its replay. Their senders do not know of the failure, and a
+//! signal-with-start starts another task. So a dead task with such signals is reported until it is replayed or removed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -17,8 +17,8 @@ use crate::tasks::{TaskStage, Tasks};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 
-/// The tasks of one task type that have finished with signals that they had not received. Either all of them are done, or
-/// all of them are dead.
+/// The tasks of one task type that have finished with signals that they had not received. The dead tasks that can still
+/// be replayed are counted separately from the others.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UndeliveredSignals {
@@ -44,33 +44,35 @@ impl Tasks {
         }
     }
 
-    /// Returns the tasks with such signals, for the task types that begin with the prefix: the done tasks of the last day,
-    /// and the dead tasks that await a replay.
+    /// Returns the tasks with such signals, for the task types that begin with the prefix: the done tasks of the last
+    /// day, and the dead tasks whose queued signals no replay has taken over.
     pub(crate) fn undelivered_signals(&self, prefix: &str, now: ClusterTime) -> Vec<UndeliveredSignals> {
-        let done = self.workflows.undelivered.iter().rev().take(VISITED_MAX).map(|task| (*task, false));
-        // A node of an earlier release would describe a dead task as done, and advise sending its signals again.
+        let done = self.workflows.undelivered.iter().rev().take(VISITED_MAX).copied();
+        // A node of an earlier release would advise sending the signals again, although a replay delivers them.
         let queues = self.workflows.inbox.tasks_with_queued().take_while(|_| self.version >= Version::V11);
-        let dead = queues.take(QUEUES_MAX).filter(|task| self.awaits_replay(*task)).take(VISITED_MAX);
+        let dead = queues.take(QUEUES_MAX).filter(|task| self.stage(*task).is_some_and(TaskStage::is_dead));
         let mut by_kind = BTreeMap::new();
-        for (example, is_dead) in done.chain(dead.map(|task| (task, true))) {
-            let record = self.records[&example].record();
+        for example in done.chain(dead.take(VISITED_MAX).filter(|task| self.strands_signals(*task))) {
+            let (record, is_dead) = (self.records[&example].record(), !self.is_done(example));
             let (kind, is_recent) = (&record.spec().kind, record.ended().is_some_and(|end| now < end + REPORTED_FOR));
             if (is_recent || is_dead) && kind.starts_with(prefix) {
                 let first = || {
                     let signal = self.workflows.undelivered_signal(example).unwrap_or_default().to_owned();
                     UndeliveredSignals { kind: kind.clone(), tasks: 0, example, signal }
                 };
-                by_kind.entry((kind.clone(), is_dead)).or_insert_with(first).tasks += 1;
+                let awaits_replay = is_dead && self.lineages.successor(example).is_none();
+                by_kind.entry((kind.clone(), awaits_replay)).or_insert_with(first).tasks += 1;
             }
         }
         by_kind.into_values().take(MAX_PAGE).collect()
     }
 
-    /// Returns true if a task is dead and has no successor. A child does not count, because its parent handles its failure.
-    fn awaits_replay(&self, task: TaskId) -> bool {
-        self.stage(task).is_some_and(TaskStage::is_dead)
-            && self.lineages.successor(task).is_none()
-            && self.parent_of_dead(task).is_none()
+    /// Returns true if no other task has taken over the queue of a dead task. A child does not count, because its
+    /// parent handles its failure.
+    fn strands_signals(&self, dead: TaskId) -> bool {
+        // A new submission with the same idempotency key is a successor, too. It has no origin, and inherits nothing.
+        let is_new = |next: TaskId| self.records.get(&next).is_some_and(|it| it.record().options().origin.is_none());
+        self.lineages.successor(dead).is_none_or(is_new) && self.parent_of_dead(dead).is_none()
     }
 }
 

@@ -54,3 +54,20 @@ fn a_refused_signal_starts_nothing() {
     let (corrected, _) = only(send(&mut world, keyed("carts"), "1"));
     assert_eq!(world.details(corrected).queued_signals, 1, "a cancellation frees the key and the id");
 }
+
+#[test]
+fn the_signals_of_a_dead_task_are_still_reported_when_a_new_submission_supersedes_it() {
+    let mut world = limited();
+    let reported = |world: &World| {
+        let answer = world.state.query(&Query::UndeliveredSignals { prefix: String::new() });
+        Vec::from_iter(Vec::<state::UndeliveredSignals>::try_from(answer).unwrap().into_iter().map(|it| it.example))
+    };
+    let spec = keyed(&task().kind);
+    let (dead, _) = only(send(&mut world, spec.clone(), "1"));
+    let (_, fence) = world.grant_next(dead);
+    world.finish(dead, fence, failed("no", false));
+    assert_eq!(reported(&world), [dead]);
+    let (next, _) = only(world.client(Operation::Submit(vec![spec])));
+    assert_eq!((world.details(dead).replay, world.details(next).queued_signals), (Some(next), 0));
+    assert_eq!(reported(&world), [dead]);
+}
