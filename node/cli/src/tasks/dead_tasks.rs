@@ -44,7 +44,7 @@ pub enum Verb {
     /// An amount of 0 removes a resource request.
     ///
     /// If a step of a workflow was undone, the replay runs that step and all later steps again. The command first names
-    /// the finished steps among them that were not undone, and the undo tasks that have failed, including those of
+    /// the finished steps among them that were not undone, and the undo tasks that have failed, also in
     /// children. It then asks for confirmation if it runs in a terminal.
     Replay(ReplayArgs),
     /// Remove the records of dead tasks immediately

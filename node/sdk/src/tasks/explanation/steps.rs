@@ -21,7 +21,7 @@ use crate::tasks::replays::{describe_own, failed_undos_of, steps_without_values}
 pub(super) struct StepFacts {
     /// The steps of a closing task, without their values.
     pub(super) closing: Vec<StepRecord>,
-    /// The steps whose undo has failed, including those of descendants.
+    /// The steps whose undo has failed, in the task and in its descendants.
     pub(super) failed_undos: Vec<FailedUndo>,
     /// The first of the awaited children that has not ended.
     pub(super) unfinished_child: Option<TaskId>,

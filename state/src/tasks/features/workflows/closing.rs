@@ -7,11 +7,13 @@
 //! A child that is closing counts as stopping in its job, so the undo tasks of a tree run from its leaves to its root.
 //! Tasks that depend on a closing task wait, and so do other tasks with its `one_per` key (W11).
 
+use std::collections::BTreeMap;
+use std::iter::successors;
 use std::sync::Arc;
 use std::time::Duration;
 
 use super::Workflows;
-use super::bounds::MAX_STEP_VALUES;
+use super::bounds::{MAX_STEP_VALUES, MAX_TREE_LEVELS};
 use super::records::{StepRecord, StepUndo, SuspensionState, UndoneStep};
 use crate::Step;
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
@@ -122,6 +124,35 @@ impl Tasks {
         failed.any(|by| self.records.contains_key(&by))
     }
 
+    /// Returns the [`StepRecord::failed_undos_in_children`] of the steps of a task, by their names (W27).
+    ///
+    /// Suppose that a child has charged a card and failed, and that its refund has failed too. A replay of the parent
+    /// would charge the card again, so the operator must be told to replay the refund first.
+    pub(super) fn failed_undos_below(&self, task: TaskId) -> BTreeMap<&str, Vec<(UndoneStep, TaskId)>> {
+        let mut found: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        if self.workflows.failed_undos.is_empty() || !self.has_failed(task) {
+            return found;
+        }
+        let mut names: BTreeMap<JobId, &str> = BTreeMap::new();
+        for step in self.workflows.steps_after(task, "").map(|stored| &stored.record) {
+            let own = step.children.as_ref().map(|children| children.job);
+            let jobs = own.into_iter().chain(step.former_children.map(|(job, _)| job));
+            names.extend(jobs.map(|job| (job, step.name.as_str())));
+        }
+        if names.is_empty() {
+            return found;
+        }
+        for (by, (descendant, name)) in self.workflows.failed_undos.iter().rev().take(VISITED_MAX) {
+            let jobs = successors(self.jobs.of(*descendant), |job| self.jobs.of(self.jobs.owner(*job)?));
+            let Some(step) = jobs.take(MAX_TREE_LEVELS).find_map(|job| names.get(&job).copied()) else { continue };
+            let listed = found.entry(step).or_default();
+            if listed.len() < LISTED_MAX {
+                listed.push((UndoneStep { task: *descendant, name: name.to_string() }, *by));
+            }
+        }
+        found
+    }
+
     /// Lets the record of a task expire, if no failed undo task needs it any more.
     pub(in crate::tasks) fn review_undone(&mut self, undone: Option<TaskId>) {
         if let Some(id) = undone.filter(|_| self.version >= Version::V11) {
@@ -179,3 +210,9 @@ impl Workflows {
         self.undos.remove(&key)
     }
 }
+
+/// The number of the cluster's newest failed undo tasks that one query visits. No record has to be decoded.
+const VISITED_MAX: usize = 20_000;
+
+/// The number of failed undo tasks that one step lists.
+const LISTED_MAX: usize = 16;

@@ -19,7 +19,6 @@
 //! | `suspensions`, `restarts` | the end of an attempt whose task continues |
 //! | `unread`, `remedies` | the ways out of a pause |
 //! | `closing`, `replays` | the end of a task, and the steps that a new task takes over |
-//! | `failed_undos` | the failed undo tasks of a task's descendants |
 //! | `child_keys`, `retired_keys`, `serial_runs` | the keys of children, of undone work and of schedules |
 //!
 //! # Invariants
@@ -34,7 +33,6 @@ pub(crate) mod bounds;
 mod child_keys;
 mod children;
 mod closing;
-mod failed_undos;
 mod first;
 mod former_children;
 mod order;
