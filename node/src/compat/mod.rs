@@ -46,6 +46,11 @@ pub(crate) async fn exchanges_files(client: &Client) -> Result<bool, Error> {
     client.clone().stale().has_reached(Version::V9).await
 }
 
+/// Returns true if all nodes understand the response that the location of a file is unknown. This needs no quorum.
+pub(crate) async fn has_unknown_file_locations(client: &Client) -> Result<bool, Error> {
+    client.clone().stale().has_reached(Version::V11).await
+}
+
 /// Returns true if tasks and jobs have submitters.
 pub(crate) async fn has_submitters(client: &Client) -> Result<bool, Error> {
     client.has_reached(Version::V10).await

@@ -70,6 +70,11 @@ impl Peers {
         timeout(TIMEOUT, compat::exchanges_files(&self.client)).await == Ok(Ok(true))
     }
 
+    /// Returns true if the cluster version is known to support the location `Unknown` in a response.
+    pub(super) async fn has_unknown_locations(&self) -> bool {
+        timeout(TIMEOUT, compat::has_unknown_file_locations(&self.client)).await == Ok(Ok(true))
+    }
+
     /// Returns the other voters, as far as they are known.
     pub(crate) async fn voters(&self) -> Vec<NodeId> {
         self.known_voters().await.unwrap_or_default()

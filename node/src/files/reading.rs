@@ -33,10 +33,24 @@ use super::{CONCURRENT_NODES, Files, is_media_error, join_limited, records};
 pub(crate) enum Copies {
     /// No node that responds has it.
     Missing,
+    /// No node that responds has it, and its lookup in the store has failed.
+    Unknown,
     /// One node has it.
     One,
     /// Two nodes have it, or the store.
     Safe,
+}
+
+impl Copies {
+    /// Adds the response of one more node.
+    fn with(self, location: FileLocation) -> Self {
+        match (self, location) {
+            (_, FileLocation::Stored) | (Self::One | Self::Safe, FileLocation::Here) => Self::Safe,
+            (_, FileLocation::Here) => Self::One,
+            (Self::Missing, FileLocation::Unknown) => Self::Unknown,
+            (_, FileLocation::No | FileLocation::Unknown) => self,
+        }
+    }
 }
 
 /// The result of a read at one location: a part, `None` if the file is not there, or the reason for a failure.
@@ -115,11 +129,6 @@ impl Files {
         }
         let stored = timeout(RELAYED_STORE_TIMEOUT, self.read_store(id, offset)).await;
         best_of(own, stored.unwrap_or_else(|_| Err(self.no_response_message(ReadLocation::Store))))
-    }
-
-    /// Returns true if a file cannot be read, and the store could not be asked for it.
-    pub(crate) async fn is_hidden_by_store_outage(&self, id: FileId) -> bool {
-        is_store_outage(&Box::pin(self.read_elsewhere(None, id, 0, Ok(None))).await)
     }
 
     /// Tries the other locations in turn, until one returns the part. If a location is slow, the next one is tried
@@ -250,21 +259,22 @@ impl Files {
             let asked = files.iter().filter(|(named, _)| *named == node || asked_for_all_files.contains(&node));
             self.locate_at(node, asked.map(|(_, file)| *file).collect())
         }));
-        let mut copies = BTreeMap::new();
+        let mut copies = BTreeMap::<FileId, Copies>::new();
         for (id, held) in join_limited(CONCURRENT_NODES, lookups).await.into_iter().flatten() {
-            // A file is safe if it is in the output store, or if this is the second node that has it.
-            let is_safe = held == FileLocation::Stored || copies.contains_key(&id);
-            copies.insert(id, if is_safe { Copies::Safe } else { Copies::One });
+            let count = copies.entry(id).or_insert(Copies::Missing);
+            *count = count.with(held);
         }
         files.iter().map(|(_, file)| copies.get(&file.id).copied().unwrap_or(Copies::Missing)).collect()
     }
 
-    /// Returns the location of each of these files that a node has, on its disk or in its output store.
+    /// Returns a node's response for each of these files. If this node has a store, only its own failures to read the
+    /// store count.
     async fn locate_at(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
-        let mut found = BTreeMap::new();
+        let (mut found, speaks_for_store) = (BTreeMap::new(), node == self.peers.me || self.store.is_none());
         for batch in files.chunks(BATCH) {
             let Ok(places) = self.have(node, batch.to_vec(), Intent::Look).await else { break };
-            found.extend(batch.iter().map(|file| file.id).zip(places).filter(|(_, held)| *held != FileLocation::No));
+            let responses = batch.iter().map(|file| file.id).zip(places);
+            found.extend(responses.filter(|(_, held)| speaks_for_store || *held != FileLocation::Unknown));
         }
         found
     }

@@ -71,7 +71,7 @@ impl Files {
 
             Request::Upload(file) => self.upload(self.configured_store()?, file).await.into(),
             Request::FindInStore { files, in_any_cluster } => {
-                Response::Hashes(self.find_in_store(self.configured_store()?, files, in_any_cluster).await)
+                self.find_in_store(self.configured_store()?, files, in_any_cluster).await
             }
             Request::ListObjects { listing, is_first } => {
                 Response::Objects(self.configured_store()?.list_page(self.cluster(), listing, is_first).await?)
@@ -168,17 +168,25 @@ impl Files {
         Erasures::try_from(answer).map_err(|error| sdk::error::Error::from(error).to_string())
     }
 
-    /// Returns the files that are found in the output store within [`STORE_TIMEOUT`].
-    async fn find_in_store(&self, store: &Store, files: Vec<FileRef>, in_any_cluster: bool) -> Vec<FileRef> {
+    /// Looks for files in the output store. A lookup that has not succeeded within [`STORE_TIMEOUT`] proves nothing.
+    async fn find_in_store(&self, store: &Store, files: Vec<FileRef>, in_any_cluster: bool) -> Response {
         let (cluster, deadline) = (self.cluster(), Instant::now() + STORE_TIMEOUT);
         let look_up = |file| async move {
             let found = async {
                 if in_any_cluster { store.has(cluster, file).await } else { store.has_own_copy(cluster, file).await }
             };
-            matches!(timeout_at(deadline, Box::pin(found)).await, Ok(Ok(true))).then_some(file)
+            (file, timeout_at(deadline, Box::pin(found)).await)
         };
         let lookups = Vec::from_iter(files.into_iter().map(look_up));
-        join_limited(CONCURRENT_LOOKUPS, lookups).await.into_iter().flatten().collect()
+        let (mut found, mut unknown) = (Vec::new(), Vec::new());
+        for (file, result) in join_limited(CONCURRENT_LOOKUPS, lookups).await {
+            match result {
+                Ok(Ok(true)) => found.push(file),
+                Ok(Ok(false)) => {}
+                Ok(Err(_)) | Err(_) => unknown.push(file),
+            }
+        }
+        Response::InStore { found, unknown }
     }
 
     fn configured_store(&self) -> Result<&Store, String> {

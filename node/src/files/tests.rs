@@ -45,13 +45,17 @@ impl Directory for Listed {
 
 /// Starts the files of a voter with this data directory.
 fn voter(data: &TempDir) -> Arc<Files> {
+    voter_with_store(data, None)
+}
+
+fn voter_with_store(data: &TempDir, store: Option<Store>) -> Arc<Files> {
     let outputs = Arc::new(OutputStore::new(Some(data.path().to_owned())));
     let logs = TaskLogs::start(None, LogLimits::default(), Fatal::default()).unwrap();
     let peers = Peers::new(NodeId(1), crate::fixtures::idle_client(), Arc::new(Alone), None);
     let (_, mastership) = watch::channel(KnownMaster { part: Part::Voter, ..KnownMaster::default() });
     let history = ClusterHistory::new(None, peers.clone(), mastership.clone());
     let archive = Default::default();
-    let parts = Parts { outputs, logs, store: None, history, archive, peers, mastership, zone: None };
+    let parts = Parts { outputs, logs, store, history, archive, peers, mastership, zone: None };
     let (files, effects) = Files::new(parts, Duration::from_secs(3600), Handle::current());
     tokio::spawn(files.clone().drive(effects));
     files
@@ -103,6 +107,20 @@ async fn a_directory_that_cannot_be_listed_is_not_taken_for_an_empty_one() {
 async fn a_node_that_knows_no_voters_takes_no_file_for_lost() {
     let (files, _, _data) = voter_with_copy().await;
     assert!(files.read_elsewhere(None, file("t8-1.stdout").id, 0, Ok(None)).await.is_err());
+}
+
+#[tokio::test]
+async fn a_file_is_absent_only_after_the_store_has_answered() {
+    let (data, sought) = (tempfile::tempdir().unwrap(), vec![file("t8-1.stdout")]);
+    let root = data.path().join("store");
+    let files = voter_with_store(&data, Some(Store::new(root.to_str().unwrap(), None).unwrap()));
+    assert_eq!(files.have(NodeId(1), sought.clone(), Intent::Look).await, Ok(vec![FileLocation::Unknown]));
+    for (intent, expected) in [(Intent::Look, FileLocation::Unknown), (Intent::Pair, FileLocation::No)] {
+        let answer = files.answer(MEMBER, FileQuestion::Have { files: sought.clone(), intent }).await;
+        assert_eq!(answer, FileAnswer::Held(vec![expected]));
+    }
+    fs::create_dir(root).unwrap();
+    assert_eq!(files.have(NodeId(1), sought, Intent::Look).await, Ok(vec![FileLocation::No]));
 }
 
 #[tokio::test]

@@ -189,7 +189,7 @@ pub enum Request {
 
     /// Puts a file into the store, unless it is there: `Done`.
     Upload(FileRef),
-    /// Looks for these files in the store: `Hashes`, with those that it has.
+    /// Looks for these files in the store: `InStore`.
     FindInStore {
         /// The files.
         files: Vec<FileRef>,
@@ -258,6 +258,13 @@ pub enum Response {
     Locations(Vec<FileLocation>),
     /// The nodes that have responded and are not leaving.
     Staying(BTreeSet<NodeId>),
+    /// The results of lookups in the store. The store lacks the files that are in neither list.
+    InStore {
+        /// The files that it has.
+        found: Vec<FileRef>,
+        /// The files whose lookups have failed or timed out.
+        unknown: Vec<FileRef>,
+    },
     /// A page of the objects in the store, or `None` after the last page.
     Objects(Option<Vec<StoredObject>>),
     /// The facts about the voters that could be read.
@@ -341,7 +348,9 @@ impl Request {
             Self::Sync(ids) if ids.is_empty() => Response::Done,
             Self::DeleteWholeLogs(tasks) if tasks.is_empty() => Response::Done,
             Self::Probe { nodes, .. } if nodes.is_empty() => Response::Staying(BTreeSet::new()),
-            Self::FindInStore { files, .. } if files.is_empty() => Response::Hashes(Vec::new()),
+            Self::FindInStore { files, .. } if files.is_empty() => {
+                Response::InStore { found: Vec::new(), unknown: Vec::new() }
+            }
             Self::DeleteObjects(objects) if objects.is_empty() => Response::Done,
             Self::ReadRecords { tasks, uploads } if tasks.is_empty() && uploads.is_empty() => {
                 Response::Records(FileRecords::default())

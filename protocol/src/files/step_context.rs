@@ -148,7 +148,7 @@ impl StepContext<'_> {
     /// Notes the place at which a voter has a file.
     pub(super) fn note_location(&mut self, id: FileId, voter: PeerProcess, location: FileLocation, intent: Intent) {
         match location {
-            FileLocation::No => {}
+            FileLocation::No | FileLocation::Unknown => {}
             FileLocation::Here => self.ledger.pair(id, Partner::Node(voter), intent),
             FileLocation::Stored => self.note_stored(id),
         }

@@ -111,6 +111,9 @@ pub enum FileLocation {
     Here,
     /// In its store.
     Stored,
+    /// Not on its disk, and its store has failed or has not responded in time. This is a response only to
+    /// [`Intent::Look`]. Since cluster version 11.
+    Unknown,
 }
 
 /// A pass over all files of a node, which another node can order.

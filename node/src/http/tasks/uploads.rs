@@ -44,7 +44,7 @@ async fn announce(
     let recorded = state.answer(records::uploads(&client, &keys)).await?;
     let recorded = Vec::from_iter(recorded.into_iter().flatten().map(|file| (state.node.identity().node, file)));
     let copies = files_of(&state)?.copies(&recorded).await;
-    let missing = recorded.iter().zip(copies).filter(|(_, copies)| *copies == Copies::Missing);
+    let missing = recorded.iter().zip(copies).filter(|(_, copies)| matches!(copies, Copies::Missing | Copies::Unknown));
     let mut answer = MissingUploads::default();
     answer.missing = missing.map(|((_, file), _)| hex(&file.sha256)).collect();
     Ok(answer)

@@ -9,6 +9,7 @@
 //! * A leaving node is no partner: it takes no file and confirms none (O3).
 //! * A node confirms a file to a partner only when it cannot be evicted, and to a leaving node only when it is durable.
 //! * A node neither takes nor confirms a file of a task that it knows to be erased.
+//! * A caller that counts copies is told that a file is absent only if the store has responded (O9).
 
 use std::time::Duration;
 
@@ -82,8 +83,8 @@ impl Procedure for FileConfirmation {
                 Next::Ask(Request::FindInStore { files, in_any_cluster: self.intent == Intent::Look })
             }
             // This node may have begun to leave meanwhile. Its last hand-over might then miss the files.
-            Response::Hashes(_) if self.intent != Intent::Look && cx.is_leaving() => Next::fail(LEAVING),
-            Response::Hashes(stored) => self.confirm(&stored, cx),
+            Response::InStore { .. } if self.intent != Intent::Look && cx.is_leaving() => Next::fail(LEAVING),
+            Response::InStore { found, unknown } => self.confirm(&found, &unknown, cx),
             Response::Done if !self.unsynced.is_empty() => Next::Ask(Request::Sync(std::mem::take(&mut self.unsynced))),
             Response::Done => Next::End(Response::Locations(std::mem::take(&mut self.locations))),
             failure => Next::give_up(failure),
@@ -103,7 +104,7 @@ impl FileConfirmation {
     }
 
     /// Decides the location of each file, and returns the changes that the disk needs before the reply.
-    fn confirm(&mut self, stored: &[FileRef], cx: &mut StepContext<'_>) -> Next {
+    fn confirm(&mut self, stored: &[FileRef], unknown: &[FileRef], cx: &mut StepContext<'_>) -> Next {
         let (mut moves, mut deletions) = (Vec::new(), Vec::new());
         for file in std::mem::take(&mut self.files) {
             let location = match self.usable_copy(file, cx) {
@@ -124,6 +125,8 @@ impl FileConfirmation {
                     FileLocation::Here
                 }
                 None if stored.contains(&file) => FileLocation::Stored,
+                // Any other caller responds to `No` by sending a copy, which is safe.
+                None if self.intent == Intent::Look && unknown.contains(&file) => FileLocation::Unknown,
                 None => FileLocation::No,
             };
             self.locations.push(location);

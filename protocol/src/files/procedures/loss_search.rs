@@ -12,11 +12,13 @@
 //! * A suspect is reported only after a check of its own, and only until its output is found or is not needed any more.
 //! * A node that is cut off confirms no suspect, because the check begins with a linearizable read (O9).
 //! * A node whose store is failing confirms no suspect, because the store may have the output (O9).
+//! * A suspect is not confirmed if the lookup of its output in the store has failed or timed out. A node that has no
+//!   store relies on the lookups of the other nodes (O9).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use super::{Next, Procedure, StepContext, take_front};
-use crate::files::{BATCH, FileLocation, FileRef, Intent, PeerProcess, Request, Response, StoreStatus};
+use crate::files::{BATCH, FileId, FileLocation, FileRef, Intent, PeerProcess, Request, Response, StoreStatus};
 use crate::mutants::{self, Bug};
 use crate::{Nanos, NodeId, TaskId};
 
@@ -66,6 +68,8 @@ pub(in crate::files) struct LossSearch {
     began: Nanos,
     /// The needed files of the batch that have not been found yet, each with the node that has written it.
     missing: Vec<(NodeId, FileRef)>,
+    /// The files of the batch that may be in the store, because their lookups have failed.
+    unknown: BTreeSet<FileId>,
     /// The nodes that have not been asked, each with true if it may have the files of other nodes.
     nodes: VecDeque<(NodeId, bool)>,
     /// The requests to one node that have not ended.
@@ -98,8 +102,9 @@ impl Procedure for LossSearch {
     }
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
-        if let Some((_, files)) = self.lookups.pop_front() {
-            self.note_lookup(&files, response);
+        if let Some((node, files)) = self.lookups.pop_front() {
+            let speaks_for_store = node == cx.node || cx.environment.store() == StoreStatus::Absent;
+            self.note_lookup(&files, response, speaks_for_store);
             return self.ask_next_node(cx);
         }
         match (&mut self.scope, response) {
@@ -121,6 +126,7 @@ impl Procedure for LossSearch {
             }
             (_, Response::Results(results)) => {
                 self.missing = results.into_values().flatten().collect();
+                self.unknown.clear();
                 self.choose_nodes(cx);
                 self.ask_next_node(cx)
             }
@@ -143,7 +149,15 @@ impl LossSearch {
 
     fn new(scope: Scope) -> Self {
         let (nodes, lookups) = (VecDeque::new(), VecDeque::new());
-        Self { scope, batch: Vec::new(), began: Nanos::NEVER, missing: Vec::new(), nodes, lookups }
+        Self {
+            scope,
+            batch: Vec::new(),
+            began: Nanos::NEVER,
+            missing: Vec::new(),
+            unknown: BTreeSet::new(),
+            nodes,
+            lookups,
+        }
     }
 
     fn read_records(&self) -> Next {
@@ -170,22 +184,29 @@ impl LossSearch {
         Next::Ask(Request::Have { node, files, intent: Intent::Look })
     }
 
-    fn note_lookup(&mut self, files: &[FileRef], response: Response) {
+    /// Notes a node's response. `speaks_for_store` is false if this node's own lookup in the store decides.
+    fn note_lookup(&mut self, files: &[FileRef], response: Response, speaks_for_store: bool) {
         let Response::Locations(locations) = response else { return self.lookups.clear() };
-        for (found, _) in files.iter().zip(locations).filter(|(_, location)| *location != FileLocation::No) {
-            self.missing.retain(|(_, file)| file.id != found.id);
+        for (sought, location) in files.iter().zip(locations) {
+            match location {
+                FileLocation::Here | FileLocation::Stored => self.missing.retain(|(_, file)| file.id != sought.id),
+                FileLocation::Unknown if speaks_for_store => _ = self.unknown.insert(sought.id),
+                FileLocation::No | FileLocation::Unknown => {}
+            }
         }
     }
 
     fn end_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
-        let lost = BTreeSet::from_iter(self.missing.iter().map(|(_, file)| file.id.task()));
-        // A lookup does not find the files in a store that cannot be read.
-        let is_certain = cx.environment.store() != StoreStatus::Failing;
+        let ids = || self.missing.iter().map(|(_, file)| file.id);
+        let not_found = BTreeSet::from_iter(ids().map(FileId::task));
+        let is_store_failing = cx.environment.store() == StoreStatus::Failing;
+        let lost =
+            BTreeSet::from_iter(ids().filter(|id| !is_store_failing && !self.unknown.contains(id)).map(FileId::task));
         for &task in &self.batch {
-            match (&self.scope, lost.contains(&task)) {
+            match (&self.scope, not_found.contains(&task)) {
                 (Scope::Audit(..), true) => cx.suspects.add(task),
                 (Scope::Audit(..), false) => {}
-                (Scope::Suspects(_), true) => _ = cx.suspects.tasks.insert(task, is_certain),
+                (Scope::Suspects(_), true) => _ = cx.suspects.tasks.insert(task, lost.contains(&task)),
                 (Scope::Suspects(_), false) => _ = cx.suspects.tasks.remove(&task),
             }
         }

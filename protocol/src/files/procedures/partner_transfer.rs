@@ -90,7 +90,9 @@ impl Procedure for PartnerTransfer {
             (TransferStage::SeekingWitness, Response::Locations(found)) if found == [FileLocation::Stored] => {
                 self.confirm_stored(cx)
             }
-            (TransferStage::SeekingWitness, Response::Locations(found)) if found == [FileLocation::No] => {
+            (TransferStage::SeekingWitness, Response::Locations(found))
+                if matches!(found[..], [FileLocation::No | FileLocation::Unknown]) =>
+            {
                 cx.unseen_since.get_or_insert(cx.now);
                 self.ask_next_witness(cx)
             }

@@ -54,6 +54,8 @@ pub struct FileWorld {
     uploads: BTreeMap<TaskId, FileRef>,
     store: BTreeSet<FileId>,
     is_store_down: bool,
+    /// True if lookups in the store time out, although no node has recorded a fault yet.
+    is_store_hanging: bool,
     /// The calls to the cluster that have not ended. Those of the machines have their request.
     cluster_calls: BTreeMap<u64, Option<(RequestId, Request)>>,
     /// The number of calls of any kind.

@@ -121,11 +121,11 @@ impl World {
     // ---- the store ----
 
     fn use_store(&mut self, at: usize, request: Request) -> Response {
-        if self.files.is_store_down {
-            let is_lookup = matches!(request, Request::FindInStore { .. });
-            return if is_lookup { Response::Hashes(Vec::new()) } else { Response::Failed("the store is down".into()) };
-        }
         match request {
+            Request::FindInStore { files, .. } if self.files.is_store_down || self.files.is_store_hanging => {
+                Response::InStore { found: Vec::new(), unknown: files }
+            }
+            _ if self.files.is_store_down => Response::Failed("the store is down".into()),
             Request::Upload(file) if self.store_of(at).contains(&file.id) => Response::Done,
             Request::Upload(file) if self.content(at, file.id) == Some(file) => {
                 // The only voter has no witness, so the product must trust its store.
@@ -146,7 +146,7 @@ impl World {
             }
             Request::FindInStore { mut files, .. } => {
                 files.retain(|file| self.store_of(at).contains(&file.id));
-                Response::Hashes(files)
+                Response::InStore { found: files, unknown: Vec::new() }
             }
             Request::ListObjects { is_first, .. } => {
                 let objects = Vec::from_iter(self.store_of(at).iter().map(|&id| StoredObject { id, sha256: [0; 32] }));

@@ -15,7 +15,9 @@ impl World {
             ["disk", name, "tight"] => self.disk_mut(host(name)).space = DiskSpace::Tight,
             ["disk", name, "full"] => self.disk_mut(host(name)).space = DiskSpace::Full,
             ["disk", name, "ample"] => self.disk_mut(host(name)).space = DiskSpace::Ample,
-            ["store", state] => self.files.is_store_down = state == "down",
+            ["store", state] => {
+                (self.files.is_store_down, self.files.is_store_hanging) = (state == "down", state == "hanging")
+            }
             ["unmount", name] => self.disk_mut(host(name)).unmounted_store = Some(BTreeSet::new()),
             ["upload", name] => self.upload_file(host(name)),
             ["cache", name] => self.cache_file(host(name), self.newest_file()),

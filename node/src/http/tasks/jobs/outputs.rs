@@ -61,13 +61,8 @@ async fn count_pages(job: &NamedJob, mut ended: u64, sum: &mut JobOutputs) -> Ha
         if let Some(files) = job.state.node.files() {
             let copies = files.copies(&needed).await;
             let count = |wanted: Copies| copies.iter().filter(|found| **found == wanted).count() as u64;
-            // An outage of the store affects all files, so one read decides for the whole page.
-            let is_unknown = match copies.iter().position(|found| *found == Copies::Missing) {
-                Some(index) => files.is_hidden_by_store_outage(needed[index].1.id).await,
-                None => false,
-            };
-            let not_found = if is_unknown { &mut sum.unknown } else { &mut sum.missing };
-            *not_found += count(Copies::Missing);
+            sum.missing += count(Copies::Missing);
+            sum.unknown += count(Copies::Unknown);
             sum.one_copy += count(Copies::One);
         }
         sum.files += (delivered.len() + needed.len()) as u64;
