@@ -378,16 +378,18 @@ fn a_local_change_is_saved_before_a_returned_file_replaces_it() {
 }
 
 #[test]
-fn a_result_is_older_than_an_edit_of_a_source_in_another_directory() {
+fn an_edited_source_outside_the_directory_is_named_and_not_touched() {
     let (cluster, laptop, other) = (one_node(), Laptop::with(&[]), Laptop::with(&[("in", "old")]));
-    let source = other.path("in").display().to_string();
-    let task = laptop.ok(&cluster, "submit exec --return out --send", &[&source, "--", "cp", "in", "out"]);
-    other.await_later_time();
-    other.write("in", "edited");
-    let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
-    assert!(said.contains("touched 1 file"), "{said}");
-    let times = [laptop.path("out"), other.path("in")].map(|path| path.metadata().unwrap().modified().unwrap());
-    assert!(times[0] < times[1], "{times:?}");
+    symlink(other.path("in"), laptop.path("in")).unwrap();
+    let absolute = other.path("in").display().to_string();
+    for (source, edit) in [(absolute.as_str(), "edited"), ("in", "edited again")] {
+        let task = laptop.ok(&cluster, "submit exec --return out --send", &[source, "--", "cp", "in", "out"]);
+        other.write("in", edit);
+        let edited = other.time_of("in");
+        let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
+        assert!(said.contains("cannot check or touch 1 sent path"), "{said}");
+        assert_eq!(other.time_of("in"), edited);
+    }
 }
 
 #[test]

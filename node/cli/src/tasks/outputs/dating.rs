@@ -4,6 +4,10 @@
 //! result gets the time of its arrival, so it is newer than anything that was made from its previous version. That also
 //! makes it newer than a source that was edited while the command ran. So such sources are touched after the results
 //! have arrived. They keep their order among themselves.
+//!
+//! # Invariants
+//!
+//! * No file outside the destination is touched, because the paths of the sources come from a node.
 
 use std::collections::{BTreeSet, HashSet};
 use std::io;
@@ -47,7 +51,7 @@ impl Dating {
     }
 
     /// Makes the changed files newer than the results, except for those that are results themselves. Returns the
-    /// outcome for each file, and for each tree that cannot be listed.
+    /// outcome for each file, and for each tree that cannot be listed. A file outside `root` gets an error.
     pub(super) fn touch_changed(
         &mut self,
         root: &Path,
@@ -64,12 +68,19 @@ impl Dating {
         for file in changed.into_iter().filter(|file| file.modified_ns <= self.newest_ns) {
             let path = root.join(&file.path);
             if version_of(&path).is_some_and(|version| !self.written.contains(&version)) && !is_result(&file) {
-                outcomes.push((file.path, touch_after(&path, time_ns).map(|new_ns| time_ns = new_ns)));
+                let touched = resolve_inside(root, &path).and_then(|path| touch_after(&path, time_ns));
+                outcomes.push((file.path, touched.map(|new_ns| time_ns = new_ns)));
             }
         }
         self.paused_until = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
         outcomes
     }
+}
+
+/// Resolves the symbolic links and the `..` in a path. Fails if the result is not below `root`.
+fn resolve_inside(root: &Path, path: &Path) -> io::Result<PathBuf> {
+    let resolved = path.canonicalize()?;
+    if resolved.starts_with(root.canonicalize()?) { Ok(resolved) } else { Err(io::ErrorKind::PermissionDenied.into()) }
 }
 
 fn version_of(path: &Path) -> Option<FileVersion> {

@@ -70,7 +70,7 @@ pub(super) struct Destination {
     /// The sent files (*sources*) that were edited after the sending, and were made newer than the results, so that
     /// `make` notices the edit (see `dating.rs`).
     touched: ListedNames,
-    /// The sources that may have changed, and could not be made newer.
+    /// The sources that may have changed, and could not be made newer or are outside the directory.
     untouched: ListedNames,
     dating: Dating,
     results: KnownResults,

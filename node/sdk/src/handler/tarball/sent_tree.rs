@@ -47,7 +47,7 @@ impl SentTree {
         Self { path, stamps }
     }
 
-    /// Returns its path on the client.
+    /// Returns its path on the client. The path comes from a node, and may lead outside the client's directory.
     #[must_use]
     pub fn path(&self) -> &Path {
         Path::new(&self.path.0)

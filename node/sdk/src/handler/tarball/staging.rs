@@ -149,8 +149,12 @@ impl Staging {
     ///
     /// # Errors
     ///
-    /// If the backup cannot be written.
+    /// If the file's name leads outside the directory, or the backup cannot be written.
     pub fn back_up(&self, file: &StagedFile) -> io::Result<PathBuf> {
+        // The parent exists, so this only checks its symbolic links.
+        if let Some(parent) = file.name.parent() {
+            create_inside(&self.root, parent, MODE_BITS).map_err(with_path(parent))?;
+        }
         let is_taken = |name: &PathBuf| match self.root.join(name).symlink_metadata() {
             Ok(_) => true,
             Err(error) => error.kind() == ErrorKind::NotADirectory,

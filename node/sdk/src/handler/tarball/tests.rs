@@ -369,6 +369,16 @@ fn a_returned_archive_tells_which_files_have_changed_since_they_were_sent() {
 }
 
 #[test]
+fn a_file_outside_the_directory_gets_no_backup() {
+    let [root, outside] = [(); 2].map(|()| tempdir().unwrap());
+    write(outside.path(), "a", "private", 0o644);
+    symlink(outside.path(), root.path().join("d")).unwrap();
+    let staging = Staging::fill(&forged(&[("d/a", EntryType::Regular)])[..], root.path()).unwrap();
+    assert_eq!(staging.back_up(&staging.files()[0]).unwrap_err().kind(), ErrorKind::PermissionDenied);
+    assert!(!root.path().join(".tenure-replaced").exists());
+}
+
+#[test]
 fn a_backup_replaces_no_earlier_one_and_is_never_sent() {
     let root = tempdir().unwrap();
     let backups = ["first", "second"].map(|content| {
