@@ -1,7 +1,7 @@
 //! Tests of `--send` and `--return`. The nodes never use the client's directory, because each attempt has its own.
 
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{PermissionsExt as _, symlink};
+use std::os::unix::fs::{FileExt as _, PermissionsExt as _, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Output;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -389,6 +389,29 @@ fn an_edited_source_outside_the_directory_is_named_and_not_touched() {
         let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
         assert!(said.contains("cannot check or touch 1 sent path"), "{said}");
         assert_eq!(other.time_of("in"), edited);
+    }
+}
+
+#[test]
+fn a_line_runs_again_if_its_large_archive_or_saved_output_is_damaged() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "17000000\n")]));
+    // A node checks the hash only of a file that is small enough to have a copy.
+    for (kind, flags, script, name) in [
+        ("returned", " --return big", "head -c $0 /dev/zero > big", "big"),
+        ("stdout", "", "head -c $0 /dev/zero", "results/1.out"),
+    ] {
+        let map = |mode: &str| {
+            laptop.run(&cluster, &format!("map --job {kind} {mode} --input lines{flags} -- sh -c"), &[script])
+        };
+        assert!(map("--detach").status.success());
+        let task = laptop.ok(&cluster, "job tasks -o name", &[kind]);
+        assert_eq!(cluster.ended(&task).state, TaskState::Done);
+        let stored = cluster.processes.data_directory(0).join(format!("outputs/{task}-1.{kind}"));
+        File::options().write(true).open(stored).unwrap().write_all_at(b"damage", 1 << 20).unwrap();
+
+        let attached = map("--results results");
+        assert!(attached.status.success() && err(&attached).contains("line 1 runs again"), "{}", err(&attached));
+        assert!(fs::read(laptop.path(name)).unwrap() == vec![0_u8; 17_000_000]);
     }
 }
 

@@ -157,7 +157,7 @@ impl Collector<'_> {
         let Some(mut ended) = waiter.submitter.backlog.pop() else { return Ok(()) };
         let printed = waiter.printer.print(&ended, &mut self.copied).await;
         match printed {
-            Err(OutputError::Missing(why)) if waiter.may_remake(&ended) => {
+            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if waiter.may_remake(&ended) => {
                 waiter.submitter.backlog.begin(ended.task.line.number);
                 self.waits.push(waiter.remake(ended, why).boxed_local());
                 return Ok(());

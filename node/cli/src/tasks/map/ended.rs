@@ -89,7 +89,9 @@ impl EndedLine {
             Err(OutputError::Missing(why)) if self.is_delivered => {
                 self.lack = Some(format!("{}; it was saved earlier with --results", why.message));
             }
-            Err(OutputError::Missing(why) | OutputError::Incomplete(why)) => self.lack = Some(why.message),
+            Err(OutputError::Missing(why) | OutputError::Damaged(why) | OutputError::Incomplete(why)) => {
+                self.lack = Some(why.message)
+            }
             Err(OutputError::Other(error)) => return Err(error),
         }
         Ok(())

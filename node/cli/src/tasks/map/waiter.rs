@@ -82,7 +82,7 @@ impl ResultWaiter<'_> {
             let fetched = self.printer.fetch(&mut ended).await;
             self.submitter.open.lock().remove(&ended.task.id);
             match fetched {
-                Err(OutputError::Missing(why)) if self.may_remake(&ended) => {
+                Err(OutputError::Missing(why) | OutputError::Damaged(why)) if self.may_remake(&ended) => {
                     ended = self.run_again(ended, &why).await?
                 }
                 fetched => return ended.note(fetched).map(|()| ended),

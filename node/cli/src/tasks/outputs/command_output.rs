@@ -98,8 +98,16 @@ impl CommandOutput {
     }
 
     pub(super) fn incomplete(&self, why: &str, hint: &str) -> OutputError {
-        let message = format!("the output of {} is incomplete: {why}", self.task);
-        OutputError::Incomplete(Diagnostic::new(Code::TaskFailed, message).hint(hint))
+        OutputError::Incomplete(self.diagnostic(why, hint))
+    }
+
+    /// Returns the report that a file differs from its length or its hash.
+    pub(super) fn damage(&self) -> Diagnostic {
+        self.diagnostic("its file is damaged", "run the task again")
+    }
+
+    fn diagnostic(&self, why: &str, hint: &str) -> Diagnostic {
+        Diagnostic::new(Code::TaskFailed, format!("the output of {} is incomplete: {why}", self.task)).hint(hint)
     }
 
     /// Returns the part of a stream that the report has.

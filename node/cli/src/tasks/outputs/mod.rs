@@ -55,6 +55,9 @@ pub(crate) struct OutputFetcher {
 pub(crate) enum OutputError {
     /// Its node or its file is lost. Another run of the command can make it again.
     Missing(Diagnostic),
+    /// The whole file has arrived with another hash, and was discarded. Another run of the command can make it again,
+    /// but [`OutputFetcher::check`] does not notice the damage.
+    Damaged(Diagnostic),
     /// The receiver has at most a part, and another run would not complete it.
     Incomplete(Diagnostic),
     /// The cluster or the receiver has failed, so other outputs would fail, too.
@@ -134,7 +137,18 @@ impl OutputFetcher {
         sink(&command.report.stderr).map_err(OutputError::Other)
     }
 
-    /// Passes on a stream after the part that is `copied`, which may stem from an earlier run of the command.
+    /// Passes a whole stream to a temporary file, which the caller discards after an error.
+    async fn copy_to_draft(
+        &self,
+        command: &CommandOutput,
+        stream: OutputStream,
+        sink: Sink<'_>,
+    ) -> Result<(), OutputError> {
+        let is_intact = self.transfer(command, stream, &mut CopiedPrefix::default(), sink).await?;
+        if is_intact { Ok(()) } else { Err(OutputError::Damaged(command.damage())) }
+    }
+
+    /// Passes on a stream after the part that is `copied`, to a receiver that cannot take it back.
     async fn copy(
         &self,
         command: &CommandOutput,
@@ -142,15 +156,27 @@ impl OutputFetcher {
         copied: &mut CopiedPrefix,
         sink: Sink<'_>,
     ) -> Result<(), OutputError> {
+        let is_intact = self.transfer(command, stream, copied, sink).await?;
+        if is_intact { Ok(()) } else { Err(OutputError::Incomplete(command.damage())) }
+    }
+
+    /// Passes on a stream after the part that is `copied`, which may stem from an earlier run of the command. Returns
+    /// false if its file has turned out to be damaged.
+    async fn transfer(
+        &self,
+        command: &CommandOutput,
+        stream: OutputStream,
+        copied: &mut CopiedPrefix,
+        sink: Sink<'_>,
+    ) -> Result<bool, OutputError> {
         let differs = || {
             command
                 .incomplete("a part of it was already printed, and the new run produced different output", PRINT_AGAIN)
         };
-        let damaged = || command.incomplete("its file is damaged", "run the task again");
         let (file, mut read) = (command.files.of(stream), CopiedPrefix::default());
         // The whole stream has been passed on already.
         if file.is_some_and(|file| file.matches(&copied.hash)) {
-            return Ok(());
+            return Ok(true);
         }
         while read.bytes < file.map_or(command.inline(stream).len() as u64, |file| file.bytes) {
             let piece = match file {
@@ -158,7 +184,7 @@ impl OutputFetcher {
                 None => Bytes::copy_from_slice(command.inline(stream)),
             };
             if piece.is_empty() {
-                return Err(damaged());
+                return Ok(false);
             }
             sink(read.add_beyond(copied, &piece).ok_or_else(differs)?).map_err(OutputError::Other)?;
             if read.bytes > copied.bytes {
@@ -168,7 +194,7 @@ impl OutputFetcher {
         if read.bytes < copied.bytes {
             return Err(differs());
         }
-        if file.is_none_or(|file| file.matches(&read.hash)) { Ok(()) } else { Err(damaged()) }
+        Ok(file.is_none_or(|file| file.matches(&read.hash)))
     }
 
     /// Fetches one piece of a file. Gives its node time to restart, once for all of its files.
@@ -233,7 +259,9 @@ impl OutputError {
 impl From<OutputError> for Diagnostic {
     fn from(error: OutputError) -> Self {
         match error {
-            OutputError::Missing(why) | OutputError::Incomplete(why) => Self { code: Code::TaskFailed, ..why },
+            OutputError::Missing(why) | OutputError::Damaged(why) | OutputError::Incomplete(why) => {
+                Self { code: Code::TaskFailed, ..why }
+            }
             OutputError::Other(why) => why,
         }
     }

@@ -19,7 +19,7 @@ use tempfile::NamedTempFile;
 use tokio::task::coop::consume_budget;
 
 use super::earlier_files::{EarlierFiles, Ending, ResultFileName};
-use super::{CommandOutput, CopiedPrefix, LOAD_MAX, OutputError, OutputFetcher, Sink, results_index};
+use super::{CommandOutput, LOAD_MAX, OutputError, OutputFetcher, Sink, results_index};
 
 /// A directory for outputs.
 #[derive(Debug)]
@@ -133,9 +133,7 @@ impl ResultsDirectory {
         let mut draft = self.draft().map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| draft.write_all(bytes).map_err(failed);
         match stream {
-            OutputStream::Stdout | OutputStream::Returned => {
-                outputs.copy(command, stream, &mut CopiedPrefix::default(), sink).await?
-            }
+            OutputStream::Stdout | OutputStream::Returned => outputs.copy_to_draft(command, stream, sink).await?,
             OutputStream::Stderr => outputs.copy_stderr(command, sink).await?,
         }
         Ok(draft)

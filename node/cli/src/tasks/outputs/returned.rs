@@ -21,7 +21,7 @@ use sdk::handler::tarball::Staging;
 use tokio::task::spawn_blocking;
 
 use super::destination::{Destination, FileOrigin};
-use super::{CommandOutput, CopiedPrefix, OutputError, OutputFetcher, Sink};
+use super::{CommandOutput, OutputError, OutputFetcher, Sink};
 
 /// The link between a fetch and the thread that unpacks its archive.
 #[derive(Default)]
@@ -63,7 +63,7 @@ impl OutputFetcher {
         }
         let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
-        self.copy(command, OutputStream::Returned, &mut CopiedPrefix::default(), sink).await?;
+        self.copy_to_draft(command, OutputStream::Returned, sink).await?;
         let (destination, unpacking) = (self.destination.clone(), Arc::<Unpacking>::default());
         let _stop = StopOnDrop(unpacking.clone());
         let unpacked = spawn_blocking(move || unpacking.run(archive, &origin, &destination)).await;

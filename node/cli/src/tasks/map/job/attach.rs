@@ -190,7 +190,7 @@ impl<'a> Attachment<'a> {
         may_remake: bool,
     ) -> Result<Option<Diagnostic>, Diagnostic> {
         let mut check_transfer = |ended: &mut EndedLine, transfer: Result<(), OutputError>| match transfer {
-            Err(OutputError::Missing(why)) if may_remake => Ok(Some(why)),
+            Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => Ok(Some(why)),
             transfer => {
                 self.has_missed |= matches!(transfer, Err(OutputError::Missing(_)));
                 ended.note(transfer).map(|()| None)

@@ -168,7 +168,7 @@ pub(super) async fn missing<'a>(
     while let Some((task, checked)) = checks.next().await {
         match checked {
             Ok(()) => {}
-            Err(OutputError::Missing(_) | OutputError::Incomplete(_)) => missing.push(task),
+            Err(OutputError::Missing(_) | OutputError::Damaged(_) | OutputError::Incomplete(_)) => missing.push(task),
             Err(OutputError::Other(error)) => return Err(error),
         }
     }
