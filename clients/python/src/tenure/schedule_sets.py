@@ -87,16 +87,16 @@ class ScheduleSet:
         client = client or default_client()
         wanted = self._described(client)
         if dry_run:
-            plan, suspects = self._plan(client, wanted, adopt)
-            runs = _obsolete_runs(client, [*suspects, *plan.removed], wanted)
+            plan = self._plan(client, wanted, adopt)
+            runs = _obsolete_runs(client, plan, wanted)
             return replace(plan, cancelled=_cancel(runs, runs.keys(), dry_run=True))
         with client.lock(f"{self.app}#schedules", wait=LOCK_WAIT) as guard:
-            plan, suspects = self._plan(client, wanted, adopt)
+            plan = self._plan(client, wanted, adopt)
             # Removals come last, so that a definition which the cluster rejects leaves no work unscheduled.
             for name, new in wanted.items():
                 guard.check()
                 client.schedules._set(name, new)
-            runs = _obsolete_runs(client, [*suspects, *plan.removed], wanted)
+            runs = _obsolete_runs(client, plan, wanted)
             # If this deployment is interrupted after a removal, the next one cannot find the runs of that schedule.
             cancelled = _cancel(runs, runs.keys())
             for name in plan.removed:
@@ -123,10 +123,9 @@ class ScheduleSet:
         )
         return {name: {**new, "app": self.app} for name, new in described}
 
-    def _plan(self, client: Client, wanted: Mapping[str, Any], adopt: bool) -> tuple[Deployment, list[str]]:
-        """Return the changes, and the declared schedules that may have an obsolete run."""
-        views = {view["name"]: view for view in client._http.rows("/v1/schedules", "schedules")}
-        owners = {name: view.get("app") for name, view in views.items()}
+    def _plan(self, client: Client, wanted: Mapping[str, Any], adopt: bool) -> Deployment:
+        """Return the changes to the schedules."""
+        owners = {view["name"]: view.get("app") for view in client._http.rows("/v1/schedules", "schedules")}
         for name in sorted(owners.keys() & self._declared.keys()):
             if owners[name] is None and not adopt:
                 hint = "rename the declared schedule, or take this one over with `--adopt` or `adopt=True`"
@@ -134,16 +133,13 @@ class ScheduleSet:
             if owners[name] not in (None, self.app):
                 message = f"the schedule `{name}` belongs to the application `{owners[name]}`"
                 raise Conflict(message, code="conflict", hint="rename the declared schedule, or remove the other one")
-        replaced = sorted(wanted.keys() & views.keys())
-        plan = Deployment(
-            added=tuple(sorted(wanted.keys() - views.keys())),
+        replaced = sorted(wanted.keys() & owners.keys())
+        return Deployment(
+            added=tuple(sorted(wanted.keys() - owners.keys())),
             replaced=tuple(replaced),
             removed=tuple(name for name, app in owners.items() if app == self.app and name not in wanted),
             unchanged=tuple(name for name in replaced if is_unchanged(client._http, name, wanted[name])),
         )
-        # The search for runs reads all unfinished tasks, so it is spared where nothing can be blocked.
-        idle = {name for name in plan.unchanged if views[name].get("last_task_state") not in ("pending", "assigned")}
-        return plan, [name for name in replaced if name not in idle]
 
 
 @dataclass(frozen=True)
@@ -160,8 +156,9 @@ class Deployment:
     cancelled: tuple[tuple[str, str], ...] = field(default=(), compare=False)
 
 
-def _obsolete_runs(client: Client, names: Iterable[str], wanted: Mapping[str, Any]) -> dict[str, ObsoleteRuns]:
-    return {name: ObsoleteRuns(client._http, name, wanted.get(name)) for name in names}
+def _obsolete_runs(client: Client, plan: Deployment, wanted: Mapping[str, Any]) -> dict[str, ObsoleteRuns]:
+    # An unchanged schedule counts too: an interrupted deployment may have set it, and cancelled only some of its runs.
+    return {name: ObsoleteRuns(client._http, name, wanted.get(name)) for name in (*plan.replaced, *plan.removed)}
 
 
 def _cancel(

@@ -6,12 +6,13 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from unittest import mock
 
 from coordination.shared import SharedCluster
 from waiting import LONG, until
 
 import tenure
-from tenure._deployment.obsolete_runs import _has_never_begun
+from tenure._deployment.obsolete_runs import ObsoleteRuns, _has_never_begun
 from tenure._testing.cluster import running
 
 
@@ -166,6 +167,27 @@ class ScheduleSets(SharedCluster):
         runs = self.waiting_runs("old_name", 3, overlap="queue")
         assert self.cancelled_by(back_up) == {run.id for run in runs}
         assert self.client.schedules.run("a").result(LONG) == "/"
+
+    def test_a_repeated_deployment_cancels_the_runs_that_an_interrupted_one_has_left(self):
+        self.client.schedule("a", "old_name", every=1, overlap="queue")
+
+        def waiting():
+            return set(ObsoleteRuns(self.client._http, "a", None)._unfinished())
+
+        until(lambda: len(waiting()) > 1)
+        self.client.schedules.pause("a")
+        runs = waiting()
+        schedules, cancel = declared("shop", "a"), ObsoleteRuns._cancel
+
+        def cancel_and_fail(runs, run):
+            cancel(runs, run)
+            raise ConnectionError
+
+        with mock.patch.object(ObsoleteRuns, "_cancel", cancel_and_fail):
+            self.assertRaises(ConnectionError, schedules.deploy, adopt=True)
+        left = waiting()
+        assert left and left < runs
+        assert {id for _, id in schedules.deploy().cancelled} == left
 
     def test_a_run_that_pauses_at_a_renamed_parameter_is_cancelled(self):
         [run] = self.waiting_runs(tenure.Call("back_up", kwargs={"directory": "/srv"}))
