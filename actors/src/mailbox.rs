@@ -1,9 +1,10 @@
-//! Mailboxes that hand messages to an actor in batches.
+//! Mailboxes that hand messages in batches to a node's own actors. They are unrelated to the mailboxes of durable
+//! actors.
 //!
 //! Sending a ractor message costs more than most steps of a state machine. So the actor receives only one ractor
-//! message, and serves a list of our own for as long as it handles that message. Senders append to the list, and the
-//! first of them wakes the actor, which takes the whole list. Work that a batch needs only once, such as sending the
-//! gathered messages of the links, follows at the end of the batch.
+//! message, `Serve`, whose handler never returns: it loops over a list of messages that this module manages. Senders
+//! append to the list, and the first of them wakes the actor, which takes the whole list. Work that a batch needs only
+//! once, such as sending the gathered messages of the links, follows at the end of the batch.
 //!
 //! A thread can opt into *gathering* with `gather_calls_of_this_thread`. Its sends then wake the actor only after the
 //! thread's other ready tasks have run, so that their messages form one batch.

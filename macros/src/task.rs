@@ -5,8 +5,9 @@
 //! async fn greet(name: String) -> Result<String, TaskError>   struct greet {}  impl TaskHandler for greet { const NAME = "greet"; … }
 //! ```
 //!
-//! The type has braces, so its name stays free for values: `greet(…)` calls the function, and a variable may be called
-//! `greet`. Each parameter with `#[state]` is a field of the type, which `greet::with(…)` fills.
+//! The type is declared with braces. Unlike a unit struct, it then defines no value, so its name stays free for values:
+//! `greet(…)` calls the function, and a variable may be called `greet`. Each parameter with `#[state]` is a field of
+//! the type, which `greet::with(…)` fills.
 //!
 //! # Invariants
 //!
@@ -27,11 +28,12 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let name = name(options, &function.sig)?;
     let returned = returned(&function.sig)?;
     let parameters = Parameters::of(&function.sig)?;
-    let (input, unpacked, arguments) = (parameters.input(), parameters.unpacked(), &parameters.arguments);
+    let (input, input_pattern, arguments) = (parameters.input(), parameters.input_pattern(), &parameters.arguments);
     let (visibility, ident) = (&function.vis, &function.sig.ident);
-    let named = |word| move |attribute: &&Attribute| attribute.path().is_ident(word);
-    let (docs, conditions) = (function.attrs.iter().filter(named("doc")), function.attrs.iter().filter(named("cfg")));
-    let conditions: Vec<&Attribute> = conditions.collect();
+    let has_name = |word| move |attribute: &&Attribute| attribute.path().is_ident(word);
+    let (docs, cfg_attributes) =
+        (function.attrs.iter().filter(has_name("doc")), function.attrs.iter().filter(has_name("cfg")));
+    let cfg_attributes: Vec<&Attribute> = cfg_attributes.collect();
     // The code has the span of the return type, so that errors about this type are reported there.
     let output = quote_spanned! { returned.span() => <#returned as ::tenure::Returned>::Output };
     let call = quote_spanned! { returned.span() => ::tenure::Returned::returned };
@@ -44,7 +46,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
     let derives = fields.is_empty().then(|| quote! { #[derive(Clone, Copy, Debug, Default)] });
     let constructor = (!fields.is_empty()).then(|| {
         quote! {
-            #(#conditions)*
+            #(#cfg_attributes)*
             impl #ident {
                 /// Returns the handler with its state, for `register`.
                 #visibility fn with(#(#fields: #types),*) -> Self {
@@ -53,19 +55,19 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
             }
         }
     });
-    let plain = without_state_attributes(function.clone());
+    let cleaned_function = without_state_attributes(function.clone());
     Ok(quote! {
-        #plain
+        #cleaned_function
 
         #(#docs)*
-        #(#conditions)*
+        #(#cfg_attributes)*
         #[allow(non_camel_case_types, reason = "its name is the function's")]
         #derives
         #visibility struct #ident { #(#fields: #types),* }
 
         #constructor
 
-        #(#conditions)*
+        #(#cfg_attributes)*
         #[allow(deprecated, reason = "whoever uses the function is told")]
         impl ::tenure::TaskHandler for #ident {
             const NAME: &'static str = #name;
@@ -74,7 +76,7 @@ pub(crate) fn expand(options: TokenStream, item: TokenStream) -> Result<TokenStr
 
             #run {
                 let _ = cx;
-                let #unpacked = input;
+                let #input_pattern = input;
                 #call(#ident(#(#arguments),*).await)
             }
         }
@@ -199,7 +201,7 @@ impl<'a> Parameters<'a> {
     }
 
     /// Returns a pattern that destructures the input.
-    fn unpacked(&self) -> TokenStream {
+    fn input_pattern(&self) -> TokenStream {
         let names: Vec<Ident> = (0..self.inputs.len()).map(input_name).collect();
         if let [one] = names.as_slice() {
             quote! { #one }

@@ -2,7 +2,8 @@
 //!
 //! An image is the state after one log entry, cut into chunks. The store writes the node's own image chunk by chunk
 //! between its commits, and keeps it beside the log. It reads single chunks for the nodes that ask for them. It also
-//! keeps the previous snapshot while another node fetches that one.
+//! keeps the previous snapshot while another node fetches that one. A *batch* is a set of changes to the log that the
+//! store makes durable together.
 //!
 //! A follower that needs an image *stages* each chunk that it receives: it stores the chunk without using it yet. It
 //! asks for the next chunk when an earlier one is staged. At most [`WANTED_MAX`] chunks are requested at a time. A

@@ -1,7 +1,8 @@
 //! The credentials of a worker, which is a node that has joined with a token and does not know the secret.
 //!
-//! The worker makes its own key pair. A member gives it a certificate for this key, the certificates of the authority,
-//! and the keys for gossip. With these, the worker can read and send gossip, but cannot issue certificates.
+//! The worker makes its own key pair. A *member*, here a node that knows the secret, gives it a certificate for this
+//! key, the certificates of the *authority* (the cluster's CA), and the keys for gossip. With these, the worker can
+//! read and send gossip, but cannot issue certificates.
 //!
 //! The code also calls these credentials a *grant*. They are stored as text with one entry per line. A reader ignores
 //! entries that it does not know.
@@ -60,7 +61,7 @@ impl KeyPair {
     pub fn generate() -> Self {
         let pair = Ed25519KeyPair::generate().expect("the operating system has random numbers");
         let document = pair.to_pkcs8v1().expect("every key pair has this form");
-        Self { document: Zeroizing::new(document.as_ref().to_vec()), public: public(&pair) }
+        Self { document: Zeroizing::new(document.as_ref().to_vec()), public: public_key_of(&pair) }
     }
 
     /// Returns the id of the worker with this key pair.
@@ -73,7 +74,7 @@ impl KeyPair {
     #[must_use]
     pub fn to_text(&self, grant: Option<&IssuedCredentials>) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(TEXT_MAX));
-        add(&mut text, KEY, &self.document);
+        append_entry(&mut text, KEY, &self.document);
         if let Some(grant) = grant {
             text.push_str(&grant.to_text());
         }
@@ -90,7 +91,7 @@ impl KeyPair {
         let pair = Ed25519KeyPair::from_pkcs8(&document).map_err(|_| BadCredentials(KEY))?;
         let has_grant = entries(text, CERTIFICATE).next().is_some();
         let grant = has_grant.then(|| IssuedCredentials::parse(text)).transpose()?;
-        Ok((Self { document, public: public(&pair) }, grant))
+        Ok((Self { document, public: public_key_of(&pair) }, grant))
     }
 
     pub(crate) fn pair(&self) -> Ed25519KeyPair {
@@ -110,13 +111,13 @@ impl IssuedCredentials {
     pub fn to_text(&self) -> Zeroizing<String> {
         let mut text = Zeroizing::new(String::with_capacity(TEXT_MAX));
         text.push_str(&format!("{SINCE} {}\n", self.since));
-        add(&mut text, CERTIFICATE, &self.certificate);
-        self.authorities.iter().for_each(|authority| add(&mut text, AUTHORITY, authority));
+        append_entry(&mut text, CERTIFICATE, &self.certificate);
+        self.authorities.iter().for_each(|authority| append_entry(&mut text, AUTHORITY, authority));
         for (id, key) in &self.gossip {
             let mut bytes = Zeroizing::new([0_u8; 36]);
             bytes[..4].copy_from_slice(id);
             bytes[4..].copy_from_slice(key.as_slice());
-            add(&mut text, GOSSIP, bytes.as_slice());
+            append_entry(&mut text, GOSSIP, bytes.as_slice());
         }
         text
     }
@@ -193,12 +194,12 @@ pub(crate) fn fingerprint(certificate: &CertificateDer<'_>) -> Option<[u8; 32]> 
     digest::digest(&digest::SHA256, key.as_ref()).as_ref().try_into().ok()
 }
 
-fn public(pair: &Ed25519KeyPair) -> [u8; 32] {
+fn public_key_of(pair: &Ed25519KeyPair) -> [u8; 32] {
     pair.public_key().as_ref().try_into().expect("a public key has 32 bytes")
 }
 
-/// Appends an entry to the credentials.
-fn add(text: &mut String, name: &str, value: &[u8]) {
+/// Appends an entry to the text of the credentials: a line with its name and its value in base64.
+fn append_entry(text: &mut String, name: &str, value: &[u8]) {
     text.push_str(name);
     text.push(' ');
     URL_SAFE_NO_PAD.encode_string(value, text);

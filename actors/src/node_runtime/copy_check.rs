@@ -1,5 +1,9 @@
 //! The search for another process with the identity of this node. If there is one, one of the two runs on a copy of the
 //! data directory, such as a cloned disk image.
+//!
+//! A starting node collects the addresses of other nodes (`known`), and asks them before it opens its links
+//! (`refuse_copy`). It then keeps asking in the background until it has a link (`look_for_original`). The probe itself
+//! is in `links/cluster/copies.rs`.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -23,7 +27,7 @@ pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
         return BTreeSet::new();
     }
     let mut known: BTreeSet<SocketAddr> = settings.known.iter().take(KNOWN_MAX).copied().collect_tree();
-    let mut names: JoinSet<Option<SocketAddr>> = settings
+    let mut lookups: JoinSet<Option<SocketAddr>> = settings
         .join
         .iter()
         .cloned()
@@ -32,11 +36,12 @@ pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
     // A name that cannot be resolved yet delays the start by at most `LOOKUP_MAX`. A copy is also noticed when the node
     // connects later.
     let lookup = async {
-        while let Some(found) = names.join_next().await {
+        while let Some(found) = lookups.join_next().await {
             known.extend(found.ok().flatten());
         }
     };
     let _ = tokio::time::timeout(LOOKUP_MAX, lookup).await;
+    // Without a secret, a node connects only to its own machine, unless it was started as insecure.
     known.retain(|addr| *insecure || keyring.is_some() || addr.ip().is_loopback());
     known
 }

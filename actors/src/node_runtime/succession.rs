@@ -1,5 +1,8 @@
 //! Leadership transfer during a shutdown: the leader passes its role to another voter, and keeps running until that
 //! voter has a quorum without it.
+//!
+//! A stopping node first calls `hand_over`, and later `await_quorum_of` with its result. `parts.timeout` is the
+//! election timeout.
 
 use std::collections::BTreeSet;
 
@@ -36,7 +39,8 @@ pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
     followers
 }
 
-/// Waits until a quorum of these former followers responds to the next leader, as far as they can form one.
+/// Waits until a quorum of these former followers responds to the next leader. Does not wait if too few of them are
+/// still linked to form a quorum.
 ///
 /// A voter responds only when its disk has stored the new epoch. If this node left before that, the next leader would
 /// lose its quorum, and no session could be renewed until another election had passed through that slow disk.
@@ -46,7 +50,7 @@ pub(super) async fn await_quorum_of(parts: &RuntimeParts, followers: &BTreeSet<N
             sleep(parts.timeout / 10).await;
         }
     };
-    let _ = timeout(parts.timeout * STAY_MAX, wait).await;
+    let _ = timeout(parts.timeout * STAY_TIMEOUTS_MAX, wait).await;
 }
 
 /// Returns true if this node should keep running: its linked former followers could form a quorum, but the new leader
@@ -70,4 +74,4 @@ async fn is_needed(parts: &RuntimeParts, followers: &BTreeSet<NodeId>) -> bool {
 }
 
 /// The longest time for which a former leader stays, in election timeouts.
-const STAY_MAX: u32 = 6;
+const STAY_TIMEOUTS_MAX: u32 = 6;

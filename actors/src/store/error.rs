@@ -53,8 +53,7 @@ pub enum StoreError {
         /// The name of the file that is missing or was replaced.
         file: String,
     },
-    /// The file has another format version. Use the version of the program that wrote it. Formats are not converted
-    /// before the first release.
+    /// The file has another format version. Use the version of the program that wrote it.
     #[error("{} has format {found}, this program reads format {known}", path.display())]
     Format {
         /// The file.

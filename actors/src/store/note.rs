@@ -51,11 +51,11 @@ impl NoteFile {
     }
 }
 
-/// A wrapper around a store. After a commit with the genesis of a cluster, it writes notes before that commit is
-/// acknowledged.
+/// A wrapper around a store that writes the notes at the moment at which the node becomes part of a cluster. That is
+/// the commit that contains the cluster's genesis. The notes are durable before this commit is acknowledged.
 pub(crate) struct Noting {
     pub(crate) store: Box<dyn LogStore>,
-    /// The notes to write at that time.
+    /// The notes to write after that commit.
     pub(crate) at_genesis: Vec<NoteFile>,
 }
 

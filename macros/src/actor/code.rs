@@ -1,5 +1,5 @@
-//! Generates the code for an actor. The code carries the spans of the user's types, so that the compiler reports errors
-//! there.
+//! Generates the code that `#[actor]` adds to the `impl` block of a durable actor. The code carries the spans of the
+//! user's types, so that the compiler reports errors there.
 //!
 //! A message holds the name of a method and its arguments, for which each method gets a struct. The generated
 //! `DurableActor::handle` matches on the name and calls the method. Three generated types build such messages: the
@@ -20,7 +20,7 @@ impl ActorImpl {
         let Self { name, block, methods, .. } = self;
         let (actor, durable) = (&block.self_ty, self.durable());
         let [handle, sender, answers] = ["Handle", "Sender", "Answers"].map(|part| format_ident!("{name}{part}"));
-        let [of_handle, of_sender, of_answers] = ["for clients", "for actors and timers", "that take an answer"]
+        let [handle_doc, sender_doc, answers_doc] = ["for clients", "for actors and timers", "that take an answer"]
             .map(|rest| format!("The methods of `{name}` {rest}."));
         let all =
             |code: fn(&ParsedMethod) -> Option<TokenStream>| methods.iter().filter_map(code).collect::<TokenStream>();
@@ -30,15 +30,15 @@ impl ActorImpl {
         quote! {
             #block
 
-            #[doc = #of_handle]
+            #[doc = #handle_doc]
             #[derive(Clone, Debug)]
             pub struct #handle(::tenure::actor::Address<#actor>);
 
-            #[doc = #of_sender]
+            #[doc = #sender_doc]
             #[must_use = "nothing is sent until a method is called"]
             pub struct #sender<'t, __A>(::tenure::actor::expansion::Outgoing<'t, __A>);
 
-            #[doc = #of_answers]
+            #[doc = #answers_doc]
             #[must_use = "no answer is delivered until a method is called"]
             pub struct #answers<'t, __X>(::tenure::actor::Pending<'t, #actor, __X>);
 
@@ -103,7 +103,9 @@ impl ActorImpl {
 }
 
 impl ParsedMethod {
-    /// Returns the struct of the arguments, and the check that a plain reply hides no `Result`.
+    /// Returns the struct of the arguments. For a method that is not declared to return a `Result`, it adds a
+    /// compile-time check that the return type is not an alias of `Result`, whose error would be sent as a normal
+    /// reply.
     fn declarations(&self) -> TokenStream {
         let Self { conditions, returned, .. } = self;
         let fields = self.arguments().map(|Argument { name, ty, serde }| quote! { #(#serde)* #name: #ty });
@@ -132,14 +134,14 @@ impl ParsedMethod {
     fn arm(&self) -> TokenStream {
         let Self { name, conditions, .. } = self;
         let (json_name, arguments_struct, result) = (self.json_name(), self.arguments_struct(), self.result());
-        let admission = match &self.reach {
+        let caller_check = match &self.reach {
             MethodVisibility::Public => quote! {},
             MethodVisibility::Internal => quote! { __message.require_internal(__turn)?; },
             MethodVisibility::Answer(ty) => {
                 quote_spanned! { at(ty.span()) => let __answer: #ty = __message.answer(__turn)?; }
             }
         };
-        let passed = self.parameters.iter().map(|parameter| match parameter {
+        let call_arguments = self.parameters.iter().map(|parameter| match parameter {
             MethodParameter::Turn(span) => quote_spanned! { at(*span) => __turn },
             MethodParameter::State(span) => quote_spanned! { at(*span) => __state },
             MethodParameter::Answer(_) => quote! { __answer },
@@ -148,15 +150,15 @@ impl ParsedMethod {
                 quote! { __arguments.#name }
             }
         });
-        let wait = self.is_async.then(|| quote! { .await });
-        let wrap = (!self.can_fail()).then(|| quote! { ::core::result::Result::Ok });
+        let maybe_await = self.is_async.then(|| quote! { .await });
+        let maybe_ok = (!self.can_fail()).then(|| quote! { ::core::result::Result::Ok });
         quote! {
             #(#conditions)*
             #json_name => {
-                #admission
+                #caller_check
                 let __arguments: #arguments_struct = __message.arguments()?;
-                let __returned = Self::#name(self, #(#passed),*) #wait;
-                #result::into_reply(#wrap(__returned))
+                let __returned = Self::#name(self, #(#call_arguments),*) #maybe_await;
+                #result::into_reply(#maybe_ok(__returned))
             }
         }
     }
@@ -200,6 +202,7 @@ impl ParsedMethod {
         }
     }
 
+    /// Returns the expression that builds a message to this method from the arguments in scope.
     fn message(&self) -> TokenStream {
         let (json_name, arguments_struct, names) =
             (self.json_name(), self.arguments_struct(), self.arguments().map(|it| &it.name));
@@ -218,6 +221,7 @@ impl ParsedMethod {
         quote_spanned! { at(returned.span()) => <#result as __tenure::MethodResult<{ __tenure::Returned::<#result>::IS_ANYHOW }>> }
     }
 
+    /// Returns true if the return type is written as `Result`. A macro sees only the name, not the type behind it.
     fn can_fail(&self) -> bool {
         last_name(&self.returned).is_some_and(|name| name == "Result")
     }

@@ -12,6 +12,10 @@
 //! * Voters relay probes (`relay`).
 //! * Absent members are forgotten and not learned again (`forgetting`).
 //!
+//! A *seed* is an address that the node contacts to join. A *row* is one member's state in foca's table or in a packet.
+//! An *item* is another fact that gossip carries, such as a node's tags. foca's table has only the sampled members, so
+//! any other member is *loaded* into it before foca handles news about it, and *unloaded* afterwards.
+//!
 //! # Identities
 //!
 //! In SWIM, a suspected member *refutes* the suspicion by gossiping that it is alive. A member that was declared down
@@ -87,7 +91,8 @@ pub struct Engine {
     contacts: VecDeque<(NodeId, Nanos)>,
     /// Suspected members that have missed a probe of this node, and have answered none since.
     accused: BTreeSet<NodeId>,
-    /// Active members that another node reported as down. Each is told so, and its value is true if it was heard since.
+    /// Active members that another node reported as down. Each is told about that report. The value is true if this
+    /// node has heard from the member since.
     doubted: BTreeMap<NodeId, bool>,
     /// The identities that the engines of a simulation share.
     interner: Option<Arc<Interner<Identity, Identity>>>,
@@ -179,7 +184,7 @@ impl Engine {
             interner: None,
             no_tags: Arc::default(),
             cluster: packet::cluster_hash(&cluster),
-            seeds: checked(seeds, addr),
+            seeds: usable_seeds(seeds, addr),
             timing,
             is_insecure: insecure,
             rng,
@@ -270,8 +275,8 @@ impl Engine {
     /// Returns the counters since the start.
     #[must_use]
     pub fn stats(&self) -> GossipStats {
-        let noise = self.broadcasts.lock().malformed;
-        GossipStats { malformed: self.stats.malformed + noise, ..self.stats }
+        let malformed_items = self.broadcasts.lock().malformed;
+        GossipStats { malformed: self.stats.malformed + malformed_items, ..self.stats }
     }
 
     fn on_datagram(&mut self, now: Nanos, from: SocketAddr, bytes: &[u8], effects: &mut GossipEffects) {
@@ -393,7 +398,7 @@ impl Engine {
 
     /// Replaces the seeds. A node that has not joined contacts the new ones immediately.
     fn on_seeds(&mut self, now: Nanos, seeds: Vec<SocketAddr>, effects: &mut GossipEffects) {
-        self.seeds = checked(seeds, self.me().addr);
+        self.seeds = usable_seeds(seeds, self.me().addr);
         let at_seeds = self.peers.all().filter(|peer| peer.is_active() && self.seeds.contains(&peer.id.addr));
         self.seed_members = at_seeds.map(|peer| (peer.id.addr, peer.id.node)).collect();
         if !self.is_joined {
@@ -457,7 +462,7 @@ impl Engine {
             }
         }
         for note in std::mem::take(&mut self.outbox.notes) {
-            self.on_note(now, note, effects);
+            self.on_notification(now, note, effects);
         }
         for (to, packet) in std::mem::take(&mut self.outbox.sends) {
             let datagram = packet::wrap_gossip(self.cluster, &packet);
@@ -465,7 +470,7 @@ impl Engine {
         }
     }
 
-    fn on_note(&mut self, now: Nanos, note: OwnedNotification<Identity>, effects: &mut GossipEffects) {
+    fn on_notification(&mut self, now: Nanos, note: OwnedNotification<Identity>, effects: &mut GossipEffects) {
         match note {
             OwnedNotification::Active => self.on_joined(now, effects),
             // foca is also idle for a moment if all neighbours fail together.
@@ -499,8 +504,8 @@ impl Engine {
         self.announce(&Item::Tags { node: me.node, incarnation: me.incarnation, version, tags: encoded }, effects);
     }
 
-    /// Gossips an item of this node, and sends it to a relay, which the gossip of a confined node (see `relay`) may
-    /// miss.
+    /// Gossips an item of this node, and also sends it directly to a relay. A node that can reach only the voters (see
+    /// `relay`) might otherwise gossip it only to members that it cannot reach.
     fn announce(&mut self, item: &Item, effects: &mut GossipEffects) {
         self.add_item(item);
         if let (Some(relay), Ok(bytes)) = (self.choose_relay(self.me().node), broadcasts::item(item)) {
@@ -583,7 +588,7 @@ impl Engine {
 }
 
 /// Returns the seeds without this node's own address, and at most [`MAX_SEEDS`].
-fn checked(seeds: Vec<SocketAddr>, own: SocketAddr) -> Vec<SocketAddr> {
+fn usable_seeds(seeds: Vec<SocketAddr>, own: SocketAddr) -> Vec<SocketAddr> {
     seeds.into_iter().filter(|seed| *seed != own).take(MAX_SEEDS).collect()
 }
 

@@ -1,8 +1,8 @@
-//! Timers that follow the size of the cluster and the health of this node.
+//! The timers of gossip, which are stretched in a large cluster and while this node is slow.
 //!
-//! News needs a number of rounds that grows with the logarithm of the size, and so does the time that a member needs to
-//! refute a suspicion. A node that is slow itself probes less often and waits longer for responses, as in Lifeguard
-//! (Dadgar et al., 2018).
+//! The number of gossip rounds in which news reaches all nodes grows with the logarithm of the cluster's size. So does
+//! the time that a suspected member needs to *refute* the suspicion, that is, to tell the others that it is alive. A
+//! node that is slow itself probes less often and waits longer for responses, as in Lifeguard (Dadgar et al., 2018).
 //!
 //! foca is the library that implements SWIM. *Push-pull* is the exchange of member tables between two nodes (`sync`). A
 //! node is *confined* if its probes of workers succeed only through a voter (`relay`).
@@ -39,7 +39,7 @@ impl Engine {
         self.timing.gossip * self.scale().div_ceil(2) * if self.is_slow(now) { SLOWDOWN } else { 1 }
     }
 
-    /// Returns the duration of a timer for which foca has asked `after`.
+    /// Returns the real duration of a timer that foca wants to fire after the time `after`.
     pub(super) fn stretch(&self, now: Nanos, timer: &Timer<Identity>, after: Duration) -> Duration {
         // The voters relay nearly every probe of a confined node (see `relay`), so it probes less often.
         let probes_less = self.is_slow(now) || (self.is_large() && self.is_confined());
@@ -61,7 +61,8 @@ impl Engine {
         self.is_large() && now < self.slow_until
     }
 
-    /// Returns true if foca has a full packet of reports to spread. Further ones are left to push-pull.
+    /// Returns true if foca has a full packet of reports about members to spread. Further reports are left to
+    /// push-pull.
     pub(super) fn is_congested(&self) -> bool {
         self.foca.updates_backlog() >= MAX_UPDATES
     }
@@ -78,5 +79,5 @@ impl Engine {
 /// Factor by which a slow node stretches its probes and its gossip.
 const SLOWDOWN: u32 = 3;
 
-/// Number of reports that fit a packet beside a few items.
+/// Number of reports about members that fit into a packet, beside a few broadcast items such as tags.
 const MAX_UPDATES: usize = 32;

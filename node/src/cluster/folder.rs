@@ -58,7 +58,8 @@ impl NameFile {
         }
     }
 
-    /// Returns the name, if the file is complete. If it cannot be read, the store reports the problem of the directory.
+    /// Returns the name, if the file is complete. A read error is ignored here, because the store reports an unusable
+    /// directory when it opens it.
     pub fn read(&self) -> Option<String> {
         let text = std::fs::read_to_string(&self.0).ok()?;
         let name = text.strip_suffix('\n')?;

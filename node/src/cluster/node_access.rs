@@ -1,4 +1,8 @@
-//! Access to a node for its HTTP server and its diagnostics.
+//! The interface through which the HTTP server and the diagnostics use a node, and the types that describe nodes.
+//!
+//! `NodeInternals` implements `NodeAccess` for a real node. The tests of the HTTP server have a fake node, which relies
+//! on the default methods. The *control plane* is the actors that run consensus, and *alarms* are the problems that a
+//! node publishes about itself through gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

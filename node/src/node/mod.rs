@@ -173,7 +173,7 @@ impl Node {
                 Some(status) if status.cluster != ClusterId::NONE && status.leader.is_some() && status.master_fresh => {
                     return self.hosts.joined().await;
                 }
-                _ => polling::pause(began.elapsed(), POLL).await,
+                _ => polling::pause(began.elapsed(), MASTER_POLL).await,
             }
         }
     }
@@ -274,8 +274,8 @@ impl Node {
         // ZooKeeper clients move their sessions to other nodes.
         drop(zookeeper);
         inside.is_leaving.store(true, Ordering::Relaxed);
-        // The number of outputs that only this node stores. The others must learn its final value before the node
-        // leaves.
+        // The number of outputs that only this node stores, as its gossip shows it. The other nodes must learn the
+        // final number before this node leaves.
         let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
         inside.files.begin_shutdown();
         let began = std::time::Instant::now();
@@ -344,7 +344,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
 const LAST_TURNS_TIME: Duration = Duration::from_secs(2);
 
 /// Interval between two checks while the node is not ready.
-const POLL: Duration = Duration::from_millis(10);
+const MASTER_POLL: Duration = Duration::from_millis(10);
 
 /// Interval between two checks while the node waits for its final role and the data. Each check may send a query to the
 /// master.

@@ -26,10 +26,11 @@ pub(super) struct PendingCall {
     pub(super) deadline: Nanos,
     /// The duration from `begun` to `deadline`.
     pub(super) timeout: Duration,
-    /// The number of the last try, counted from the beginning and never reset.
+    /// The number of the last try. A response repeats it, so the client knows which try it answers. Unlike `sent`, it
+    /// is never reset.
     pub(super) turn: u32,
     /// The time of the last try.
-    asked: Nanos,
+    asked_at: Nanos,
     /// The number of tries since the call began or started over.
     sent: u32,
     /// The number of these tries that were certainly refused.
@@ -42,7 +43,7 @@ pub(super) struct PendingCall {
     pub(super) avoid: Option<NodeId>,
     /// The last node that did not answer. It is asked only if there is no other one.
     pub(super) silent: Option<NodeId>,
-    /// True if the silent node may be asked next nevertheless.
+    /// True if the next try may go to the node in `silent`, although it did not answer.
     pub(super) may_ask_silent: bool,
 }
 
@@ -64,7 +65,7 @@ pub(super) enum CallPurpose {
     Renew(Vec<SessionId>),
 }
 
-/// The event that a call waits for.
+/// The phase of a call. Each variant says what the call waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum CallPhase {
     /// A sequence number in a session.
@@ -86,7 +87,7 @@ impl PendingCall {
             deadline: now + timeout,
             timeout,
             turn: 0,
-            asked: now,
+            asked_at: now,
             sent: 0,
             refused: 0,
             pauses: 0,
@@ -100,13 +101,13 @@ impl PendingCall {
     /// Records that a try was sent.
     pub(super) fn ask(&mut self, node: NodeId, now: Nanos, timeout: Duration) {
         self.sent += 1;
-        self.asked = now;
+        self.asked_at = now;
         self.phase = CallPhase::Asked(node, now + timeout);
     }
 
     /// Returns the time since the last try.
     pub(super) fn waited(&self, now: Nanos) -> Duration {
-        now.since(self.asked)
+        now.since(self.asked_at)
     }
 
     /// Records that one try was certainly refused.
@@ -151,8 +152,8 @@ impl PendingCall {
         PAUSE_MIN + Duration::from_micros(split_mix::next(&mut seed) % (spread + 1))
     }
 
-    /// Returns true for every fourth retry. Such a try may go to a node that is otherwise not asked, such as the silent
-    /// one.
+    /// Returns true for every fourth retry. Such a try may go to a node that is otherwise avoided, such as the one in
+    /// `silent`.
     pub(super) fn has_paused_often(&self) -> bool {
         self.pauses % 4 == 3
     }

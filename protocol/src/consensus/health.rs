@@ -1,7 +1,7 @@
 //! Detection of a slow leader.
 //!
 //! If the disk, the links or the event loop of a leader become slow, the leader is not dead, so no node suspects it.
-//! The whole cluster is slow, until the leader stalls for an election timeout and an election follows. The leader
+//! But the whole cluster is slow, until the leader stalls for an election timeout and an election follows. The leader
 //! notices the problem earlier than the others, and transfers its leadership while it still can (E8 in
 //! `docs/internals/rules.md`).
 //!
@@ -37,7 +37,7 @@ pub(super) struct LeaderHealth {
     /// The time since which the worst sign is bad.
     bad_since: Option<Nanos>,
     /// The time of the last transfer because of bad health.
-    tried_at: Option<Nanos>,
+    last_transfer_at: Option<Nanos>,
     /// The last delay of the timer, and the time of its measurement.
     lag: Option<(Nanos, Duration)>,
     /// The duration of the last commit that the followers' disks completed without the leader's disk, measured from the
@@ -60,14 +60,16 @@ impl LeaderHealth {
 
     /// Notes the worst sign. Returns true if it has been bad for long enough to start a transfer now.
     fn judge(&mut self, now: Nanos, worst: Duration, profile: &Profile) -> bool {
-        let bad = profile.election_timeout / 4;
-        if worst < bad / 2 {
+        // A sign is bad from this threshold on, and good again only below half of it. It must stay bad for as long as
+        // the threshold.
+        let threshold = profile.election_timeout / 4;
+        if worst < threshold / 2 {
             self.bad_since = None;
-        } else if worst >= bad {
+        } else if worst >= threshold {
             self.bad_since.get_or_insert(now);
         }
-        let is_slow = self.bad_since.is_some_and(|since| now >= since + bad);
-        is_slow && self.tried_at.is_none_or(|at| now >= at + profile.election_timeout * PAUSE)
+        let is_slow = self.bad_since.is_some_and(|since| now >= since + threshold);
+        is_slow && self.last_transfer_at.is_none_or(|at| now >= at + profile.election_timeout * TRANSFER_PAUSE_TIMEOUTS)
     }
 
     /// Returns the recent delay of the timer. A single delay is forgotten before it could cause a transfer.
@@ -81,8 +83,8 @@ impl Consensus {
     /// Starts a leadership transfer if this leader is slow and another node can take over. Called with every heartbeat.
     pub(super) fn check_health(&mut self, effects: &mut Vec<Effect>) {
         let profile = self.profile;
-        let timeout = if mutants::is_on(mutants::Bug::SlowDiskDeposes) { 0 } else { DISK_TIMEOUT };
-        let disk = self.pending_for().saturating_sub(profile.election_timeout * timeout);
+        let disk_timeouts = if mutants::is_on(mutants::Bug::SlowDiskDeposes) { 0 } else { DISK_TIMEOUTS };
+        let disk = self.pending_for().saturating_sub(profile.election_timeout * disk_timeouts);
         let links = self.now.since(self.quorum_contact()).saturating_sub(profile.heartbeat);
         let timer = self.health.recent_lag(self.now, &profile);
         let signs = [(disk, Symptom::Disk), (links, Symptom::Links), (timer, Symptom::Timer)];
@@ -94,7 +96,7 @@ impl Consensus {
         // An election takes three disk syncs, during which no session is renewed. So the leader starts one only if the
         // other disks are fast, or if its own disk has hung for so long that it must give up its role anyway.
         let can_elect = self.health.commit_time <= profile.election_timeout / 2
-            || self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUT
+            || self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUTS
             || mutants::is_on(mutants::Bug::LeavesSlowQuorum);
         let (is_fit, span): (&dyn Fn(&FollowerProgress) -> bool, _) = match symptom {
             // The target needs a disk that works, and so do its voters: they hold entries that this disk lacks.
@@ -102,21 +104,21 @@ impl Consensus {
             Symptom::Links | Symptom::Timer => (&|peer| peer.matched == last, worst),
         };
         if let Some(transfer_target) = self.transfer_target_among(is_fit) {
-            self.health.tried_at = Some(self.now);
+            self.health.last_transfer_at = Some(self.now);
             self.begin_transfer(transfer_target, HandOverCause::Slow(symptom, span), effects);
         }
     }
 }
 
 /// The time in election timeouts for which a leader's disk may be silent without being a sign of bad health.
-const DISK_TIMEOUT: u32 = 4;
+const DISK_TIMEOUTS: u32 = 4;
 
 /// The time in election timeouts after which a leader with a silent disk transfers its leadership even if the other
 /// disks are slow.
-const HUNG_DISK_TIMEOUT: u32 = 40;
+const HUNG_DISK_TIMEOUTS: u32 = 40;
 
 /// The least time between two transfers for bad health, in election timeouts.
-const PAUSE: u32 = 10;
+const TRANSFER_PAUSE_TIMEOUTS: u32 = 10;
 
 #[cfg(test)]
 mod tests {
@@ -150,7 +152,7 @@ mod tests {
 
     #[test]
     fn the_next_try_waits() {
-        let mut health = LeaderHealth { tried_at: Some(at(0)), ..LeaderHealth::default() };
+        let mut health = LeaderHealth { last_transfer_at: Some(at(0)), ..LeaderHealth::default() };
         let tries: Vec<u64> = (1..200).filter(|beat| health.judge(at(beat * 50), BAD, &Profile::LAN)).collect();
         assert_eq!(tries[0], 100);
     }

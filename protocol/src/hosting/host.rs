@@ -6,8 +6,9 @@
 //! at the same time share a write.
 //!
 //! If another host may have tried a batch before, this host first *announces* it to the log. A batch is *suspect* if
-//! two hosts have ended while its first message waited. It may be the cause, so suspects run one at a time. A
-//! *holdover* is a turn that continues here after the shard has moved to another host.
+//! two hosts have ended while its first message waited. That message may have crashed them, so suspects run one at a
+//! time. The log accepts or refuses each announcement and report, which is its *verdict*. A *holdover* is a turn that
+//! continues here after the shard has moved to another host.
 //!
 //! Actors are divided into shards, and the hosts of one kind form a *set* whose members hold these shards. A *grant*
 //! gives this host one shard, and its *fence* (fencing token) identifies it. The *driver* is the async code that
@@ -49,6 +50,7 @@ pub struct ActorHost {
     /// A lower bound of the cluster version.
     cluster: Version,
     membership: HostMembership,
+    /// The grants that the cluster has last reported, from which the changes of the next response are computed.
     seen: Grants,
     grants: BTreeMap<Fence, HostedGrant>,
     /// The batches in progress.
@@ -61,11 +63,12 @@ pub struct ActorHost {
     /// The grants whose release is in flight while some of their turns still run. The reports of these turns wait here
     /// until the release is answered.
     releasing: LiteMap<Fence, Vec<HostReport>>,
+    /// The reports that wait for a write.
     unsent: VecDeque<HostReport>,
     /// The batches of the reports in flight, by the numbers of their writes.
     sent: LiteMap<u64, Vec<BatchId>>,
     /// The number of the last write.
-    writes: u64,
+    last_write: u64,
     is_fetching: bool,
     /// The fence of the singleton that is starting.
     starting: Option<Fence>,
@@ -83,6 +86,7 @@ enum HostedBatch {
     Announced(MessageBatch),
     /// The handler of the actor with this key runs.
     Running(Arc<str>),
+    /// The turns have run, and their report waits for its verdict.
     Reported,
 }
 
@@ -95,6 +99,7 @@ struct HostedGrant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum GrantStage {
+    /// New batches may begin.
     Working,
     /// The last batches are in progress.
     Revoked,
@@ -102,6 +107,7 @@ enum GrantStage {
     Stopping,
     /// The last reports are in flight.
     Stopped,
+    /// The release was ordered, and the cluster has not reported the end of the grant yet.
     Released,
 }
 
@@ -130,7 +136,7 @@ impl ActorHost {
             releasing: LiteMap::new(),
             unsent: VecDeque::new(),
             sent: LiteMap::new(),
-            writes: 0,
+            last_write: 0,
             is_fetching: false,
             starting: None,
             capacity: MAX_BATCH_MESSAGES,
@@ -152,6 +158,7 @@ impl ActorHost {
             HostInput::Version(version) => self.cluster = version,
             HostInput::Started(fence) => {
                 self.starting.take_if(|starting| *starting == fence);
+                // A batch that arrived while the singleton was starting has not been announced yet.
                 if let Some((&id, _)) = self.batches.first_key_value() {
                     self.announce(id);
                 }
@@ -174,11 +181,11 @@ impl ActorHost {
 
     /// Returns the orders that follow from the inputs so far.
     pub fn take_orders(&mut self) -> impl Iterator<Item = HostOrder> + use<> {
-        self.hold_over();
+        self.release_with_holdovers();
         while !self.unsent.is_empty() && self.sent.len() < WRITES_MAX {
             self.send_reports();
         }
-        self.wind_down();
+        self.release_idle_grants();
         self.fetch();
         std::mem::take(&mut self.orders).into_iter()
     }
@@ -252,8 +259,8 @@ impl ActorHost {
         if !self.is_singleton() {
             self.busy.insert(batch.key.clone(), None);
         }
-        // A batch that became ready after the grant needs no announcement. Stamps and fences are both revisions, so
-        // they can be compared. Such a batch has had no other host, unless it was a holdover.
+        // A batch that became ready after the grant needs no announcement, because it has had no other host, unless it
+        // was a holdover. Stamps and fences are both revisions, so they can be compared.
         if !self.is_singleton() && Fence::from(stamp) > fence {
             return self.run(batch);
         }
@@ -272,6 +279,8 @@ impl ActorHost {
             && messages.first().is_some_and(|first| !first.is_call)
     }
 
+    /// Queues the announcement of a batch. For a singleton, the announcement also takes the messages out of the
+    /// mailbox.
     fn announce(&mut self, id @ (fence, stamp): BatchId) {
         let is_singleton = self.is_singleton();
         let Some(HostedBatch::Announced(batch)) = self.batches.get_mut(&id) else { return };
@@ -311,6 +320,7 @@ impl ActorHost {
 
     /// Leaves the suspects that have not begun under a revoked grant to the next holder.
     fn drop_waiting_suspects(&mut self, fence: Fence) {
+        // The first suspect has already begun, so it stays.
         for id in self.suspects.split_off(self.suspects.len().min(1)) {
             if id.0 != fence {
                 self.suspects.push_back(id);
@@ -343,14 +353,14 @@ impl ActorHost {
             bytes <= WRITE_BYTES && steps <= MAX_ACTOR_STEPS / 4
         });
         let reports: Vec<_> = self.unsent.drain(..fitting.count().max(1)).collect();
-        self.writes += 1;
-        self.sent.insert(self.writes, reports.iter().map(|report| (report.fence, report.stamp)).collect());
+        self.last_write += 1;
+        self.sent.insert(self.last_write, reports.iter().map(|report| (report.fence, report.stamp)).collect());
         let action = ActorAction::Report { session: self.session, reports };
-        self.orders.push_back(HostOrder::Report(self.writes, ActorOperation { kind: self.kind.clone(), action }));
+        self.orders.push_back(HostOrder::Report(self.last_write, ActorOperation { kind: self.kind.clone(), action }));
     }
 
     /// Releases the revoked grants whose only work is turns that still run.
-    fn hold_over(&mut self) {
+    fn release_with_holdovers(&mut self) {
         if self.is_singleton() || self.cluster < Version::V8 {
             return;
         }
@@ -371,7 +381,7 @@ impl ActorHost {
     }
 
     /// Takes the next steps for the revoked grants that have no batch in progress.
-    fn wind_down(&mut self) {
+    fn release_idle_grants(&mut self) {
         let (is_singleton, mut released) = (self.is_singleton(), Vec::new());
         // A write in flight may carry replies of the singleton, which must be in the log before the release.
         let has_replies = is_singleton && !self.sent.is_empty();
@@ -399,7 +409,8 @@ impl ActorHost {
     /// Asks for as many batches as the host can take. A singleton gets one at a time, so the others stay in the log.
     fn fetch(&mut self) {
         let room = if self.is_singleton() { 1 } else { BATCHES_MAX }.saturating_sub(self.batches.len());
-        // A member that drains gets no batches, and must hear of its revocations.
+        // A draining member fetches even if it has no room. It gets no batches, but the response tells it which grants
+        // are revoked.
         let room = room.max(usize::from(self.membership == HostMembership::Draining));
         if self.is_fetching || room == 0 {
             return;

@@ -8,9 +8,9 @@
 //!
 //! * At most one decision per key is pending. In total, at most [`UNDER_WAY_MAX`] decisions with at most [`BYTES_MAX`]
 //!   bytes are pending.
-//! * A decision is handed out for a proposal once, and again each time that its proposal is dropped. Unless the caller
-//!   takes all decisions, those that are handed out and still pending have at most [`HANDED_OUT_MAX`] bytes, or there
-//!   is only one of them.
+//! * A decision is handed out for a proposal once, and again each time that its proposal is dropped.
+//! * `take_fresh` keeps the decisions that are handed out and still pending within [`HANDED_OUT_MAX`] bytes, except
+//!   that a single decision may be larger. `take_all_fresh` ignores this limit.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,7 +26,7 @@ pub(super) struct Decisions<K, V> {
     /// The size of all pending decisions, in bytes.
     bytes: usize,
     /// The size of the pending decisions that were handed out, in bytes.
-    handed_out: usize,
+    handed_out_bytes: usize,
 }
 
 impl<K: Copy + Ord, V> Decisions<K, V> {
@@ -55,7 +55,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         let (value, bytes) = self.pending.remove(key)?;
         self.bytes -= bytes;
         if !was_fresh {
-            self.handed_out -= bytes;
+            self.handed_out_bytes -= bytes;
         }
         Some(value)
     }
@@ -63,7 +63,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
     /// Marks all decisions to be proposed again.
     pub(super) fn forget_proposals(&mut self) {
         self.fresh = self.pending.keys().copied().collect();
-        self.handed_out = 0;
+        self.handed_out_bytes = 0;
     }
 
     /// Hands out the decisions that must be proposed, up to [`HANDED_OUT_MAX`] bytes in flight.
@@ -80,7 +80,7 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
         let mut taken = Vec::new();
         while let Some((key, bytes)) = self.next_fresh(limit) {
             self.fresh.pop_first();
-            self.handed_out += bytes;
+            self.handed_out_bytes += bytes;
             taken.push(key);
         }
         taken.into_iter().filter_map(|key| self.pending.get(&key).map(|(value, _)| (key, value)))
@@ -100,13 +100,13 @@ impl<K: Copy + Ord, V> Decisions<K, V> {
     fn next_fresh(&self, limit: usize) -> Option<(K, usize)> {
         let &key = self.fresh.first()?;
         let bytes = self.pending.get(&key).map_or(0, |(_, bytes)| *bytes);
-        (self.handed_out == 0 || self.handed_out + bytes <= limit).then_some((key, bytes))
+        (self.handed_out_bytes == 0 || self.handed_out_bytes + bytes <= limit).then_some((key, bytes))
     }
 }
 
 impl<K, V> Default for Decisions<K, V> {
     fn default() -> Self {
-        Self { pending: BTreeMap::new(), fresh: BTreeSet::new(), bytes: 0, handed_out: 0 }
+        Self { pending: BTreeMap::new(), fresh: BTreeSet::new(), bytes: 0, handed_out_bytes: 0 }
     }
 }
 

@@ -29,16 +29,19 @@ use crate::types::{Incarnation, Nanos, NodeId};
 use crate::worker::{Address, FromOutside, ToMaster};
 
 impl Master {
-    /// Handles a message that a node sends for an external worker.
+    /// Handles a message that the node `via` sends for an external worker.
+    ///
+    /// Only a hello can change the worker's route. Any other message from another route is dropped. If it was a renewal
+    /// or a refused hello, the sender is told that the master does not know the worker there.
     pub(super) fn on_outside(&mut self, now: Nanos, via: NodeId, message: FromOutside, effects: &mut Effects) {
         let FromOutside { sender: sender @ Address { worker: id, moves }, program, message } = message;
         let route = RelayNode { via, moves };
-        let known = self.workers.get(&id).and_then(|worker| worker.route);
+        let known_route = self.workers.get(&id).and_then(|worker| worker.route);
         let is_hello = matches!(message, ToMaster::Hello { epoch, .. } if epoch == self.epoch) && program.is_some();
-        if known != Some(route) {
+        if known_route != Some(route) {
             if is_hello && self.may_represent(sender) {
                 self.reroute(id, route, effects);
-            } else if is_on(Bug::HearsFormerNode) && known.is_some() && !is_hello {
+            } else if is_on(Bug::HearsFormerNode) && known_route.is_some() && !is_hello {
                 return self.on_message(now, id, moves, message, effects);
             } else {
                 if is_hello || matches!(message, ToMaster::Renew { epoch, .. } if epoch == self.epoch) {
@@ -55,7 +58,8 @@ impl Master {
         self.on_message(now, id, moves, message, effects);
     }
 
-    /// Treats the loss of a node as evidence against its external workers that cannot move (D5).
+    /// Treats the loss of a node as evidence of the death of its external workers that cannot move to another node, and
+    /// takes their attempts back (D5).
     pub(super) fn lose_outside_at(&mut self, now: Nanos, node: NodeId) {
         for id in self.outside_at(node) {
             let Some(worker) = self.workers.get_mut(&id) else { continue };
@@ -94,10 +98,12 @@ impl Master {
     /// Returns true if a node may begin to represent a worker: the worker is new, or has moved there with its session.
     fn may_represent(&self, Address { worker, moves }: Address) -> bool {
         let Some(known) = self.workers.get(&worker) else { return moves == Incarnation(0) };
-        let is_staying = known.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_none());
-        is_staying && known.route.is_some_and(|route| route.moves < moves)
+        let has_live_session =
+            known.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_none());
+        has_live_session && known.route.is_some_and(|route| route.moves < moves)
     }
 
+    /// Switches a worker to a new route. The former node is first told that it does not represent the worker any more.
     fn reroute(&mut self, id: NodeId, route: RelayNode, effects: &mut Effects) {
         if !is_on(Bug::HearsFormerNode) {
             self.send_if_linked(id, ToWorker::Unknown { epoch: self.epoch }, effects);

@@ -5,8 +5,12 @@
 //!
 //! A *task class* is a set of ready tasks that can be treated alike. A *suspect* is a task under which several workers
 //! have died, and its *trial* is the first part of its next run, during which another death is blamed on it. The
-//! *depth* of a task is its nesting level. To *backfill* is to use earmarked resources and finish before their owner
-//! needs them.
+//! *depth* of a task is its nesting level. An *earmark* reserves free resources of a worker for a large waiting task,
+//! until enough have been *collected*. To *backfill* is to use earmarked resources and finish before their owner needs
+//! them. *Rivals* are tasks of different submitters or tenants.
+//!
+//! There are two further entry points: `place_earmarked` for the tasks that have collected their resources, and
+//! `place_incoming` for tasks that are granted in the same log entry that records them.
 //!
 //! # Invariants
 //!
@@ -92,7 +96,8 @@ pub(super) struct PlacementPlan<'a> {
     pub(super) kept_places: KeptPlaces<'a>,
 }
 
-/// The ready tasks of a task class, with the number of their worker search.
+/// The ready tasks of a task class, with the number of their worker search in `WorkerSearches`. Classes that can use
+/// the same workers share one search.
 type ReadyQueue<'a> = (TaskClassRef<'a>, usize, ReadyTasks<'a>);
 
 /// Places at most `limit` ready tasks.
@@ -127,6 +132,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
         && candidates.has_room()
         && let Some(mut next) = order.next(turns, &shares)
     {
+        // The job may start only a few more members, and these places are reserved for its larger ones.
         if overtaking.is_job_taken(next, &candidates) {
             order.close(next.search);
             searches.close(next.search);
@@ -144,7 +150,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
             pick(search.as_mut()?, next.task, || order.rivals_of(next.class.requirements), candidates)
         };
         let mut picked = pick(&mut candidates);
-        let had_room = picked.is_some();
+        let found_worker = picked.is_some();
         while picked.is_some_and(|node| overtaking.prevent(next, node, &shares, &mut candidates)) {
             // An earmark for the oldest task uses up its turn.
             if order.has_mixed_priorities() && turns.is_for_the_oldest() {
@@ -160,6 +166,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
                 next.priority,
                 next.class.requirements,
             ));
+            // Update the accounts that decide the order of the remaining tasks.
             if order.has_rivals() {
                 shares.take(next.class.requirements);
             }
@@ -181,7 +188,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
             }
         }
         // Only a grant or an earmark can have filled the last worker.
-        if had_room && !searches.may_have_room(&mut candidates) {
+        if found_worker && !searches.may_have_room(&mut candidates) {
             break;
         }
     }
@@ -199,13 +206,14 @@ fn pick<'a, R: Iterator<Item = &'a Requirements>>(
     if !candidates.is_busy(node) || may_prefetch(task, node, rivals(), candidates) {
         return Some(node);
     }
-    // No slot would ever be free for this task if those after it were prefetched.
+    // The worker is busy, and this task may not wait there. Prefetching ends for this placement, because no slot would
+    // ever be free for this task if later tasks were prefetched.
     candidates.may_prefetch = false;
     search.pick(candidates)
 }
 
-/// Returns true if a task may wait at a busy worker. It would take the next free slot whatever the shares are then, so
-/// no other tenant may want that slot.
+/// Returns true if a task may wait at a busy worker. A prefetched task takes the next free slot regardless of the fair
+/// shares at that time. So this is allowed only if no rival could use that slot.
 fn may_prefetch<'a>(
     task: TaskId,
     node: NodeId,
@@ -226,18 +234,18 @@ fn ready_queues<'a>(
     let (mut queues, mut searches, mut number) = (Vec::with_capacity(count), WorkerSearches::new(count), 0);
     // The last task class, and the number of tenants in a row whose task classes differ in nothing else.
     let (mut last, mut tenants): (Option<TaskClassRef<'_>>, usize) = (None, 0);
-    // `ends` has the last visited tenant of each list that may have more tenants than one placement visits. The next
-    // placement continues there.
-    let (mut ends, mut had_attempts) = (Vec::new(), false);
+    // `last_visited_tenants` has the last visited tenant of each list that may have more tenants than one placement
+    // visits. The next placement continues there.
+    let (mut last_visited_tenants, mut has_seen_returned) = (Vec::new(), false);
     for (class, tasks) in ready {
         let is_like_last = last.is_some_and(|last| last.requirements.is_like(class.requirements));
         let is_same_tenant = || last.is_some_and(|last| last.requirements.tenant == class.requirements.tenant);
         // Tasks with and without an attempt are two separate lists, and each can have too many tenants.
-        let is_new_list = !had_attempts && matches!(tasks, ReadyTasks::Returned(_));
-        had_attempts |= is_new_list;
+        let is_new_list = !has_seen_returned && matches!(tasks, ReadyTasks::Returned(_));
+        has_seen_returned |= is_new_list;
         tenants = if is_like_last && !is_new_list { tenants + usize::from(!is_same_tenant()) } else { 1 };
         if tenants == Requirements::TENANTS_VISITED {
-            ends.push(class.requirements.tenant.as_str());
+            last_visited_tenants.push(class.requirements.tenant.as_str());
         }
         let shares_search =
             last.is_some_and(|last| is_like_last && last.shares_search_with(class, candidates.cluster_view().faults));
@@ -249,7 +257,7 @@ fn ready_queues<'a>(
             queues.push((class, number, tasks));
         }
     }
-    turns.move_on(ends.into_iter());
+    turns.move_on(last_visited_tenants.into_iter());
     (queues, searches)
 }
 
@@ -288,17 +296,18 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
         if cluster.live_tasks.has_ready(requirements) || cluster.live_tasks.pauses().is_paused(&requirements.kind) {
             continue;
         }
-        let alike =
+        let search_key =
             (&requirements.kind, &requirements.labels, requirements.is_last_try, cluster.faults.blamed(requirements));
         let search = searches
-            .entry(alike)
+            .entry(search_key)
             .or_insert_with(|| WorkerSearch::new(TaskClassRef::plain(requirements), &candidates).map(Box::new));
         for index in indexes.clone() {
             let Some(node) = search.as_mut().and_then(|search| search.pick(&mut candidates)) else { break };
             placements.push((index, node, candidates.take(node, requirements)));
         }
     }
-    // If submitters or tenants compete for the free slots, their shares decide once the tasks are recorded.
+    // If only some of the tasks have found a slot, and they belong to rivals, nothing is granted here. The fair shares
+    // then decide once the tasks are recorded.
     if (1..incoming.len()).contains(&placements.len())
         && incoming.iter().any(|task| task.requirements.is_rival_of(&incoming[0].requirements))
     {
@@ -323,9 +332,10 @@ pub(super) fn isolate<'a>(
     if cluster.live_tasks.suspects().is_empty() {
         return placements;
     }
-    // The number of workers that may still be closed.
-    let mut left = count_workers_for_suspects(cluster).div_ceil(2);
+    // The number of workers that may still be *closed*, which means that they get no new tasks.
+    let mut workers_to_close = count_workers_for_suspects(cluster).div_ceil(2);
     let mut on_trial = BTreeSet::new();
+    // First, protect the trials that are already running.
     for item in cluster.live_tasks.suspects().iter().filter_map(|&task| cluster.live_tasks.item(task)) {
         let (node, since) = match item.stage {
             LiveStage::Granted(grant, _) => (grant.node, grant.since),
@@ -336,22 +346,23 @@ pub(super) fn isolate<'a>(
         if since + trial <= cluster.now || !on_trial.insert(node) {
             continue;
         }
-        let lasting = |span| Trial { suspect: item.task.id, until: Some(since + span) };
-        candidates.close_to_suspects(node, lasting(trial));
+        let trial_for = |span| Trial { suspect: item.task.id, until: Some(since + span) };
+        candidates.close_to_suspects(node, trial_for(trial));
         // During a long trial, other tasks may start there after a while, because they will soon have run long enough
         // to be ruled out as the cause.
-        if left > 0 && since + trial.min(TIMEOUT) > cluster.now {
-            left -= 1;
-            candidates.close(node, lasting(trial.min(TIMEOUT)));
+        if workers_to_close > 0 && since + trial.min(TIMEOUT) > cluster.now {
+            workers_to_close -= 1;
+            candidates.close(node, trial_for(trial.min(TIMEOUT)));
         }
     }
+    // Then close a worker for each waiting suspect, and place the suspect if nothing has just begun there.
     for (class, ranks) in cluster.live_tasks.isolated() {
         let Some(mut search) = WorkerSearch::new(class.to_ref(), candidates) else { continue };
         for &(Reverse(priority), _, task) in ranks {
-            let may_start = left > 0 && candidates.jobs.has(search.job());
+            let may_start = workers_to_close > 0 && candidates.jobs.has(search.job());
             let Some(node) = search.least_loaded(candidates).filter(|_| may_start) else { break };
             candidates.close(node, Trial { suspect: task, until: None });
-            left -= 1;
+            workers_to_close -= 1;
             if placements.len() >= limit || cluster.count_new(node) > 0 {
                 return placements;
             }

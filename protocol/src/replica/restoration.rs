@@ -1,6 +1,7 @@
 //! Restoration: the state in a backup becomes a new cluster, after the disks of all voters were lost.
 //!
-//! This is a recovery (see [`super::recovery`]) without a log.
+//! It works like a recovery from one surviving node (see [`super::recovery`]), except that a backup has only a state,
+//! and no log entries to apply.
 
 use crate::consensus::{EPOCH_MAX, INDEX_MAX};
 use crate::durable::{Durable, SnapMeta};
@@ -34,7 +35,7 @@ impl SavedState {
         &self.state
     }
 
-    /// Returns the data of the only voter of a new cluster. `unix_ms` is the wall clock.
+    /// Returns the data with which the only voter of the new cluster starts. `unix_ms` is the current wall clock.
     #[must_use]
     pub fn succeeded_by(&self, new: RecoveredIdentity, unix_ms: u64) -> Durable {
         first_data(new, self.state.clone(), self.meta.last, Numbering::new(self.unix_ms, unix_ms))

@@ -3,17 +3,18 @@
 //! The replicated state only decides who holds which shard. Messages bypass the log. A [`ShardSender`] buffers them by
 //! key and sends them in batches to the [`ShardHost`] of the key's shard:
 //!
-//! 1. The sender sends one batch for a key, addressed to the fence of the shard's grant.
+//! 1. The sender sends one batch for a key, addressed to the fencing token under which the host holds the shard.
 //! 2. The host keeps the batch, starts the actor if necessary, and gives it one message at a time. If the actor fails,
 //!    the other messages wait for its next instance.
-//! 3. The host settles the batch when no message is left, or when the shard has to move. It names the messages that
-//!    have failed, and the sender sends those again that the actor has not seen.
+//! 3. The host *settles* the batch, which means that it sends its final response, when no message is left or when the
+//!    shard has to move. The response names the messages that have failed, and the sender resends any that the actor
+//!    has not seen.
 //! 4. Only then does the sender send the next batch for that key. This is the flow control: a slow actor holds up only
 //!    its own key, and its backlog stays in the bounded buffers of the senders.
 //! 5. If a batch stays unsettled, the sender asks about it. A batch that the host does not know, or whose host does
 //!    not answer, is given up: it may or may not have been handled.
 //!
-//! The network may lose and reorder frames, because it may relay them through other nodes. It never repeats one.
+//! The network may lose and reorder frames, because it may relay them through other nodes. It never duplicates a frame.
 //!
 //! # Invariants
 //!

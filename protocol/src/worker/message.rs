@@ -1,7 +1,8 @@
 //! Inputs of the worker, its orders to the executor, and its messages to the master.
 //!
 //! A *fence* is the fencing token that identifies the grant of an attempt. The log *judges* a result when it records or
-//! rejects it. The *executor* runs the handlers.
+//! rejects it. The *executor* runs the handlers. In the comments on messages, "Lost:" and "Repeated:" say what happens
+//! if the network loses or duplicates the message.
 //!
 //! # Invariants
 //!
@@ -54,8 +55,8 @@ pub enum Input {
     Stop,
     /// A deadline may have passed.
     Tick,
-    /// Replaces the slots and kinds that the node offers in addition to its own, because programs outside of it run
-    /// them.
+    /// Replaces the slots and kinds that the node offers in addition to its own, on behalf of external workers that
+    /// have no session of their own.
     Shares(Vec<Share>),
     /// Replaces the kinds that the node leaves out of its offer, because it cannot run them at present. Running
     /// attempts continue.
@@ -79,7 +80,7 @@ pub enum Input {
     Began {
         /// The fence of the attempt's grant.
         fence: Fence,
-        /// The time for which it has run already, before a move.
+        /// The time for which it had already run before its worker moved to this node.
         ran: Duration,
     },
     /// An input for an external worker.

@@ -42,8 +42,11 @@ pub(crate) struct Holdovers {
 /// A batch that is still running on the former holder of its actor's shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Holdover {
+    /// The session of the former holder.
     pub(super) session: SessionId,
+    /// The fencing token under which it held the shard.
     pub(super) fence: Fence,
+    /// The stamp of the batch.
     pub(super) stamp: Revision,
     /// The version of the host's code.
     pub(super) version: u32,
@@ -91,7 +94,9 @@ impl Actors {
     }
 
     /// Takes back the last counted takeover of an actor's first message, if the host with this fencing token made it.
-    /// That host has released the shard, so the message did not crash it.
+    ///
+    /// A mailbox counts how many hosts have taken over its first message from an earlier host, to detect a message that
+    /// crashes its hosts. This host has released the shard in an orderly way, so the message did not crash it.
     fn forget_takeover(&mut self, actor: &ActorId, fence: Fence) {
         if let Some(&mailbox @ Mailbox { takeovers: (count @ 1.., last), .. }) = self.mailboxes.get(actor)
             && last == fence

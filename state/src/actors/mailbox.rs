@@ -1,4 +1,5 @@
-//! Adds messages to mailboxes and removes them, and fires the timers that send messages.
+//! Adds messages to the mailboxes of durable actors and singletons, removes them, and fires the timers that send
+//! messages.
 //!
 //! A message in a mailbox is called a *letter*, and its *place* is its sort key there. The *stamp* of a mailbox is the
 //! revision at which its first letters became ready to run. A host repeats the stamp when it reports its turns, so the
@@ -20,14 +21,14 @@ use crate::types::{ClusterTime, MessageId};
 use crate::{ClusterChange, Step};
 
 impl Actors {
-    /// Appends a letter to a mailbox. Its id is the next revision, which `Step::grant` takes.
+    /// Appends a letter to a mailbox. Its id is a new revision, which `Step::grant` allocates.
     pub(super) fn append(&mut self, actor: &ActorId, letter: Letter, step: &mut Step<'_>) -> MessageId {
         let id = MessageId(step.grant().0);
         self.append_at(actor, id, letter, step);
         id
     }
 
-    /// Appends a letter from an actor, a timer or an awaited outcome, and notes this origin.
+    /// Appends a letter from an actor, a timer or an awaited outcome. Its origin is stored in a note (see `notes`).
     pub(super) fn append_from(
         &mut self,
         origin: MessageOrigin,
@@ -50,6 +51,9 @@ impl Actors {
     }
 
     /// Removes one letter from the front of a mailbox for each item of `contents`, which becomes the letter's reply.
+    ///
+    /// A reply is stored for a client that asks for it. If an actor waits for it, it is also delivered to that actor's
+    /// mailbox as an *answer* (see `answers`).
     pub(super) fn complete(
         &mut self,
         actor: &ActorId,
@@ -68,7 +72,7 @@ impl Actors {
                 answers.push((id, result.clone().map_or_else(AwaitedOutcome::ActorFailed, AwaitedOutcome::Value)));
             }
             let letter = self.take_letter(actor, place).expect("found above");
-            self.answer(actor, id, letter, content, step);
+            self.store_reply(actor, id, letter, content, step);
         }
         let phase = if len > 0 { stamp(actor, step) } else { phase };
         self.set_mailbox(actor, Mailbox { len, singly_through, ..Mailbox::new(phase) });
@@ -76,8 +80,16 @@ impl Actors {
         answers.iter().for_each(|(id, answered)| self.deliver(Awaited::Message(*id), answered, step));
     }
 
-    /// Stores the reply to a letter that has left its mailbox, if a client may ask for one.
-    fn answer(&mut self, actor: &ActorId, id: MessageId, letter: Letter, content: LetterContent, step: &mut Step<'_>) {
+    /// Stores the reply to a letter that has left its mailbox, if a client may ask for it: the letter is a call, or has
+    /// an idempotency key (`once`). If a timer has sent the letter, that timer is removed.
+    fn store_reply(
+        &mut self,
+        actor: &ActorId,
+        id: MessageId,
+        letter: Letter,
+        content: LetterContent,
+        step: &mut Step<'_>,
+    ) {
         let Letter { message, timer } = letter;
         if let Some(name) = timer {
             self.take_timer(actor, &name);
@@ -92,7 +104,8 @@ impl Actors {
         }
     }
 
-    /// Records a failed turn of the first letter, which is tried again if the policy says so (H7).
+    /// Records a failed turn of the first letter, which is tried again after a delay if the retry policy allows that.
+    /// Otherwise the letter is given up (H7).
     pub(super) fn fail_first(
         &mut self,
         actor: &ActorId,
@@ -129,7 +142,8 @@ impl Actors {
         names.iter().for_each(|name| self.cancel_timer(actor, name));
     }
 
-    /// Handles the record with the earliest deadline. Returns false if none is due at `time`.
+    /// Handles the record with the earliest deadline: drops a stored reply or the record of a singleton's failed start,
+    /// ends the retry delay of a mailbox, or fires a timer. Returns false if nothing is due at `time`.
     pub(crate) fn expire_one(&mut self, time: ClusterTime, step: &mut Step<'_>) -> bool {
         let Some((_, due)) = self.deadlines.get_min().filter(|(at, _)| *at <= time).cloned() else { return false };
         match due {

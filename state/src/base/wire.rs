@@ -5,7 +5,7 @@
 //!
 //! # Invariants
 //!
-//! * No input makes [`decode`] panic or allocate more than `CLAIM_MAX` bytes.
+//! * No input makes [`decode`] panic or allocate more than `DECODER_MEMORY_MAX` bytes.
 //! * A value that `encode` accepts under a limit is accepted by `decode` under the same limit.
 //!
 //! # Two traps of the format
@@ -85,8 +85,8 @@ pub fn encoded_len<T: Serialize>(value: &T) -> usize {
     1 + counter.bytes_written
 }
 
-/// Returns the encoding of an enum's variant that contains one value, from the encoding of this value. `place` is the
-/// number of the variant, from 0.
+/// Wraps an already encoded `value` in a variant of an enum, without encoding the value again. `place` is the index of
+/// the variant, from 0.
 pub(crate) fn encode_variant(place: u8, value: &[u8]) -> Vec<u8> {
     // bincode writes numbers up to 250 as a single byte.
     assert!(place < 251, "greater numbers have more bytes");
@@ -106,8 +106,9 @@ pub fn decode<T: DeserializeOwned>(input: &[u8], limit: usize) -> Result<T, Wire
     if format != FORMAT {
         return Err(WireError::Format(format));
     }
-    // The limit of the decoder counts the memory that it claims, so a forged length cannot allocate more than this.
-    let config = bincode::config::standard().with_limit::<CLAIM_MAX>();
+    // The decoder adds up the memory that the decoded values need, and fails at this limit, so a forged length cannot
+    // allocate more than this.
+    let config = bincode::config::standard().with_limit::<DECODER_MEMORY_MAX>();
     let (value, used) =
         bincode::serde::decode_from_slice(body, config).map_err(|error| WireError::Malformed(error.to_string()))?;
     if used != body.len() {
@@ -127,9 +128,10 @@ pub const MAX_MESSAGE: usize = 2 * 1024 * 1024;
 /// [`MAX_MESSAGE`].
 pub const MAX_ENCODED: usize = MAX_TREE_COMMAND + 512 * 1024;
 
-/// The largest memory claim of the decoder, in bytes. A 64-bit integer counts as eight bytes, but may take only one
-/// byte in the input. So a message of the largest size can claim up to eight times its size.
-const CLAIM_MAX: usize = 8 * MAX_ENCODED;
+/// The limit on the memory that the decoder accounts for in one value, in bytes. A 64-bit integer counts as eight
+/// bytes, but may take only one byte in the input. So a message of the largest size can count for up to eight times its
+/// size.
+const DECODER_MEMORY_MAX: usize = 8 * MAX_ENCODED;
 
 /// The largest value or payload that a client may store, in bytes.
 pub const MAX_VALUE: usize = 1024 * 1024;

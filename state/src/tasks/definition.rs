@@ -2,6 +2,10 @@
 //!
 //! Submissions, schedules, undo records, replays and views carry it. [`TaskSpec`] and [`TaskPlan`] are public and never
 //! change, so a new fact is one more field of [`Options`].
+//!
+//! In `Options`, the prefix `7, V8 =>` gives a field's number in the encoding, and the first cluster version that has
+//! the field. Some fields are not the submitter's choice: the replicated state sets them during the task's life,
+//! and a client that *claims* such a field by setting it is refused.
 
 pub(crate) mod changes;
 pub(crate) mod gpus;

@@ -1,6 +1,8 @@
 //! A copy of the tree at one revision, for reading.
 //!
-//! A *directory* is a path that is no key itself, and exists only because keys lie below it.
+//! The *tree* is the keys seen as ZooKeeper sees its znodes: the key `a/b` is a child of `a`. The ZooKeeper gateway
+//! answers reads from such a copy, on its own thread. A *directory* is a path that is no key itself, and exists only
+//! because keys lie below it.
 
 use std::hash::{Hash, Hasher};
 
@@ -37,7 +39,7 @@ impl Tree {
         self.revision
     }
 
-    /// Returns the history and the size of a path, if it exists.
+    /// Returns the metadata of a path, like ZooKeeper's `Stat`, if the path exists.
     #[must_use]
     pub fn stat(&self, key: &str) -> Option<Stat> {
         self.keys.stat(key)
@@ -72,7 +74,8 @@ impl Tree {
         self.keys.keys_of(session)
     }
 
-    /// Returns the sessions that have a password.
+    /// Returns the sessions that have a password, with which a ZooKeeper client resumes its session on a new
+    /// connection.
     pub fn sessions(&self) -> impl Iterator<Item = SessionId> {
         self.passwords.sessions()
     }
@@ -114,6 +117,8 @@ impl Tree {
         if !access.allows(caller, Permissions::READ) {
             return Answer::Refused(Refused::Invalid(format!("cannot read {key:?}: {}", TreeFault::Forbidden)));
         }
+        // The children are returned in pages. If they do not all fit, `next` is the last one that does, and the next
+        // page begins after it.
         let (mut children, mut bytes, mut last, mut next) = (Vec::new(), 0, None, None);
         for child in self.keys.children(key, after) {
             bytes += child.name.len() + 8;

@@ -56,7 +56,8 @@ pub async fn find_original(
     }
     while let Some(answered) = probes.join_next().await {
         let Ok((addr, ProbeResult::Process(answer))) = answered else { continue };
-        // Only a worker's statement about itself is trusted. Otherwise, it could keep other nodes from starting.
+        // A worker that has joined with a token is trusted only in what it says about itself. If its claims about other
+        // nodes counted, it could keep them from starting.
         let is_hearsay_of_worker = answer.hello.role == LinkRole::Worker && answer.hello.node != identity.node;
         if answer.hello.cluster_name != identity.cluster_name || is_hearsay_of_worker {
             continue;

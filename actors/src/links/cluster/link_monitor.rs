@@ -1,4 +1,6 @@
 //! The monitor of a link: it opens the link's session of ractor_cluster, watches the link, and cleans up after its end.
+//! A *session* here is ractor_cluster's actors for one socket, not a session of a client. A *frame* is one message on
+//! the link, and a *dialler* is the task that opens a link to a node.
 //!
 //! # Invariants
 //!
@@ -81,8 +83,8 @@ impl LinkMonitor {
     async fn watch(&mut self) -> Closed {
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        let mut watch = LinkCounters::default();
-        let (link, mut frames) = (self.link.clone(), 0);
+        let mut counters = LinkCounters::default();
+        let (link, mut frames_at_last_ping) = (self.link.clone(), 0);
         let nudges = nudge(&link);
         tokio::pin!(nudges);
         let samples = sample_loss(self.shared.clone(), self.guard.clone(), link.peer);
@@ -99,16 +101,16 @@ impl LinkMonitor {
                     Some(StreamEnd::Cut) | None => Closed::BySelf,
                 },
                 _ = checks.tick() => {
-                    if let Some(why) = watch.check(self.guard.progress(), self.link.is_up()) {
+                    if let Some(why) = counters.check(self.guard.progress(), self.link.is_up()) {
                         return why;
                     }
-                    self.guard.note_silence(CHECK_INTERVAL * watch.silent);
+                    self.guard.note_silence(CHECK_INTERVAL * counters.silent);
                     // Sends a keepalive if no frame was sent during the last `PING_CHECKS` checks.
-                    if watch.age.is_multiple_of(PING_CHECKS) {
-                        if link.frames() == frames {
+                    if counters.age.is_multiple_of(PING_CHECKS) {
+                        if link.frames() == frames_at_last_ping {
                             link.nudge();
                         }
-                        frames = link.frames();
+                        frames_at_last_ping = link.frames();
                     }
                 }
             }
@@ -122,7 +124,7 @@ impl LinkMonitor {
         let mut dial_evidence = None;
         if why == Closed::ByPeer && peer.role.is_node() && self.shared.may_dial(peer.addr) {
             // Meanwhile, the peer's last frames pass through the mailboxes.
-            dial_evidence = timeout(GRACE, evidence::ask(peer.addr)).await.ok();
+            dial_evidence = timeout(EVIDENCE_WAIT, evidence::ask(peer.addr)).await.ok();
         }
         table.close(&self.link, why);
         if peer.role.is_node() {
@@ -130,7 +132,7 @@ impl LinkMonitor {
         }
         let needs_reset = matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation);
         self.guard.cut(needs_reset);
-        // Only a link that was up has this reason. Its dialler may then connect again without a long pause.
+        // `ended_by` is set only for a link that was up. Its dialler may then connect again without a long pause.
         if self.link.ended_by().is_some() {
             self.shared.has_worked(peer.node);
         }
@@ -168,7 +170,7 @@ async fn sample_loss(shared: Arc<SharedLinkState>, guard: Arc<StreamGuard>, peer
 async fn nudge(link: &Link) {
     loop {
         link.wait_for_activity().await;
-        for pause in NUDGES {
+        for pause in NUDGE_PAUSES {
             // Any other frame has the same effect, so wait until no more frames are sent.
             let mut before = link.frames();
             loop {
@@ -218,10 +220,10 @@ const STALL_CHECKS: u32 = 20;
 const HANDSHAKE_CHECKS: u32 = 8;
 
 /// Pause before each of the two extra frames.
-const NUDGES: [Duration; 2] = [Duration::from_millis(4), Duration::from_millis(8)];
+const NUDGE_PAUSES: [Duration; 2] = [Duration::from_millis(4), Duration::from_millis(8)];
 
 /// Time for which the report of a closed link waits to see whether the peer's address refuses a new connection.
-const GRACE: Duration = Duration::from_millis(2);
+const EVIDENCE_WAIT: Duration = Duration::from_millis(2);
 
 #[cfg(test)]
 mod tests {
@@ -233,28 +235,28 @@ mod tests {
 
     #[test]
     fn a_link_that_speaks_now_and_then_lives() {
-        let mut watch = LinkCounters::default();
-        assert!((0..1000).all(|check| watch.check(progress(check / 15, 0, false), true).is_none()));
+        let mut counters = LinkCounters::default();
+        assert!((0..1000).all(|check| counters.check(progress(check / 15, 0, false), true).is_none()));
     }
 
     #[test]
     fn a_silent_link_is_idle_after_ten_seconds() {
-        let mut watch = LinkCounters::default();
-        let first = (1..).find_map(|check| watch.check(progress(7, check, false), true).map(|why| (check, why)));
+        let mut counters = LinkCounters::default();
+        let first = (1..).find_map(|check| counters.check(progress(7, check, false), true).map(|why| (check, why)));
         assert_eq!(first, Some((21, Closed::Idle)));
     }
 
     #[test]
     fn a_write_without_progress_stalls_even_if_the_peer_speaks() {
-        let mut watch = LinkCounters::default();
-        let first = (1..).find_map(|check| watch.check(progress(check, 7, true), true).map(|why| (check, why)));
+        let mut counters = LinkCounters::default();
+        let first = (1..).find_map(|check| counters.check(progress(check, 7, true), true).map(|why| (check, why)));
         assert_eq!(first, Some((21, Closed::Stalled)));
     }
 
     #[test]
     fn a_session_that_never_becomes_ready_is_given_up() {
-        let mut watch = LinkCounters::default();
-        let first = (1..).find_map(|check| watch.check(progress(check, check, false), false));
+        let mut counters = LinkCounters::default();
+        let first = (1..).find_map(|check| counters.check(progress(check, check, false), false));
         assert_eq!(first, Some(Closed::Violation));
     }
 }

@@ -1,8 +1,10 @@
 //! The [exchange](super::exchange) of live logs, from the node that runs an attempt to the node that a client has
 //! asked.
 //!
-//! The caller sends a request, with a [`LogView`] if its magic bytes have announced one. It gets the next part as soon
-//! as there is one. Each part has a connection of its own.
+//! Suppose that a client asks node A for the log of a task that runs on node B. Node A then requests the log from B
+//! part by part, each on a connection of its own. B responds as soon as there is output after the requested offset.
+//!
+//! A request begins with four magic bytes. They tell whether a [`LogView`] follows, which older nodes do not know.
 //!
 //! # Invariants
 //!

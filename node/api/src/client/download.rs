@@ -36,15 +36,16 @@ impl Cluster {
         let probe = if self.is_stale { status::STATUS.path(()) } else { status::MASTER.path(()) };
         let node = self.send(Request::get(probe)).await?.node;
         let timeout = self.timeout;
-        // The node gives up first, because its error says more than a missing response.
+        // The node gets a shorter time limit than the client, so that the client receives the node's error, which says
+        // more than a timeout would.
         let node_timeout = timeout - MARGIN_MAX.min(timeout / 4);
         let local_address = self.local_way(&node).await;
         let request = Request::get(path);
         let message = self.message(&request, local_address.as_deref().unwrap_or(&node), node_timeout)?;
         let response = match tokio::time::timeout(timeout, self.http.request(message)).await {
             Ok(Ok(response)) => response,
-            Ok(Err(error)) => return Err(broken(&node, &root_cause(&error))),
-            Err(_) => return Err(silent(&node, timeout)),
+            Ok(Err(error)) => return Err(broken_connection_error(&node, &root_cause(&error))),
+            Err(_) => return Err(timeout_error(&node, timeout)),
         };
         let (head, body) = response.into_parts();
         // A proxy may have answered in place of the node. If the headers do not rule that out, the body decides.
@@ -73,9 +74,9 @@ impl Download {
     pub async fn next(&mut self) -> Result<Option<Bytes>, Diagnostic> {
         loop {
             let frame = tokio::time::timeout(self.timeout, self.body.frame()).await;
-            match frame.map_err(|_| silent(&self.node, self.timeout))? {
+            match frame.map_err(|_| timeout_error(&self.node, self.timeout))? {
                 None => return Ok(None),
-                Some(Err(error)) => return Err(broken(&self.node, &root_cause(&error))),
+                Some(Err(error)) => return Err(broken_connection_error(&self.node, &root_cause(&error))),
                 // Other frames carry headers.
                 Some(Ok(frame)) => {
                     if let Ok(bytes) = frame.into_data() {
@@ -87,12 +88,12 @@ impl Download {
     }
 }
 
-fn broken(node: &str, why: &str) -> Diagnostic {
+fn broken_connection_error(node: &str, why: &str) -> Diagnostic {
     Diagnostic::new(Code::Unreachable, format!("the connection to {node} broke before the answer was complete: {why}"))
         .hint("try again; the log of that node has the reason if the node ended the answer")
 }
 
-fn silent(node: &str, timeout: Duration) -> Diagnostic {
+fn timeout_error(node: &str, timeout: Duration) -> Diagnostic {
     Diagnostic::new(Code::Deadline, format!("{node} sent nothing for {timeout:?}"))
         .hint("try again, or choose another node with --node")
 }

@@ -1,4 +1,7 @@
 //! A TCP connection that counts the bytes that have crossed it.
+//!
+//! A large request on a slow network can take longer than the client waits for one node. The count lets the client tell
+//! such a transfer, which still makes progress, from a node that does not respond.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;
@@ -10,13 +13,13 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
 /// A TCP stream that counts the bytes that are read from it and written to it.
-pub(super) struct MeteredStream(Arc<Mutex<ByteCounts>>);
+pub(super) struct MeteredStream(Arc<Mutex<CountedStream>>);
 
 /// The counter of a connection. It does not keep the connection open.
 #[derive(Clone, Default)]
-pub(super) struct TrafficMeter(Weak<Mutex<ByteCounts>>);
+pub(super) struct TrafficMeter(Weak<Mutex<CountedStream>>);
 
-struct ByteCounts {
+struct CountedStream {
     stream: TcpStream,
     /// Bytes that were read or written.
     bytes: u64,
@@ -35,7 +38,7 @@ impl TrafficMeter {
 
 impl MeteredStream {
     pub(super) fn new(stream: TcpStream) -> Self {
-        Self(Arc::new(Mutex::new(ByteCounts { stream, bytes: 0 })))
+        Self(Arc::new(Mutex::new(CountedStream { stream, bytes: 0 })))
     }
 
     pub(super) fn meter(&self) -> TrafficMeter {

@@ -1,8 +1,9 @@
 //! Responses that do not come from a node: redirects, login pages and errors of proxies.
 //!
-//! A status says nothing about its sender. So the client looks for marks that the nodes of all releases send: the
-//! schema of a document, the type of a problem, or the header of a raw value. `proxies.py` in the Python package does
-//! the same.
+//! Suppose that a proxy in front of the nodes answers the read of a key with its login page and the status 200. The
+//! client must not return that page as the value. A status says nothing about its sender. So the client looks for marks
+//! that the nodes of all releases send: the schema of a document, the type of a problem, or the header of a raw value.
+//! `proxies.py` in the Python package does the same.
 
 use axum::http::response::Parts;
 use axum::http::{Method, StatusCode, header};
@@ -16,27 +17,27 @@ use crate::document::SCHEMA;
 /// Returns true if a response comes from a node, and still has the encoding in which the node sent it.
 pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool {
     let path = request.path.split('?').next().unwrap_or_default();
-    let has = |mark: &str| body.windows(mark.len()).any(|part| part == mark.as_bytes());
-    let kind = text(head, header::CONTENT_TYPE).unwrap_or_default();
+    let body_contains = |mark: &str| body.windows(mark.len()).any(|part| part == mark.as_bytes());
+    let content_type = header_text(head, header::CONTENT_TYPE).unwrap_or_default();
     match head.status.as_u16() {
-        _ if coding(head).is_some() => false,
-        // Only for this route, a node itself responds with 503 with plain text.
+        _ if content_encoding(head).is_some() => false,
+        // The readiness route is the only one at which a node itself responds with 503 and plain text.
         // In that text, `[-]` marks a failed check, and `[+]` a passed one.
-        503 if path == monitoring::READY.route.path && has("[-]") => true,
+        503 if path == monitoring::READY.route.path && body_contains("[-]") => true,
         // The `type` of a node's problem document begins with this string.
-        400.. => has("\"about:blank#"),
+        400.. => body_contains("\"about:blank#"),
         // Redirects count as responses of a proxy. 304 (Not Modified) is not a redirect.
         300..=303 | 305.. => false,
         _ if path == monitoring::LIVE.route.path || path == monitoring::READY.route.path => {
             body == b"ok\n" || body.starts_with(b"[+]")
         }
-        _ if path == status::BACKUP.route.path => kind.starts_with("application/octet-stream"),
+        _ if path == status::BACKUP.route.path => content_type.starts_with("application/octet-stream"),
         // The web UI, the metrics and responses without a body have no mark.
         _ if path.split('/').nth(1) != Some("v1") || [Method::HEAD, Method::OPTIONS].contains(&request.method) => true,
         _ => {
             RAW_MARKS.iter().any(|name| head.headers.contains_key(*name))
-                || kind.starts_with("text/event-stream")
-                || (body.trim_ascii_start().starts_with(b"{") && has(&format!("\"{SCHEMA}\"")))
+                || content_type.starts_with("text/event-stream")
+                || (body.trim_ascii_start().starts_with(b"{") && body_contains(&format!("\"{SCHEMA}\"")))
         }
     }
 }
@@ -64,8 +65,8 @@ pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> NodeFailure {
 
 /// Describes a response that is not from a node.
 pub(super) fn in_words(head: &Parts) -> String {
-    let target = text(head, header::LOCATION).filter(|_| head.status.is_redirection());
-    let detail = match (target, coding(head)) {
+    let target = header_text(head, header::LOCATION).filter(|_| head.status.is_redirection());
+    let detail = match (target, content_encoding(head)) {
         // The query of a login page may hold secrets.
         (Some(target), _) => format!(", with a redirect to {:.200}", target.split('?').next().unwrap_or_default()),
         (None, Some(coding)) => format!(", compressed with {coding:.20} in spite of `Accept-Encoding: identity`"),
@@ -75,11 +76,12 @@ pub(super) fn in_words(head: &Parts) -> String {
     format!("a proxy answered {}{detail}", head.status)
 }
 
-fn coding(head: &Parts) -> Option<&str> {
-    text(head, header::CONTENT_ENCODING).filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("identity"))
+fn content_encoding(head: &Parts) -> Option<&str> {
+    header_text(head, header::CONTENT_ENCODING)
+        .filter(|coding| !coding.is_empty() && !coding.eq_ignore_ascii_case("identity"))
 }
 
-fn text(head: &Parts, name: header::HeaderName) -> Option<&str> {
+fn header_text(head: &Parts, name: header::HeaderName) -> Option<&str> {
     head.headers.get(name)?.to_str().ok()
 }
 

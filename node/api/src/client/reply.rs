@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use crate::diagnostic::{Code, Diagnostic};
 use crate::request::RawResponse;
 
-/// A successful response of a node.
+/// A successful response of a node. `A` is the type that the endpoint declares for its body.
 #[derive(Clone, Debug)]
 pub struct Reply<A = RawResponse> {
     /// The status.
@@ -22,25 +22,25 @@ pub struct Reply<A = RawResponse> {
     /// The address of the node that responded.
     pub node: String,
     /// The uptime of this machine before the request was sent to that node.
-    asked: Duration,
+    sent_at: Duration,
     answer: PhantomData<fn() -> A>,
 }
 
 impl<A> Reply<A> {
-    pub(super) fn new(status: StatusCode, headers: HeaderMap, body: Bytes, node: String, asked: Duration) -> Self {
-        Self { status, headers, body, node, asked, answer: PhantomData }
+    pub(super) fn new(status: StatusCode, headers: HeaderMap, body: Bytes, node: String, sent_at: Duration) -> Self {
+        Self { status, headers, body, node, sent_at, answer: PhantomData }
     }
 
     /// Changes only the type as which [`Reply::answer`] parses the body.
     pub(super) fn answering<B>(self) -> Reply<B> {
-        Reply::new(self.status, self.headers, self.body, self.node, self.asked)
+        Reply::new(self.status, self.headers, self.body, self.node, self.sent_at)
     }
 
     /// Returns the time since the try that got this response began. If the response grants or renews a lease, the
     /// caller must count the lease from that moment. Earlier, failed tries do not shorten it.
     #[must_use]
     pub fn age(&self) -> Duration {
-        platform::uptime().saturating_sub(self.asked)
+        platform::uptime().saturating_sub(self.sent_at)
     }
 
     /// Parses the body as the response of the endpoint.

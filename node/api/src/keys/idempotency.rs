@@ -1,4 +1,9 @@
 //! Idempotency keys of claims and of writes to keys and queues.
+//!
+//! Suppose that the response to a write is lost, and the client sends the write again, perhaps to another node. The
+//! header `Idempotency-Key` lets the cluster recognise the repetition, but the cluster forgets such keys after a while.
+//! So the client also sends `Idempotency-Since`, a revision from before its first try. If the cluster may have
+//! forgotten the key since then, it refuses the write instead of executing it twice.
 
 use serde::{Deserialize, Serialize};
 

@@ -34,6 +34,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         (_, None) => cluster.fetch(status::QUOTA.document().at(())).await,
     }?;
     let is_wanted = |row: &&PrefixQuota| args.prefix.as_ref().is_none_or(|prefix| *prefix == row.prefix);
+    // If the quota of a prefix was just set, warn about values that the cluster accepts but that may be mistakes.
     if let Some(set) = quota.prefixes.iter().filter(|_| args.prefix.is_some() && args.size.is_some()).find(is_wanted) {
         if set.taken_bytes > set.quota_bytes {
             output.warning(&format!(

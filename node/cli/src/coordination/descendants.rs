@@ -43,7 +43,7 @@ impl OrphanAdoption {
 
 impl Descendants {
     /// Waits until all have ended, without sending signals. [`Linger`] limits this wait, and takes into account whether
-    /// a filter is still running. Returns true if they have.
+    /// a filter is still running. Returns true if they have all ended.
     pub(super) fn linger(self) -> bool {
         let mut linger = Linger::default();
         while !self.end_within(Linger::STEP) {
@@ -70,10 +70,11 @@ impl Descendants {
     /// processes. Filters get no signal: they exit at the end of their input, and the others may still write to them.
     pub(super) fn ask_to_end(self, grace: Duration, sigterm_after: Duration) {
         let begin = Instant::now();
-        let mut seen = BTreeSet::new();
+        let mut handled = BTreeSet::new();
         while begin.elapsed() < grace && self.are_running() {
             if begin.elapsed() >= sigterm_after {
-                for target in self.targets().into_iter().filter(|target| seen.insert(*target) && !is_filter(*target)) {
+                for target in self.targets().into_iter().filter(|target| handled.insert(*target) && !is_filter(*target))
+                {
                     let _ = self.signal(target, Signal::SIGTERM); // It may have ended already.
                 }
             }
@@ -84,10 +85,10 @@ impl Descendants {
     /// Kills them until none is left that this process may kill.
     pub(super) fn kill(self) {
         // The number of consecutive rounds in which processes still ran, but none of them could be listed.
-        let mut unseen = 0;
+        let mut blind_rounds = 0;
         // The loop gives up on processes of another user and on processes that the system hides. They could otherwise
         // keep the lock held indefinitely.
-        while unseen <= UNSEEN_MAX && self.are_running() {
+        while blind_rounds <= BLIND_ROUNDS_MAX && self.are_running() {
             let results: Vec<_> =
                 self.targets().into_iter().map(|target| self.signal(target, Signal::SIGKILL)).collect();
             if !results.is_empty() && results.iter().all(|result| *result == Err(Errno::EPERM)) {
@@ -95,7 +96,7 @@ impl Descendants {
             }
             // A process group does not reveal its members. They may be zombies that only wait to be reaped.
             let are_seen = matches!(self, Self::Adopted) && !results.is_empty();
-            unseen = if are_seen { 0 } else { unseen + 1 };
+            blind_rounds = if are_seen { 0 } else { blind_rounds + 1 };
             std::thread::sleep(POLL_INTERVAL);
         }
     }
@@ -141,4 +142,4 @@ fn is_filter(id: Pid) -> bool {
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Number of consecutive checks that may find no process although one exists, before [`Descendants::kill`] gives up.
-const UNSEEN_MAX: u32 = 1_000;
+const BLIND_ROUNDS_MAX: u32 = 1_000;

@@ -40,10 +40,10 @@ pub struct SavedContext {
     pub(crate) nodes: Vec<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) token: Option<String>,
-    /// The CA certificates of the nodes, in PEM format. This copy is used if their file is unusable.
+    /// The CA certificates of the nodes, in PEM format. This copy is used if `authority_file` is unusable.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) authority: Option<String>,
-    /// The path of the file with the CA certificates. It changes when the secret is replaced.
+    /// The path of the file with the CA certificates. Its content changes when the secret is replaced.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(crate) authority_file: Option<PathBuf>,
     /// The path of the file with the secret.
@@ -69,10 +69,10 @@ impl Contexts {
         let mode = match fs::metadata(path) {
             Ok(file) => file.mode(),
             // The home directory of some services is not a directory, or belongs to another user.
-            Err(error) if OUT_OF_REACH.contains(&error.kind()) => return Ok(Self::default()),
+            Err(error) if NO_FILE_ERRORS.contains(&error.kind()) => return Ok(Self::default()),
             Err(error) => return Err(unusable(&error.to_string())),
         };
-        if mode & OTHERS != 0 {
+        if mode & GROUP_AND_OTHER_BITS != 0 {
             return Err(unusable("other users can read the tokens in it")
                 .hint(format!("run `chmod 600 {}`, and replace the tokens", path.display())));
         }
@@ -93,7 +93,8 @@ impl Contexts {
             fs::create_dir_all(directory_of(path))?;
             let mut draft = Draft::beside(path, PRIVATE)?;
             draft.write_all(text.as_bytes())?;
-            // A home directory may be on a network file system that refuses to sync a directory.
+            // Only the file is synced, because a home directory may be on a network file system that refuses to sync a
+            // directory.
             draft.file().sync_all()?;
             draft.replace(path)
         };
@@ -166,10 +167,10 @@ pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
 }
 
 /// The bits of a file's mode that give access to other users.
-const OTHERS: u32 = 0o077;
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
 /// The errors for a file whose directory does not exist or cannot be opened.
-const OUT_OF_REACH: [io::ErrorKind; 3] =
+const NO_FILE_ERRORS: [io::ErrorKind; 3] =
     [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
 
 #[cfg(test)]

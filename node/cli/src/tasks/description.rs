@@ -56,7 +56,7 @@ fn command(input: &str) -> Option<String> {
     Some(words?.join(" "))
 }
 
-/// Returns the document of a task with the fields of its input.
+/// Returns the JSON of a task, extended by its input and its headers.
 pub(super) fn with_input(task: &Document<Task>, input: Option<&TaskInput>) -> serde_json::Value {
     let mut json = task.json.clone();
     if let (Some(fields), Some(input)) = (json.as_object_mut(), input) {

@@ -93,10 +93,10 @@ async fn list(args: &ListArgs, frame: &CommandFrame) -> Result<Exit, Diagnostic>
     }
     let rows: Vec<_> = all.iter().map(fleet::worker).collect();
     let selection = args.filter.select(rows, &args.state, fleet::is_for_person(&frame.output));
-    let columns = COLUMNS.len() - usize::from(all.iter().all(|worker| worker.resources.is_empty()));
+    let column_count = COLUMNS.len() - usize::from(all.iter().all(|worker| worker.resources.is_empty()));
     selection.show("worker", &frame.output, |shown| {
-        let mut list = frame.output.list("workers", &COLUMNS[..columns]);
-        list.page(shown, |worker| &worker.id, |worker| cells(worker)[..columns].to_vec());
+        let mut list = frame.output.list("workers", &COLUMNS[..column_count]);
+        list.page(shown, |worker| &worker.id, |worker| cells(worker)[..column_count].to_vec());
         list.end(json!({}));
     });
     if all.is_empty() && matches!(frame.output.format(), Format::Table | Format::Wide) {

@@ -4,6 +4,10 @@
 //! waits, freezes the holder of a lock until its session has expired, resumes it, and waits until all nodes work again.
 //! The runner uses the same operations that a test can call by hand.
 //!
+//! The *victims* of a round are the nodes that its fault hits. The schedule draws them at random, but a round with an
+//! *aim* prefers the node of a *holder*, a process that holds a lock, a leadership or a shard. The *timeline* is the
+//! record of all faults.
+//!
 //! # Invariants
 //!
 //! * A round undoes only its own fault. Nodes that the test has stopped or paused take no part, and its partitions
@@ -22,8 +26,8 @@ use super::schedule::{Aim, Random, Round};
 use super::{Chaos, Fault, Holder, InjectedFault, Timeline, pairs_across};
 use crate::ProxyState;
 
-/// A test cluster. Each operation is the one behind its public method of the same name, without the note in the
-/// timeline.
+/// A test cluster. Each operation does the same as the test cluster's public method of that name, but adds no note to
+/// the timeline.
 #[expect(async_fn_in_trait, reason = "a schedule runs on one thread, so its futures need not be `Send`")]
 #[expect(clippy::missing_errors_doc, reason = "every error ends the schedule, and fails the test")]
 pub trait Target {
@@ -73,7 +77,8 @@ pub trait Target {
     /// Waits until the running nodes work, as far as the remaining faults allow.
     async fn settle(&mut self) -> Result<(), Diagnostic>;
 
-    /// Waits until the restarted processes have stayed up for a while. One that a crash has broken may exit only then.
+    /// Waits until the restarted processes have stayed up for a while. A process that a crash has broken may exit only
+    /// some time after its start.
     async fn await_stability(&mut self) -> Result<(), Diagnostic> {
         Ok(())
     }
@@ -103,15 +108,15 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     for round in schedule {
         if round.aim == Aim::None {
             calm_down(target, round.calm).await?;
-            play(target, &round).await?;
-        } else if !play_aimed(target, round.clone()).await? && round.aim == Aim::EveryLeader {
+            inject_fault(target, &round).await?;
+        } else if !inject_aimed_fault(target, round.clone()).await? && round.aim == Aim::EveryLeader {
             missed = Some(round);
         }
         if let Some(pause) = missed.clone()
             && !holders(target, &pause).await.is_empty()
         {
             missed = None;
-            play_aimed(target, pause).await?;
+            inject_aimed_fault(target, pause).await?;
         }
     }
     // The last victim may exit a moment after its fault has ended.
@@ -123,7 +128,7 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
 ///
 /// A leader is a holder that has kept a lock, a leadership or a singleton throughout the calm before the round. If its
 /// node is not known, the fault tries the nodes in turn until that leader has lost its role.
-async fn play_aimed(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
+async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
     await_successors(target, &round).await?;
     let earlier = roles(&holders(target, &round).await);
     calm_down(target, round.calm).await?;
@@ -141,7 +146,7 @@ async fn play_aimed(target: &mut impl Target, mut round: Round) -> Result<bool, 
             untried.retain(|node| *node != victim);
             round.aim_at(victim);
         }
-        play(target, &round).await?;
+        inject_fault(target, &round).await?;
         if round.aim != Aim::EveryLeader || leaders.is_empty() {
             break;
         }
@@ -159,11 +164,11 @@ async fn play_aimed(target: &mut impl Target, mut round: Round) -> Result<bool, 
 /// its unknown node.
 async fn await_successors(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic> {
     let has_ended_processes = |it: &&InjectedFault| it.fault.is_crash() || it.fault == Fault::Shutdown;
-    let Some(ended) = target.timeline().faults().iter().rfind(has_ended_processes).map(|it| it.began) else {
+    let Some(last_exit) = target.timeline().faults().iter().rfind(has_ended_processes).map(|it| it.began) else {
         return Ok(());
     };
     let expiry = target.profile().application_session() + EXPIRY_MARGIN;
-    while ended.elapsed() < expiry && holders(target, round).await.iter().any(|holder| holder.node.is_none()) {
+    while last_exit.elapsed() < expiry && holders(target, round).await.iter().any(|holder| holder.node.is_none()) {
         target.wait(SUCCESSOR_POLL).await?;
     }
     Ok(())
@@ -185,7 +190,7 @@ fn roles(holders: &[Holder]) -> BTreeSet<Fence> {
 }
 
 /// Injects the fault of a round, undoes it, and waits until the cluster has recovered.
-async fn play(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic> {
+async fn inject_fault(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic> {
     let (victims, mut random) = (&round.victims[..], Random(round.seed));
     target.timeline().begin_fault(round);
     match round.fault {
@@ -229,20 +234,21 @@ async fn freeze(target: &mut impl Target, node: usize, duration: Duration) -> Re
 }
 
 async fn partition(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic> {
+    // Only the links that this round cuts are restored. The test's own partitions stay.
     let mut own_cuts = Vec::new();
     for pair in pairs_across(&[&round.victims, &round.others]) {
         own_cuts.extend((!target.set_cut(pair, true)?).then_some(pair));
     }
-    let lasted = async {
+    let waited = async {
         if round.fault == Fault::PartitionedRestart {
             target.kill(&round.victims);
             target.start(&round.victims).await?;
         }
         target.wait(round.duration).await
     };
-    let lasted = lasted.await;
+    let waited = waited.await;
     own_cuts.into_iter().try_for_each(|pair| target.set_cut(pair, false).map(drop))?;
-    lasted
+    waited
 }
 
 async fn disturb_proxies(target: &mut impl Target, round: &Round, state: ProxyState) -> Result<(), Diagnostic> {

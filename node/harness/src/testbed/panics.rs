@@ -33,6 +33,7 @@ fn location(line: &str) -> Option<String> {
     Some(location.trim_end().trim_end_matches(':').escape_debug().to_string())
 }
 
+/// Maximum number of bytes that are read as one line. A longer line is searched in pieces.
 const LINE_MAX: u64 = 64 << 10;
 
 const FOUND_MAX: usize = 16;

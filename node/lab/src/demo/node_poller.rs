@@ -56,9 +56,9 @@ impl NodePoller {
             askers.spawn(async move {
                 loop {
                     if let Some(status) = ask::<Status>(http, &status::STATUS.path(())).await {
-                        note(index, &status, &seen, &sender);
+                        record_status(index, &status, &seen, &sender);
                     }
-                    tokio::time::sleep(EVERY).await;
+                    tokio::time::sleep(POLL_INTERVAL).await;
                 }
             });
         }
@@ -86,7 +86,7 @@ impl NodePoller {
 
 /// Records that a node claims to be the leader. Publishes a new reign if the node also works as the master
 /// (`master_is_fresh`), and its epoch is the newest so far.
-fn note(index: usize, status: &Status, seen: &Mutex<NodeObservations>, sender: &watch::Sender<Option<Reign>>) {
+fn record_status(index: usize, status: &Status, seen: &Mutex<NodeObservations>, sender: &watch::Sender<Option<Reign>>) {
     if status.role != Role::Leader {
         return;
     }
@@ -103,7 +103,7 @@ fn note(index: usize, status: &Status, seen: &Mutex<NodeObservations>, sender: &
     }
 }
 
-const EVERY: Duration = Duration::from_millis(40);
+const POLL_INTERVAL: Duration = Duration::from_millis(40);
 
 #[cfg(test)]
 mod tests {
@@ -116,9 +116,9 @@ mod tests {
     #[test]
     fn two_leaders_of_one_epoch_are_both_noted_and_the_first_stays_master() {
         let (seen, (sender, reign)) = (Mutex::default(), watch::channel(None));
-        note(0, &status(1, Role::Leader, true), &seen, &sender);
-        note(1, &status(1, Role::Leader, true), &seen, &sender);
-        note(2, &status(1, Role::Follower, true), &seen, &sender);
+        record_status(0, &status(1, Role::Leader, true), &seen, &sender);
+        record_status(1, &status(1, Role::Leader, true), &seen, &sender);
+        record_status(2, &status(1, Role::Follower, true), &seen, &sender);
         assert_eq!(seen.lock().leaders[&1], BTreeSet::from([0, 1]));
         assert_eq!(reign.borrow().as_ref().map(|reign| reign.index), Some(0));
     }
@@ -126,9 +126,9 @@ mod tests {
     #[test]
     fn a_master_that_wakes_up_in_an_old_epoch_is_noted_and_not_believed() {
         let (seen, (sender, reign)) = (Mutex::default(), watch::channel(None));
-        note(1, &status(2, Role::Leader, true), &seen, &sender);
-        note(0, &status(1, Role::Leader, true), &seen, &sender);
-        note(2, &status(3, Role::Leader, false), &seen, &sender);
+        record_status(1, &status(2, Role::Leader, true), &seen, &sender);
+        record_status(0, &status(1, Role::Leader, true), &seen, &sender);
+        record_status(2, &status(3, Role::Leader, false), &seen, &sender);
         assert_eq!(seen.lock().leaders.keys().copied().collect::<Vec<_>>(), [1, 2, 3]);
         assert_eq!(reign.borrow().as_ref().map(|reign| reign.epoch), Some(2));
     }

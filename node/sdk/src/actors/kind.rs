@@ -1,4 +1,5 @@
-//! The durable actors of one kind, without their types: for tools, and for operators.
+//! Access to the durable actors of one kind without their Rust types, with JSON in their place. Tools and operators use
+//! it to list, inspect, call and remove actors, and to handle dead letters.
 
 use bytes::Bytes;
 use protocol::MessageId;

@@ -16,7 +16,7 @@ use super::report_keys;
 use crate::client::{Client, ClientInternals as _};
 use crate::error::Error;
 
-/// Returns false if the cluster has only the views of its tasks, as in release 0.1.0.
+/// Returns true if the cluster can report details of tasks at all. Release 0.1.0 has only their views.
 pub(crate) async fn exist(client: &Client) -> Result<bool, Error> {
     client.speaks(Version::V3).await
 }
@@ -43,6 +43,7 @@ pub(crate) async fn tasks(
     let running = Vec::from_iter(found.iter().flatten().filter(|it| it.stage == TaskStage::Assigned).map(|it| it.task));
     let progress =
         if running.is_empty() { Some(Vec::new()) } else { client.read_if_known(Query::Progress(running)).await? };
+    // A cluster that does not know this query stores the progress of attempts in ordinary keys.
     let progress = match progress {
         Some(progress) => progress,
         None => report_keys::all_progress(client).await,

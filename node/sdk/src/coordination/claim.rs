@@ -60,7 +60,7 @@ impl WaitLimit {
     /// Returns the remaining time after `elapsed`.
     pub(super) fn after(self, elapsed: Duration) -> Self {
         match self {
-            Self::UpTo(span) => Self::UpTo(span.saturating_sub(elapsed)),
+            Self::UpTo(limit) => Self::UpTo(limit.saturating_sub(elapsed)),
             Self::None | Self::Endless => self,
         }
     }
@@ -68,7 +68,7 @@ impl WaitLimit {
     /// Returns the time limit for a response from the cluster. `timeout` is the client's timeout.
     pub(super) fn at_most(self, timeout: Duration) -> Duration {
         match self {
-            Self::UpTo(span) => span.min(timeout),
+            Self::UpTo(limit) => limit.min(timeout),
             Self::None | Self::Endless => timeout,
         }
     }
@@ -119,6 +119,8 @@ impl ClaimHandle {
         let timeout = request.timeout.at_most(client.call_timeout());
         let was_sent = Arc::new(AtomicBool::new(false));
         let sent_flag = was_sent.clone();
+        // The request runs in a Tokio task of its own, so that it outlives a caller who stops waiting. The permit keeps
+        // pending claims from crowding out the client's other calls.
         let work = async move {
             let Ok(_permit) = tokio::time::timeout(timeout, client.claim_permit()).await else { return };
             sent_flag.store(true, Ordering::SeqCst);
@@ -134,7 +136,8 @@ impl ClaimHandle {
             return entered;
         }
         receiver.close();
-        // A claim is withdrawn when its response arrives. Until then it may exist, and a barrier may count it.
+        // The time limit has passed. If the claim was sent, it is withdrawn only when its response arrives. Until then
+        // it may exist, and a barrier may count it.
         let maybe_applied = was_sent.load(Ordering::SeqCst);
         Err(no_response(timeout, maybe_applied))
     }
@@ -144,7 +147,7 @@ impl ClaimHandle {
     async fn withdraw_after_timeout(self) -> Result<(Self, Grant), Error> {
         let (client, right) = (self.client.clone(), self.right.clone());
         let timeout = client.call_timeout();
-        let leaves = async {
+        let withdrawal = async {
             let query = Query::Claim { right: right.clone(), claim: self.claim };
             if let Some(grant) = grant_in(client.read(query).await?)? {
                 return Ok(Some((self, grant)));
@@ -153,7 +156,7 @@ impl ClaimHandle {
             self.release().await?;
             Ok(None)
         };
-        match tokio::time::timeout(timeout, leaves).await {
+        match tokio::time::timeout(timeout, withdrawal).await {
             Ok(Ok(Some(granted))) => Ok(granted),
             Ok(Ok(None)) => {
                 let view = look(&client, &right).await?;
@@ -226,7 +229,8 @@ impl Drop for ClaimHandle {
             let (client, right) = (self.client.clone(), self.right.clone());
             let (session, claim) = (self.session, self.claim);
             self.runtime.spawn(async move {
-                // The time limit is as long as the session may live, because no other process can release the claim.
+                // The release is retried for as long as the session may live, because the claim would otherwise block
+                // other processes until the session ends.
                 let client = client.timeout(UNTIL_KNOWN);
                 let _permit = client.claim_permit().await;
                 while let Err(error) = release(&client, right.clone(), (session, claim)).await {
@@ -250,8 +254,8 @@ async fn enter_until_known(
     let wait = timeout != WaitLimit::None;
     let claim = Claim { right: right.clone(), session, mode, value, wait };
     let client = client.clone();
-    let patient = client.clone().timeout(UNTIL_KNOWN);
-    match patient.write(Operation::Right(RightOperation::Claim(claim))).await {
+    let patient_client = client.clone().timeout(UNTIL_KNOWN);
+    match patient_client.write(Operation::Right(RightOperation::Claim(claim))).await {
         Ok(answer) => {
             let Claimed { claim, fence } = answer.try_into()?;
             Ok((ClaimHandle { client, right, session, claim, runtime, is_disarmed: false }, fence))

@@ -37,8 +37,8 @@ pub async fn changed_page(client: &Client, right: &RightId, after: Revision) -> 
 /// any other error.
 pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result<RightView, Error>> + Send {
     futures_util::stream::unfold(Some((client, right, None)), |state| async move {
-        let (client, right, seen) = state?;
-        let view = match seen {
+        let (client, right, last_seen) = state?;
+        let view = match last_seen {
             None => look(&client, &right).await,
             Some((cluster, revision)) => loop {
                 let view = tokio::select! {
@@ -57,7 +57,8 @@ pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result
     })
 }
 
-/// Waits until another cluster responds to the client. There, a primitive may have the same revision and other holders.
+/// Waits until another cluster responds to the client. In a restored or rebuilt cluster, a primitive may have the same
+/// revision but other holders, so a wait for a newer revision would miss the change.
 async fn cluster_replaced(client: &Client, cluster: Option<ClusterId>) {
     if cluster.is_none() {
         return std::future::pending().await;

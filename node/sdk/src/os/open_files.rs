@@ -1,9 +1,9 @@
-//! The limit of open files of this process, and its change by the binary `tenure`.
+//! The limit on the open files of this process: how the binary `tenure` raises it, and how a node divides it.
 //!
 //! Most shells and services give a process a soft limit of 1,024 files and a hard one that is far higher. A node needs
 //! a file for each HTTP connection, so the binary raises its soft limit to the hard one when it starts. The commands
-//! that it runs get the old limit back: some programs go through all numbers up to the limit, and `select` knows only
-//! the first 1,024.
+//! that it runs get the old limit back: some programs loop over all file descriptors up to the limit, and `select`
+//! knows only the first 1,024.
 //!
 //! A library must not change a limit that belongs to the application, so an embedded node works within the one that it
 //! finds.
@@ -33,25 +33,25 @@ pub fn raise() {
     // Tries the higher limit first. Even that one is bounded, because tables that grow with the limit would otherwise
     // take all memory.
     let mut wanted =
-        [WANTED_MAX, ALWAYS_ALLOWED].into_iter().map(|limit| hard.min(limit)).filter(|limit| soft < *limit);
+        [RAISED_LIMIT_MAX, MACOS_OPEN_MAX].into_iter().map(|limit| hard.min(limit)).filter(|limit| soft < *limit);
     if wanted.any(|limit| setrlimit(Resource::RLIMIT_NOFILE, limit, hard).is_ok()) {
         let _ = SOFT_LIMIT_BEFORE.set(soft);
     }
 }
 
-/// The soft limit from before [`raise`], if that has changed it.
+/// Returns the original soft limit, if [`raise`] has changed it.
 pub fn before() -> Option<u64> {
     SOFT_LIMIT_BEFORE.get().copied()
 }
 
 /// Returns the number of files that this process may open.
 pub fn limit() -> u64 {
-    getrlimit(Resource::RLIMIT_NOFILE).map_or(USUAL, |(soft, _)| soft)
+    getrlimit(Resource::RLIMIT_NOFILE).map_or(USUAL_LIMIT, |(soft, _)| soft)
 }
 
 /// Returns the number of files that HTTP connections may take.
 pub fn for_http() -> u64 {
-    share(limit(), IS_TENURE_BINARY.load(Ordering::Relaxed))
+    http_share(limit(), IS_TENURE_BINARY.load(Ordering::Relaxed))
 }
 
 /// Returns the number of files that connections of ZooKeeper's clients may take: half of those that HTTP leaves.
@@ -70,7 +70,7 @@ pub fn advice() -> String {
 /// Returns the share of HTTP connections in `limit`. The application around an embedded node needs files, too, so such
 /// a node uses only half of them. The binary leaves a quarter for other uses, but at least `NON_HTTP_FILES_MIN` and at
 /// most half.
-fn share(limit: u64, is_tenure_binary: bool) -> u64 {
+fn http_share(limit: u64, is_tenure_binary: bool) -> u64 {
     let half = limit / 2;
     if is_tenure_binary { limit - half.min(NON_HTTP_FILES_MIN.max(limit / 4)) } else { half }
 }
@@ -85,13 +85,13 @@ static IS_TENURE_BINARY: AtomicBool = AtomicBool::new(false);
 const NON_HTTP_FILES_MIN: u64 = 384;
 
 /// An upper bound: a node never opens as many files.
-const WANTED_MAX: u64 = 1 << 20;
+const RAISED_LIMIT_MAX: u64 = 1 << 20;
 
 /// The limit that macOS allows in any case (`OPEN_MAX`). It may refuse a higher one although it has no hard limit.
-const ALWAYS_ALLOWED: u64 = 10_240;
+const MACOS_OPEN_MAX: u64 = 10_240;
 
 /// The usual limit of a process.
-const USUAL: u64 = 1_024;
+const USUAL_LIMIT: u64 = 1_024;
 
 #[cfg(test)]
 mod tests {
@@ -99,8 +99,8 @@ mod tests {
 
     #[test]
     fn connections_leave_files_for_links_and_commands() {
-        assert_eq!([0, 256, 1_024, 4_096].map(|limit| share(limit, true)), [0, 128, 640, 3_072]);
-        assert_eq!(share(1_024, false), 512, "the application needs files, too");
-        assert_eq!(share(u64::MAX, true), u64::MAX - u64::MAX / 4, "there may be no limit");
+        assert_eq!([0, 256, 1_024, 4_096].map(|limit| http_share(limit, true)), [0, 128, 640, 3_072]);
+        assert_eq!(http_share(1_024, false), 512, "the application needs files, too");
+        assert_eq!(http_share(u64::MAX, true), u64::MAX - u64::MAX / 4, "there may be no limit");
     }
 }

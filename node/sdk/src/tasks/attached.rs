@@ -70,14 +70,14 @@ enum SessionRequest {
 pub struct SessionRequests(mpsc::UnboundedReceiver<SessionRequest>);
 
 impl SessionWatcher {
-    /// Creates an empty table, and the requests that [`SessionRequests::serve`] executes for it.
+    /// Creates a watcher, and the receiver of its requests. The caller must run [`SessionRequests::serve`].
     pub fn new() -> (Self, SessionRequests) {
         let (requests, received) = mpsc::unbounded_channel();
         (Self { sessions: Mutex::default(), requests }, SessionRequests(received))
     }
 
     /// Runs the work of an attempt while the session is alive. If the session ends, this cancels the task, and thereby
-    /// the attempt. `cancelled` resolves when the attempt must stop.
+    /// the attempt. `cancelled` resolves when the attempt must stop. Returns `None` if the work has not begun.
     pub async fn run<T>(
         &self,
         (session, task): (SessionId, TaskId),
@@ -142,11 +142,13 @@ impl SessionRequests {
         while let Some(request) = self.0.recv().await {
             let client = client.clone();
             match request {
-                SessionRequest::Follow(session, publisher) => drop(tokio::spawn(follow(client, session, publisher))),
+                SessionRequest::Follow(session, publisher) => {
+                    drop(tokio::spawn(poll_session(client, session, publisher)))
+                }
                 SessionRequest::Cancel(task) => drop(tokio::spawn(cancel(client, task))),
                 SessionRequest::CancelIfAttached(task) => drop(tokio::spawn(cancel_if_attached(client, task))),
                 SessionRequest::StoreOutput(task, fence, output) => {
-                    drop(tokio::spawn(keep(client, task, fence, output)))
+                    drop(tokio::spawn(store_output_if_cancelled(client, task, fence, output)))
                 }
             }
         }
@@ -154,11 +156,11 @@ impl SessionRequests {
 }
 
 /// Checks a session periodically while an attempt watches it, and for some time afterwards.
-async fn follow(client: Client, session: SessionId, publisher: watch::Sender<SessionLiveness>) {
+async fn poll_session(client: Client, session: SessionId, publisher: watch::Sender<SessionLiveness>) {
     // The query lists the sessions after an id, so this session comes first if it exists.
     let before = SessionId(session.0.saturating_sub(1));
-    let mut unused = 0;
-    while unused < UNUSED_MAX {
+    let mut unwatched_checks = 0;
+    while unwatched_checks < UNWATCHED_CHECKS_MAX {
         if *publisher.borrow() != SessionLiveness::Ended
             && let Ok(found) = client.sessions(before, 1).await
         {
@@ -166,7 +168,7 @@ async fn follow(client: Client, session: SessionId, publisher: watch::Sender<Ses
             publisher.send_replace(if lives { SessionLiveness::Lives } else { SessionLiveness::Ended });
         }
         // `SessionWatcher::sessions` holds one receiver, and every further one belongs to an attempt.
-        unused = if publisher.receiver_count() > 1 { 0 } else { unused + 1 };
+        unwatched_checks = if publisher.receiver_count() > 1 { 0 } else { unwatched_checks + 1 };
         tokio::time::sleep(CHECK_INTERVAL).await;
     }
 }
@@ -197,7 +199,7 @@ async fn cancel(client: Client, task: TaskId) {
 
 /// Stores the output of a cancelled task. If the task was only taken back from this node, it runs again on another one
 /// and has its own output.
-async fn keep(client: Client, task: TaskId, fence: Fence, output: Bytes) {
+async fn store_output_if_cancelled(client: Client, task: TaskId, fence: Fence, output: Bytes) {
     let is_cancelled = client.wait(task, Duration::ZERO).await.is_ok_and(|view| is_stopped_command(&view));
     if is_cancelled && let Err(error) = store_output(&client, task, fence, output).await {
         tracing::debug!(%task, %error, "the output of a cancelled task is not kept");
@@ -254,7 +256,7 @@ pub const REASON: &str = "the client that waited for it has gone";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Number of checks without a watching attempt after which the checks end.
-const UNUSED_MAX: u32 = 10;
+const UNWATCHED_CHECKS_MAX: u32 = 10;
 
 /// Time limit for the output of a task that has just been cancelled.
 const OUTPUT_TIMEOUT: Duration = Duration::from_millis(2_500);

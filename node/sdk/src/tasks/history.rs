@@ -36,7 +36,8 @@ impl Client {
     }
 }
 
-/// Joins pages until the limit of the search is reached. Stops early when `timeout` has expired.
+/// Reads pages of the history and joins them, until the limit of the search is reached. Stops early when `timeout` has
+/// expired, but reads at least one page.
 pub async fn find(client: &Client, mut search: HistorySearch, timeout: Duration) -> Result<HistoryPage, Error> {
     let (begin, mut found) = (Instant::now(), HistoryPage::default());
     while search.limit > 0 {
@@ -50,7 +51,7 @@ pub async fn find(client: &Client, mut search: HistorySearch, timeout: Duration)
             break;
         }
     }
-    // The files of release 0.8.0 have strings with escape sequences.
+    // History files that release 0.8.0 wrote may contain terminal escape sequences, such as colours. Remove them.
     for text in found.tasks.iter_mut().flat_map(|task| [&mut task.message, &mut task.error]) {
         *text = plain(text).into_owned();
     }
@@ -66,6 +67,7 @@ pub async fn kinds(client: &Client, mut tasks: BTreeSet<TaskId>) -> Result<BTree
         let mut page = client.task_history(&search).await?;
         let newest = match page.tasks.pop() {
             Some(task) => task,
+            // The history is turned off, so the other tasks would not be found either.
             None if page.gaps.iter().any(|gap| gap.cause == GapCause::Off) => break,
             None => continue,
         };

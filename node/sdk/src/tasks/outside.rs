@@ -70,12 +70,13 @@ pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
 async fn attempts_drained_with(client: &Client, node: NodeId, all_attempts: u32) -> Result<u32, Error> {
     let Some(nodes) = client.read_if_known::<Vec<WorkerView>>(Query::BareNodes).await? else { return Ok(all_attempts) };
     let workers = all(client).await?;
-    let bound = workers.iter().filter(|it| it.outside.via == node && (it.is_drained || !it.outside.program.can_move));
+    let drained_with_node =
+        workers.iter().filter(|it| it.outside.via == node && (it.is_drained || !it.outside.program.can_move));
     let own = nodes.iter().filter(|view| view.node == node);
-    Ok(own.chain(bound.map(|it| &it.worker)).fold(0, |sum, view| view.assigned.saturating_add(sum)))
+    Ok(own.chain(drained_with_node.map(|it| &it.worker)).fold(0, |sum, view| view.assigned.saturating_add(sum)))
 }
 
-/// Returns the external workers of a task, by the numbers of their attempts.
+/// Returns the external workers that have run a task's attempts, each with the number of its attempt.
 pub async fn runners(client: &Client, task: TaskId) -> Result<Vec<(u32, Runner)>, Error> {
     Ok(client.read_if_known(Query::Runners(task)).await?.unwrap_or_default())
 }

@@ -1,4 +1,5 @@
-//! The check of the network, which compares the links with gossip.
+//! The part of the self-check that looks at the network, once per second. It compares two independent views of the
+//! other nodes: the links, which use TCP, and gossip, which uses UDP. To *dial* is to try to open a link.
 //!
 //! | gossip says | the links say | finding |
 //! |---|---|---|
@@ -7,7 +8,7 @@
 //! | the node is unreachable or unknown | a link is up | UDP is blocked |
 //!
 //! The two disagree for a moment whenever a node starts or dies. A disagreement therefore counts only if it lasts
-//! longer than gossip needs to catch up, and only for one process of the other node. A missing link alone means
+//! longer than gossip needs to catch up, and if the other node has not restarted meanwhile. A missing link alone means
 //! nothing, because nodes without the log have no links to each other.
 
 use std::collections::BTreeMap;
@@ -61,12 +62,13 @@ impl NetworkCheck {
             counts: BTreeMap::new(),
             reported_from: (time.div_duration_f32(INTERVAL) as u32).max(least),
         };
-        // Gossip suspects a dead node within a few probes, and finds a returning one within a few searches.
-        let (suspected, found) = (timing.probe_period * 5, timing.sync_down * 3);
+        // Gossip suspects a dead node within a few probes, and finds a returning one within a few of its periodic
+        // attempts to reach absent nodes.
+        let (time_to_suspect, time_to_find) = (timing.probe_period * 5, timing.sync_down * 3);
         Self {
-            failed_dials: streaks(suspected, UNLINKED_CHECKS),
-            unreached_master: streaks(suspected, UNLINKED_CHECKS),
-            unheard_by_gossip: streaks(found, UNLINKED_CHECKS),
+            failed_dials: streaks(time_to_suspect, UNLINKED_CHECKS),
+            unreached_master: streaks(time_to_suspect, UNLINKED_CHECKS),
+            unheard_by_gossip: streaks(time_to_find, UNLINKED_CHECKS),
             leaderless: 0,
             loss: None,
         }
@@ -85,10 +87,10 @@ impl NetworkCheck {
         (symptoms, self.without_gossip(seen))
     }
 
-    /// Returns the failing link to the master if there is one, or else the first one.
+    /// Returns a failing link, if there is one. The link to the master is preferred.
     fn failing_link(&mut self, seen: &Observation<'_>) -> Option<FailingLink> {
         let dials = &seen.troubles.dials;
-        // Most checks must not visit all members.
+        // The members are visited only if a dial has failed, because a large cluster has thousands.
         let members = (!dials.is_empty()).then(|| seen.view.active()).into_iter().flatten();
         let failed_dials = members.filter(|member| dials.contains_key(&member.link) && seen.lacks_link_to(member));
         let lasting = self.failed_dials.update(failed_dials.map(process_and_liveness));
@@ -145,8 +147,8 @@ impl Streaks {
     /// Records the processes for which the condition holds, and returns the nodes for which it has held long enough. If
     /// the flag of a process is false, this check neither extends nor ends its streak.
     fn update(&mut self, found: impl IntoIterator<Item = (VoterProcess, bool)>) -> Vec<NodeId> {
-        let count = |(process, counts): (VoterProcess, bool)| {
-            (process, self.counts.get(&process).copied().unwrap_or(0).saturating_add(counts.into()))
+        let count = |(process, extends): (VoterProcess, bool)| {
+            (process, self.counts.get(&process).copied().unwrap_or(0).saturating_add(extends.into()))
         };
         self.counts = found.into_iter().map(count).collect();
         self.counts.iter().filter(|(_, count)| **count >= self.reported_from).map(|((node, _), _)| *node).collect()

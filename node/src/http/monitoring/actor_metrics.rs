@@ -13,6 +13,7 @@ pub(super) fn add(page: &mut MetricsPage, stats: &StateStats) {
     add_each(page, &SHARDS, &stats.shards, |set| ("set", &set.name));
 }
 
+/// Adds each gauge with one sample for each row. `label` returns the name and the value of a row's label.
 fn add_each<T>(page: &mut MetricsPage, gauges: &[ActorGauge<T>], rows: &[T], label: fn(&T) -> (&str, &str)) {
     for (name, value) in gauges {
         if page.begin(name) {

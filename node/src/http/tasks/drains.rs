@@ -1,5 +1,5 @@
 //! The routes `/v1/nodes/{node}/drain` and `undrain`: a node or an external worker stops receiving new attempts, or
-//! receives them again.
+//! receives them again. This file also has two helpers with which other routes read what is paused or drained.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -46,7 +46,7 @@ async fn drain(state: HttpState, headers: HeaderMap, node: Name, query: DrainQue
             tokio::time::timeout(COUNT_TIMEOUT, client.backend().ask_stored(found.node, StoredQuestion::Count)).await;
         if let Ok(StoredAnswer::Count(count)) = count { Some(count) } else { None }
     };
-    Ok(DrainedNode { stored_outputs, ..answer(found, label, true, running) })
+    Ok(DrainedNode { stored_outputs, ..drain_response(found, label, true, running) })
 }
 
 /// Gives the worker of a node attempts again.
@@ -55,13 +55,13 @@ async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Ha
     let client = state.client(&headers);
     state.answer(client.resume_worker(found.node)).await?;
     let running = state.answer(outside::assigned(&client, found.node)).await?;
-    Ok(answer(found, label, false, running))
+    Ok(drain_response(found, label, false, running))
 }
 
 impl HttpState {
     /// Finds the node with this name or id, or else the external worker. Returns its name, too.
     async fn find_worker(&self, text: &str, headers: &HeaderMap) -> Result<(SelectedNode, String), Diagnostic> {
-        let no_node = match self.find(text, Aim::LiveNode, headers).await {
+        let not_found = match self.find(text, Aim::LiveNode, headers).await {
             Ok(found) => {
                 let label = name_of(&self.node.members(), found.node);
                 return Ok((found, label));
@@ -79,7 +79,7 @@ impl HttpState {
                 },
             );
         match (workers.next(), workers.next()) {
-            (None, _) => Err(no_node),
+            (None, _) => Err(not_found),
             (Some(worker), None) => Ok((SelectedNode { node: worker.node, note: None }, worker.offer.label)),
             _ => Err(Diagnostic::new(Code::Usage, format!("several workers have the name `{}`", text.escape_debug()))
                 .hint("use the id instead: `tenure worker ls` shows the ids")),
@@ -89,7 +89,7 @@ impl HttpState {
     /// Returns the paused task types and the drained workers, as far as this node knows them and the request may see
     /// them. The result is empty if the node cannot read them.
     pub(crate) async fn pauses(&self) -> PauseView {
-        let mut pauses = self.node.client().timeout(TIMEOUT).stale().pauses().await.unwrap_or_default();
+        let mut pauses = self.node.client().timeout(PAUSES_TIMEOUT).stale().pauses().await.unwrap_or_default();
         pauses.kinds.retain(|kind, _| admission::covers(kind));
         pauses
     }
@@ -100,7 +100,7 @@ impl HttpState {
         if nodes.is_empty() {
             return nodes;
         }
-        let (members, client) = (self.node.members(), self.node.client().timeout(TIMEOUT));
+        let (members, client) = (self.node.members(), self.node.client().timeout(PAUSES_TIMEOUT));
         if let Ok(StateAnswer::Roster(view)) = client.read_stale(Query::Roster).await {
             nodes.retain(|node| !view.roster.removed.contains(node));
         }
@@ -115,12 +115,17 @@ impl HttpState {
     }
 }
 
-fn answer(SelectedNode { node, note }: SelectedNode, label: String, is_drained: bool, running: u32) -> DrainedNode {
+fn drain_response(
+    SelectedNode { node, note }: SelectedNode,
+    label: String,
+    is_drained: bool,
+    running: u32,
+) -> DrainedNode {
     DrainedNode { schema: Schema, node: node.to_string(), label, is_drained, running, stored_outputs: None, note }
 }
 
 /// Time limit for reading the pauses for a response that is useful without them.
-const TIMEOUT: Duration = Duration::from_millis(500);
+const PAUSES_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Time limit for a drained node to count its stored outputs.
 const COUNT_TIMEOUT: Duration = Duration::from_secs(1);

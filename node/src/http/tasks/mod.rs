@@ -1,4 +1,4 @@
-//! Tasks: their submission, their rules and their workers.
+//! The HTTP routes for tasks and for everything around them: jobs, steps, schedules, limits and external workers.
 
 mod acknowledgements;
 mod dead_groups;

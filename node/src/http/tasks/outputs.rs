@@ -1,4 +1,7 @@
 //! The routes `/v1/tasks/{id}/stdout`, `stderr` and `files`: the whole output of an ended command, through any node.
+//! A task's result holds only a limited amount of output. Longer output is in a file, which may be on another node. The
+//! route `files` returns the files that the command has returned. A client may ask for a section, with `offset` and
+//! `limit` or with the header `Range`.
 //!
 //! # Invariants
 //!
@@ -40,9 +43,9 @@ async fn send(
     let (id, client) = (task_id(&id)?, state.client(&headers));
     let mut reader =
         state.answer(output_reader::open(&client, id, stream)).await.map_err(|error| naming_task(id, error))?;
-    let tag = format!("\"{}\"", reader.sha256());
+    let etag = format!("\"{}\"", reader.sha256());
     // The header `Range` counts only if the query has no parameters.
-    let (size, range) = (reader.size(), range_start(&headers, &tag).filter(|_| query == OutputQuery::default()));
+    let (size, range) = (reader.size(), range_start(&headers, &etag).filter(|_| query == OutputQuery::default()));
     if range.is_some_and(|start| start >= size) {
         return Ok((StatusCode::RANGE_NOT_SATISFIABLE, [("content-range", format!("bytes */{size}"))]).into_response());
     }
@@ -61,7 +64,7 @@ async fn send(
     let head = [
         ("content-type", "application/octet-stream".to_owned()),
         ("content-length", length.to_string()),
-        ("etag", tag),
+        ("etag", etag),
         // Output that looks like a web page must not run in a user's browser.
         ("x-content-type-options", "nosniff".to_owned()),
         ("x-offset", offset.to_string()),
@@ -96,10 +99,10 @@ async fn streamed_body(mut reader: OutputReader, state: &HttpState) -> HandlerRe
 }
 
 /// Returns the position in `Range: bytes=N-`, which `curl -C` and `wget -c` send. RFC 9110 allows a server to ignore a
-/// range, and requires it to if `If-Range` is not the `tag` of this output, because the client then has a part of
+/// range, and requires it to if `If-Range` is not the `etag` of this output, because the client then has a part of
 /// another output.
-fn range_start(headers: &HeaderMap, tag: &str) -> Option<u64> {
-    if headers.get(header::IF_RANGE).is_some_and(|known| known != tag) {
+fn range_start(headers: &HeaderMap, etag: &str) -> Option<u64> {
+    if headers.get(header::IF_RANGE).is_some_and(|known| known != etag) {
         return None;
     }
     headers.get(header::RANGE)?.to_str().ok()?.strip_prefix("bytes=")?.strip_suffix('-')?.parse().ok()

@@ -23,6 +23,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     });
 }
 
+/// Lists the task types that the replicated state has a record of, merged with the types that nodes offer to run.
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Kinds> {
     let after = query.after.filter(|after| !after.is_empty());
     let limit = query.limit.unwrap_or(100).clamp(1, LIST_MAX);

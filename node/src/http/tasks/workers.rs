@@ -1,10 +1,14 @@
 //! The routes under `/v1/workers/{id}`, through which external workers fetch attempts and report their outcomes.
+//! An external worker polls for attempts, sends heartbeats while it runs them, and ends each with a *report*: a result,
+//! a failure or a suspension. The node holds these attempts on the worker's behalf (see `tasks/http_workers`), and the
+//! worker names each by its fencing token. Polls and heartbeats `renew` the worker's lease. Other requests `touch` the
+//! worker: they count as a sign of life, and fail unless it has registered at this node with the caller's token.
 //!
 //! The node responds to a result when the log has accepted or refused it. If it came too late, the response is 409 with
 //! the reason. A repeated result gets the same response as the first one, from any node.
 //!
-//! A report that the node cannot read changes nothing, so the worker may send another one. If it polls instead, the
-//! attempt fails with the reason.
+//! A report that the node cannot read changes nothing, so the worker may send another one. If the worker polls instead,
+//! the attempt fails with the reason why its report was refused.
 //!
 //! A worker needs a token that may submit tasks of its kinds, and that may make the changes of its effects.
 
@@ -104,9 +108,9 @@ async fn heartbeat(
     let WorkerHeartbeat { held, stopping, wait_ms, progress } = read(body, r#"{"held": [7], "wait_ms": 2000}"#)?;
     let workers = state.node.http_workers();
     let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
-    for now in progress {
-        if let Some(attempt) = workers.held(&id, Fence(now.fence)) {
-            attempt.cx.report_progress(TaskProgress::new(now.fraction, now.text));
+    for report in progress {
+        if let Some(attempt) = workers.held(&id, Fence(report.fence)) {
+            attempt.cx.report_progress(TaskProgress::new(report.fraction, report.text));
         }
     }
     let (held, stopping) = (fences(held), fences(stopping));
@@ -130,11 +134,11 @@ async fn complete(
     id: Name,
     body: UnparsedBody<CompleteAttempt>,
 ) -> HandlerResult<RecordedAttempt> {
-    let refuse = state.refusal_recorder(&id, &body.bytes);
+    let record_refusal = state.refusal_recorder(&id, &body.bytes);
     let Completion { attempt, fence, output, output_encoding, effects, warning } =
-        read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&refuse)?;
-    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
-    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
+        read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&record_refusal)?;
+    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&record_refusal)?, Fence(fence));
+    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&record_refusal)?;
     let held = state.held(&id, attempt, fence);
     if let Some((held, warning)) = held.as_ref().zip(warning.filter(|warning| !warning.is_empty())) {
         state.warn(&headers, held, &warning).await?;
@@ -195,12 +199,12 @@ async fn fail(
     id: Name,
     body: UnparsedBody<FailAttempt>,
 ) -> HandlerResult<RecordedAttempt> {
-    let refuse = state.refusal_recorder(&id, &body.bytes);
+    let record_refusal = state.refusal_recorder(&id, &body.bytes);
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
     let FailAttempt { attempt, fence, message, retry, retry_after_ms, output, output_encoding } =
-        read(body, example).inspect_err(&refuse)?;
-    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&refuse)?, Fence(fence));
-    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&refuse)?;
+        read(body, example).inspect_err(&record_refusal)?;
+    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&record_refusal)?, Fence(fence));
+    let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&record_refusal)?;
     let error = match (retry, retry_after_ms) {
         (Some(false), _) => TaskError::fatal(message),
         (_, Some(delay_ms)) => TaskError::retry_after(Duration::from_millis(delay_ms), message),
@@ -220,12 +224,12 @@ async fn suspend(
     id: Name,
     body: UnparsedBody<SuspendAttempt>,
 ) -> HandlerResult<RecordedAttempt> {
-    let refuse = state.refusal_recorder(&id, &body.bytes);
-    let body = body::counted(body, &shapes::SUSPENSION).inspect_err(&refuse)?.read_as();
+    let record_refusal = state.refusal_recorder(&id, &body.bytes);
+    let body = body::counted(body, &shapes::SUSPENSION).inspect_err(&record_refusal)?.read_as();
     let report: SuspensionReport =
-        read(body, r#"{"attempt": "t42#1", "fence": 7, "name": "approval"}"#).inspect_err(&refuse)?;
-    let (attempt, fence) = (attempt_of(&report.attempt).inspect_err(&refuse)?, Fence(report.fence));
-    let suspension = report.suspension().inspect_err(&refuse)?;
+        read(body, r#"{"attempt": "t42#1", "fence": 7, "name": "approval"}"#).inspect_err(&record_refusal)?;
+    let (attempt, fence) = (attempt_of(&report.attempt).inspect_err(&record_refusal)?, Fence(report.fence));
+    let suspension = report.suspension().inspect_err(&record_refusal)?;
     // A master that knows no steps could not decode the outcome.
     let client = state.client(&headers);
     state.answer(client.require(Query::Steps(StepQuery::new(attempt.task)).since())).await?;
@@ -325,18 +329,19 @@ async fn leave(state: HttpState, _: HeaderMap, id: Name, (): ()) -> HandlerResul
 
 /// The only field that the node needs of a report that it refuses.
 #[derive(Deserialize)]
-struct Refused {
+struct RefusedReport {
     fence: u64,
 }
 
 impl HttpState {
-    /// Returns a function that records with the attempt that this report was refused.
+    /// Returns a function that notes on the attempt why this report was refused. If the worker gives up the report, the
+    /// attempt fails with that reason.
     fn refusal_recorder<'a>(&'a self, id: &'a str, body: &Result<Bytes, Diagnostic>) -> impl Fn(&Diagnostic) + use<'a> {
         let report = body.as_ref().ok().cloned().unwrap_or_default();
         move |why| {
             let workers = self.node.http_workers();
             if workers.touch(id, admission::token()).is_ok() {
-                let fence = body::from_json(&report).ok().map(|Refused { fence }| Fence(fence));
+                let fence = body::from_json(&report).ok().map(|RefusedReport { fence }| Fence(fence));
                 workers.refuse(id, fence, &why.message);
             }
         }
@@ -345,8 +350,8 @@ impl HttpState {
     /// Stores the warning about a result before the result, so that no reader misses it.
     async fn warn(&self, headers: &HeaderMap, held: &RelayedAttempt, warning: &str) -> Result<(), Diagnostic> {
         match self.answer(store_detail(&self.client(headers), &held.cx, AttemptReport::warning(warning))).await {
-            // An older cluster takes the result alone. For a late result, the log's decision about the result gives the
-            // better reason.
+            // `Invalid`: an older cluster knows no warnings, and stores the result without it. `Fenced`: the result is
+            // late, and its own refusal will tell the worker more.
             Err(why) if matches!(why.code, Code::Invalid | Code::Fenced) => Ok(()),
             stored => stored,
         }
@@ -380,24 +385,24 @@ impl HttpState {
         pause: Option<Duration>,
     ) -> Result<TaskView, Diagnostic> {
         let (client, begin) = (self.client(headers), Instant::now());
-        let (own, mut pause) = (self.node.identity().node, pause.unwrap_or_default());
+        let (own_node, mut pause) = (self.node.identity().node, pause.unwrap_or_default());
         loop {
             let view = self.answer(client.wait(attempt.task, pause)).await?;
             // The result is in flight as long as the task is assigned under this fencing token, and no worker runs the
             // attempt any more.
-            let TaskState::Assigned { fence: present, node, .. } = view.state else { return Ok(view) };
+            let TaskState::Assigned { fence: current_fence, node, .. } = view.state else { return Ok(view) };
             let runs = self.node.http_workers().runs(fence);
             // If the worker still holds the attempt, it has moved to this node after it sent the result. The result has
             // then reached no handler, and must be sent again.
-            let has_resumed = runs && self.held(id, attempt, fence).is_some();
-            if present != fence || (runs && !has_resumed) {
+            let has_moved_here = runs && self.held(id, attempt, fence).is_some();
+            if current_fence != fence || (runs && !has_moved_here) {
                 return Ok(view);
             }
-            if node != own {
+            if node != own_node {
                 // The worker may have moved here. If it has not, it can still do so and send the result again.
                 self.node.http_workers().touch(id, admission::token())?;
             }
-            if has_resumed || begin.elapsed() >= client.call_timeout() {
+            if has_moved_here || begin.elapsed() >= client.call_timeout() {
                 let why = format!("the result of {attempt} was not recorded in time");
                 return Err(Diagnostic::new(Code::Deadline, why).hint("send it again").maybe_applied(true));
             }
@@ -413,8 +418,9 @@ impl HttpState {
         }
         let is_reason =
             |kind: &TaskEventKind| !matches!(kind, TaskEventKind::Assigned | TaskEventKind::LateResultRefused);
-        let own = task.history.iter().rev().find(|event| event.attempt == attempt.number && is_reason(&event.event));
-        let why = match (&view.state, own) {
+        let reason_event =
+            task.history.iter().rev().find(|event| event.attempt == attempt.number && is_reason(&event.event));
+        let why = match (&view.state, reason_event) {
             (TaskState::Cancelled { reason, .. }, _) => format!("the task was cancelled: {reason}"),
             (_, Some(event)) => event.text.clone(),
             _ if task_answer::was_suspended(view, attempt.number) => "the attempt was suspended".to_owned(),
@@ -471,6 +477,7 @@ fn polled(attempt: RelayedAttempt) -> PolledTask {
 
 /// Adds the effects of a worker to its attempt, if its token allows all of them.
 fn add_effects(held: &RelayedAttempt, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
+    // The effects are parsed twice: first into a scratch list to check the permissions, and then into the attempt.
     let asked = Effects::default();
     gather(effects, &asked)?;
     // The parser truncates a list that is too long. `gather` may still accept it, because it counts several writes of
@@ -529,8 +536,8 @@ const OFFSET_MAX: u64 = 1 << 53;
 /// Maximum length of the key of a poll, in bytes.
 const KEY_MAX: usize = 256;
 
-/// Time of one request for the end of a task whose result was sent.
+/// Time for which one read waits for the end of a task whose result was sent.
 const DONE_WAIT: Duration = Duration::from_secs(1);
 
-/// First pause before a task is read again whose attempt has failed or is suspended.
+/// Time for which the first read waits after a failure or a suspension. Later reads wait longer, up to `DONE_WAIT`.
 const FAILURE_WAIT: Duration = Duration::from_millis(5);

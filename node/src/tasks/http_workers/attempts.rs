@@ -1,4 +1,5 @@
-//! The attempts of all HTTP workers of a node, by worker, so that a request visits only the attempts of its own worker.
+//! The attempts that a node *relays* to its external workers: it holds them on behalf of programs that run them and
+//! report over HTTP. They are indexed by worker, so that a request visits only the attempts of its own worker.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;

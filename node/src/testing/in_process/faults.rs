@@ -1,4 +1,8 @@
-//! The faults of a test cluster in one process.
+//! The methods of `TestCluster` that inject faults. All its nodes run in the test's own process, and `hub` is the
+//! in-memory network between them.
+//!
+//! A test calls the public methods by hand, and each notes its fault in the timeline. A random schedule of faults
+//! injects the same ones through the trait `Target`, and writes the timeline itself.
 
 use std::time::Duration;
 
@@ -25,6 +29,8 @@ impl TestCluster {
     /// [`StartError`] if the cluster does not recover within a minute, if the workload hangs, or if none of the
     /// schedule's faults is possible.
     pub async fn run(&mut self, chaos: Chaos, workload: impl AsyncFnMut(u64)) -> Result<(), StartError> {
+        // The schedule runs on a thread of its own, which must own the cluster. A placeholder stands in until it is
+        // returned.
         let cluster = Scheduled(std::mem::replace(self, self.placeholder()));
         chaos::run(cluster, |Scheduled(cluster)| *self = cluster, chaos, workload).await
     }
@@ -222,7 +228,7 @@ impl Target for Scheduled {
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let (members, mut found) = (&self.0.members, Ok(Vec::new()));
-        // The test may have cut some nodes off.
+        // The test may have cut some nodes off, so each node is asked until one answers.
         for index in self.running() {
             found = grants(&members[index].client.clone().timeout(QUERY_TIMEOUT)).await;
             if found.is_ok() {

@@ -35,15 +35,16 @@ pub(in crate::replica) struct LocalSnapshots {
     timeout: Duration,
     fetch: Option<IncomingImage>,
     /// The number of fetches so far.
-    turns: u64,
+    fetch_count: u64,
     /// A complete and readable image that waits for its installation.
     ready: Option<(SnapMeta, Box<State>)>,
-    /// An image that consensus is installing. It becomes the state when the batch is durable.
+    /// An image that consensus is installing. It becomes the state when the store has made that batch of writes
+    /// durable.
     installing: Option<(SnapMeta, Box<State>)>,
     /// The node's own snapshot that the store is writing.
     saving: Option<SnapMeta>,
     /// The number of entries, and the number of bytes, that were applied since the last snapshot.
-    since: (u64, u64),
+    applied_since_snapshot: (u64, u64),
     /// True if the next snapshot does not wait for the thresholds.
     is_urgent: bool,
 }
@@ -66,12 +67,12 @@ struct IncomingImage {
     /// The number of chunks that are staged.
     staged: u32,
     /// Chunks that arrived out of order.
-    early: LiteMap<u32, Bytes>,
+    out_of_order: LiteMap<u32, Bytes>,
     restore: ImageRestorer,
     /// The time at which missing chunks are requested again.
     ask_at: Nanos,
     /// The number of times in a row that no chunk arrived in time.
-    silences: u32,
+    timeouts_in_a_row: u32,
 }
 
 impl LocalSnapshots {
@@ -79,11 +80,11 @@ impl LocalSnapshots {
         Self {
             timeout,
             fetch: None,
-            turns: 0,
+            fetch_count: 0,
             ready: None,
             installing: None,
             saving: None,
-            since: (0, 0),
+            applied_since_snapshot: (0, 0),
             is_urgent: false,
         }
     }
@@ -92,8 +93,8 @@ impl LocalSnapshots {
 
     /// Counts an entry that was applied.
     pub(in crate::replica) fn note_applied(&mut self, bytes: usize) {
-        self.since.0 += 1;
-        self.since.1 += bytes as u64;
+        self.applied_since_snapshot.0 += 1;
+        self.applied_since_snapshot.1 += bytes as u64;
     }
 
     /// Makes a snapshot due, as soon as it would differ from the last one.
@@ -104,7 +105,7 @@ impl LocalSnapshots {
     /// Returns true if a snapshot should be written now.
     pub(in crate::replica) fn should_save(&self, compaction: Compaction) -> bool {
         let entries = if self.is_urgent { 1 } else { compaction.entries };
-        let is_due = self.since.0 >= entries || self.since.1 >= compaction.bytes;
+        let is_due = self.applied_since_snapshot.0 >= entries || self.applied_since_snapshot.1 >= compaction.bytes;
         is_due && self.saving.is_none() && self.fetch.is_none() && self.ready.is_none()
     }
 
@@ -115,7 +116,7 @@ impl LocalSnapshots {
 
     /// Gives a frozen copy of the state to the store, which writes it as a snapshot.
     pub(in crate::replica) fn save(&mut self, meta: SnapMeta, state: &State, effects: &mut Effects) {
-        self.since = (0, 0);
+        self.applied_since_snapshot = (0, 0);
         self.is_urgent = false;
         self.saving = Some(meta.clone());
         effects.images.push(ImageWork::Save { meta, state: Box::new(state.clone()) });
@@ -132,13 +133,14 @@ impl LocalSnapshots {
     /// newer one. If a complete image waits for its installation, it does nothing.
     pub(in crate::replica) fn named(&mut self, now: Nanos, from: NodeId, meta: SnapMeta, effects: &mut Effects) {
         if self.ready.is_some() || self.installing.is_some() {
-            return; // It is named again if it is needed after that.
+            return; // The leader names its snapshot again if this node still needs it after the installation.
         }
         if let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == from) {
             if meta.last.index <= fetch.meta.last.index {
                 return;
             }
-            if fetch.silences == 0 {
+            // While chunks arrive, the current image is completed first. A stalled fetch is replaced below.
+            if fetch.timeouts_in_a_row == 0 {
                 fetch.newer = Some(meta);
                 return;
             }
@@ -147,8 +149,8 @@ impl LocalSnapshots {
     }
 
     fn begin(&mut self, now: Nanos, from: NodeId, meta: SnapMeta, effects: &mut Effects) {
-        self.turns += 1;
-        self.fetch = Some(IncomingImage::new(from, meta, self.turns, now));
+        self.fetch_count += 1;
+        self.fetch = Some(IncomingImage::new(from, meta, self.fetch_count, now));
         self.ask(now, effects);
     }
 
@@ -169,14 +171,14 @@ impl LocalSnapshots {
             }
             Message::Chunk { last, place, count, crc, chunk } if last == fetch.meta.last => {
                 let is_wanted = place >= fetch.taken && place < fetch.asked;
-                let is_whole = crc32c::crc32c(&chunk) == crc && place < count;
-                if !is_wanted || !is_whole || fetch.count.is_some_and(|known| known != count) {
+                let is_intact = crc32c::crc32c(&chunk) == crc && place < count;
+                if !is_wanted || !is_intact || fetch.count.is_some_and(|known| known != count) {
                     return Ok(()); // It is asked for again if it is still wanted.
                 }
                 fetch.count = Some(count);
-                fetch.early.insert(place, chunk);
+                fetch.out_of_order.insert(place, chunk);
                 fetch.ask_at = now + self.timeout;
-                fetch.silences = 0;
+                fetch.timeouts_in_a_row = 0;
                 if let Err(why) = fetch.take(effects) {
                     self.fetch = None;
                     return Err(format!("the snapshot at {last} from {from} cannot be used: {why}"));
@@ -199,8 +201,8 @@ impl LocalSnapshots {
             return Ok(());
         }
         let IncomingImage { meta, restore, from, .. } = self.fetch.take().expect("seen above");
-        let unfit = |why| format!("the snapshot at {} from {from} cannot be used: {why}", meta.last);
-        let state = restore.finish().map_err(unfit)?;
+        let unusable = |why| format!("the snapshot at {} from {from} cannot be used: {why}", meta.last);
+        let state = restore.finish().map_err(unusable)?;
         self.ready = Some((meta, Box::new(state)));
         Ok(())
     }
@@ -212,7 +214,7 @@ impl LocalSnapshots {
 
     /// Returns the state of the image that was installed.
     pub(in crate::replica) fn install(&mut self, meta: &SnapMeta) -> Option<State> {
-        self.since = (0, 0);
+        self.applied_since_snapshot = (0, 0);
         self.installing.take().filter(|(held, _)| held == meta).map(|(_, state)| *state)
     }
 
@@ -237,8 +239,8 @@ impl LocalSnapshots {
             fetch.ask_at = now + self.timeout;
             return; // The source has sent all that was requested. The disk of this node is slow.
         }
-        fetch.silences += 1;
-        if fetch.silences > SILENCES_MAX {
+        fetch.timeouts_in_a_row += 1;
+        if fetch.timeouts_in_a_row > TIMEOUTS_MAX {
             self.fetch = None;
             return;
         }
@@ -262,7 +264,7 @@ impl LocalSnapshots {
         // Only the first chunk is requested until it has revealed the number of chunks.
         let end = fetch.count.map_or(1, |count| count.min(fetch.staged + WANTED_MAX));
         for place in fetch.asked..end {
-            if !fetch.early.contains_key(&place) {
+            if !fetch.out_of_order.contains_key(&place) {
                 effects.send(fetch.from, Message::Want { last: fetch.meta.last, place });
             }
         }
@@ -282,16 +284,16 @@ impl IncomingImage {
             asked: 0,
             taken: 0,
             staged: 0,
-            early: LiteMap::new_vec(),
+            out_of_order: LiteMap::new_vec(),
             restore: ImageRestorer::default(),
             ask_at: now,
-            silences: 0,
+            timeouts_in_a_row: 0,
         }
     }
 
     /// Gives the chunks in their order to the decoder and to the store.
     fn take(&mut self, effects: &mut Effects) -> Result<(), crate::state::ImageError> {
-        while let Some(chunk) = self.early.remove(&self.taken) {
+        while let Some(chunk) = self.out_of_order.remove(&self.taken) {
             self.restore.take(&chunk)?;
             effects.images.push(ImageWork::Stage { last: self.meta.last, turn: self.turn, place: self.taken, chunk });
             self.taken += 1;
@@ -302,4 +304,4 @@ impl IncomingImage {
 
 /// The number of times in a row that a source may not answer before its image is given up. The leader names it again if
 /// it is still needed.
-const SILENCES_MAX: u32 = 10;
+const TIMEOUTS_MAX: u32 = 10;

@@ -1,15 +1,19 @@
 //! Changes of the voters on the leader, and the way in which nodes without the log follow the master.
 //!
-//! Only voters and learners hold the log, so only they receive the leader's heartbeats. The master therefore announces
-//! itself to all other nodes once per renewal period, and these forward their requests to it.
+//! The roster says which nodes should vote. `reconcile_voters` moves the configuration of consensus towards it, step by
+//! step.
+//!
+//! Only voters and learners hold the log, so only they receive the leader's heartbeats. All other nodes are *outside*,
+//! which here has nothing to do with external workers. The master announces itself to them once per renewal period, and
+//! they forward their requests to it.
 //!
 //! A node also learns here that an operator has removed it: the master repeats the message (`announce_master`), and the
 //! node believes it after a renewal period (`on_removed`).
 //!
 //! # Invariants
 //!
-//! * The leader makes one change at a time, and derives each one anew from the current facts. Only the leader asks the
-//!   policy.
+//! * The leader makes one change at a time, and derives each one anew from the current facts. The module `policy`
+//!   chooses the change, and only the leader asks it.
 //! * A node without a place in the log answers nothing from its own state. It forwards requests to the master, which
 //!   tells all such nodes that it leads.
 
@@ -59,7 +63,7 @@ impl Replica {
         if !self.archive_allows(now, &voters, effects) {
             return;
         }
-        effects.note(format!("the voters change to {} with {} learners", named(&voters), learners.len()));
+        effects.note(format!("the voters change to {} with {} learners", comma_separated(&voters), learners.len()));
         let target = TargetConfig { voters: voters.into_iter().collect(), learners: learners.into_iter().collect() };
         let (context, epoch) = (self.context(), self.consensus.epoch());
         self.step_consensus(now, consensus::Input::ProposeConf { context, epoch, target }, effects);
@@ -73,10 +77,10 @@ impl Replica {
         }
         let Some(conf) = self.consensus.conf() else { return };
         let epoch = self.consensus.epoch();
-        let holds =
+        let holds_log =
             |node: &NodeId| [&conf.voters, &conf.outgoing, &conf.learners].iter().any(|list| list.contains(node));
         let all = only.is_none().then(|| self.known_nodes.links().copied());
-        for node in only.into_iter().chain(all.into_iter().flatten()).filter(|node| !holds(node)) {
+        for node in only.into_iter().chain(all.into_iter().flatten()).filter(|node| !holds_log(node)) {
             let is_removed = self.state.roster().removed.contains(&node);
             let message = if is_removed { founding::Message::Removed } else { founding::Message::Leads { epoch } };
             effects.send(node, message);
@@ -103,14 +107,15 @@ impl Replica {
         epoch: Epoch,
         effects: &mut Effects,
     ) {
+        // An announcement is ignored while the master of a newer epoch is still heard.
         let is_outranked = |master: AnnouncedMaster| master.epoch > epoch && self.is_heard(master, now);
         if epoch > consensus::EPOCH_MAX || self.known_master.is_some_and(is_outranked) {
             return;
         }
         self.removed_since = None;
-        let is_news = self.known_master.is_none_or(|master| master.node != node);
+        let is_new_master = self.known_master.is_none_or(|master| master.node != node);
         self.known_master = Some(AnnouncedMaster { node, epoch, at: now });
-        if is_news && self.is_outside() {
+        if is_new_master && self.is_outside() {
             self.abandon_forwarded(|forwarded| forwarded.to != node, effects);
         }
         self.wake_client(effects);
@@ -120,9 +125,10 @@ impl Replica {
     /// the removal was revoked. So the removal counts only if it is repeated after a renewal period, and no leader sent
     /// entries meanwhile.
     pub(in crate::replica) fn on_removed(&mut self, now: Nanos, effects: &mut Effects) {
-        // If the earlier messages were long ago, that removal was revoked.
-        let is_going_on = |(_, last): &(Nanos, Nanos)| now < *last + self.profile.renewal * 4;
-        let since = self.removed_since.filter(is_going_on).map_or(now, |(since, _)| since);
+        // `removed_since` has the times of the first and the latest message. If the latest was long ago, that removal
+        // was revoked, and the count starts again.
+        let is_recent = |(_, last): &(Nanos, Nanos)| now < *last + self.profile.renewal * 4;
+        let since = self.removed_since.filter(is_recent).map_or(now, |(since, _)| since);
         self.removed_since = (!self.consensus.is_fresh(now)).then_some((since, now));
         if self.removed_since.is_some() && now >= since + self.profile.renewal {
             effects.publish.push(Event::Removed);
@@ -158,8 +164,9 @@ impl Replica {
         // A removed node may still find itself in its old configuration. It is *overtaken* if the master of a newer
         // epoch announces itself, which a master does only to nodes without the log. That announcement counts only
         // while it is repeated and no leader sends entries to this node.
-        let leads = |master: AnnouncedMaster| master.epoch > self.consensus.epoch() && self.is_heard(master, self.now);
-        let is_overtaken = || !self.consensus.is_fresh(self.now) && self.known_master.is_some_and(leads);
+        let is_newer_master =
+            |master: AnnouncedMaster| master.epoch > self.consensus.epoch() && self.is_heard(master, self.now);
+        let is_overtaken = || !self.consensus.is_fresh(self.now) && self.known_master.is_some_and(is_newer_master);
         self.consensus.is_founded() && (self.part() == Part::Outside || is_overtaken())
     }
 
@@ -195,7 +202,7 @@ impl Replica {
     }
 }
 
-fn named(nodes: &std::collections::BTreeSet<NodeId>) -> String {
+fn comma_separated(nodes: &std::collections::BTreeSet<NodeId>) -> String {
     nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 

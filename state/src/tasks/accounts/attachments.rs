@@ -39,6 +39,7 @@ impl Tasks {
     /// Recomputes the sizes for all tasks.
     pub(crate) fn weigh_all_attachments(&mut self) {
         if self.counts_attachments() {
+            // The copy is cheap, and lets the loop change `self`.
             let all = imbl::OrdMap::clone(&self.records);
             all.keys().for_each(|id| self.weigh_attachments(*id));
         }
@@ -58,6 +59,7 @@ impl Tasks {
         kind.is_some_and(|kind| self.attachments.insert(&id, AttachmentSize { kind: kind.into(), bytes }).is_none())
     }
 
+    /// Returns true if the rows must be maintained: a prefix has a quota, or rows are left from one that had.
     fn counts_attachments(&self) -> bool {
         self.version >= Version::V10 && !(self.records.by_prefix().is_empty() && self.attachments.is_empty())
     }

@@ -1,6 +1,10 @@
 //! Removes tasks from the archive: at the end of their retention, at the archive's limits on age and size, and at an
 //! operator's request.
 //!
+//! A *bundle* is a set of archived tasks that share a file. It is *sealed* when it takes no more tasks. The *catalog*
+//! is the replicated list of bundles, and its *index* maps each task to its bundle. A `Run` is a range of task ids in
+//! that index.
+//!
 //! A bundle is *guaranteed* while one of its tasks is within its retention period or is needed by another task. Only
 //! bundles without a guarantee are removed by the limits.
 //!
@@ -34,6 +38,8 @@ impl Tasks {
                 self.end_guarantee(number, time);
             } else if let Some(number) = due(catalog.next_removal()).or(catalog.next_to_shrink_index(quota)) {
                 let last_end = catalog.bundles[&number].last_end;
+                // The bundle goes before the archive's own retention has passed. This is recorded, so that operators
+                // can see that the archive is too small.
                 if time < last_end + catalog.settings().retention {
                     catalog.edit_head(|head| head.trimmed_until = head.trimmed_until.max(Some(last_end)));
                 }
@@ -53,13 +59,13 @@ impl Tasks {
         let catalog = &mut self.archive.catalog;
         let bundle = &catalog.bundles[&number];
         let is_retained = !bundle.has_chosen_keep() && now < bundle.last_end + catalog.settings().retention;
-        let is_here = |task| catalog.index.get(task).is_some_and(|place| place.bundle == number);
-        let is_pinned = self.pins.pinned_among(bundle.ids.0..=bundle.ids.1).any(is_here);
+        let is_in_bundle = |task| catalog.index.get(task).is_some_and(|place| place.bundle == number);
+        let is_pinned = self.pins.pinned_among(bundle.ids.0..=bundle.ids.1).any(is_in_bundle);
         match (is_pinned, is_retained) {
             (false, false) => self.remove_bundle(number),
             (false, true) => catalog.edit(number, |bundle| bundle.is_guaranteed = false),
             (true, _) => {
-                catalog.edit(number, |bundle| bundle.term.keep_until = now + PIN_REVIEW);
+                catalog.edit(number, |bundle| bundle.term.keep_until = now + PIN_EXTENSION);
                 if !is_retained {
                     let tasks = catalog.runs_of(number).into_iter().flat_map(Run::ids);
                     self.remove_unpinned(tasks.collect());
@@ -83,7 +89,7 @@ impl Tasks {
         let catalog = &mut self.archive.catalog;
         if let Some(number) = catalog.bundle_of(task).filter(|bundle| !bundle.is_guaranteed).map(|bundle| bundle.number)
         {
-            catalog.edit(number, |bundle| (bundle.is_guaranteed, bundle.term.keep_until) = (true, now + PIN_REVIEW));
+            catalog.edit(number, |bundle| (bundle.is_guaranteed, bundle.term.keep_until) = (true, now + PIN_EXTENSION));
         }
     }
 
@@ -108,4 +114,4 @@ impl Tasks {
 const BUNDLES_AT_ONCE: usize = 16;
 
 /// The time for which the guarantee of a bundle is extended while a task depends on one of its results.
-const PIN_REVIEW: Duration = Duration::from_secs(60);
+const PIN_EXTENSION: Duration = Duration::from_secs(60);

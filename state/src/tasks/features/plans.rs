@@ -121,6 +121,7 @@ impl TaskPlan {
         60 + 10 * self.after.len() + self.limits.size()
     }
 
+    /// Returns the number of bytes that the plan counts for in the quota.
     pub(in crate::tasks) fn weight(&self) -> u64 {
         PLAN_BYTES + NEED_BYTES * self.after.len() as u64 + self.limits.weight()
     }
@@ -248,9 +249,10 @@ impl Plans {
         }
     }
 
-    /// Returns the first entry of an index, by the cluster's clock.
+    /// Returns the earliest entry of `starts` or `deadlines`, with its time converted to cluster time.
     fn first(&self, index: &OrdSet<(Moment, TaskId)>) -> Option<(ClusterTime, TaskId)> {
-        // Cluster times sort before all dates, so the first of each sort is a candidate.
+        // Cluster times sort before all dates, so the earliest entry is either the first cluster time or the first
+        // date.
         let heads = [index.get_min(), index.range(FIRST_DATE..).next()];
         heads.into_iter().flatten().filter_map(|&(moment, task)| Some((self.cluster_time(moment)?, task))).min()
     }
@@ -323,8 +325,8 @@ impl Plans {
 }
 
 impl Tasks {
-    /// Refuses plans that can never be fulfilled, or that exceed a limit. The plans of tasks that are recorded already
-    /// do not matter.
+    /// Refuses plans that can never be fulfilled, or that exceed a limit. The plan of a task whose idempotency key is
+    /// taken is not checked, because the submission does not record that task.
     pub(in crate::tasks) fn check_plans(
         &self,
         specs: &[TaskSpec],
@@ -441,9 +443,9 @@ impl Tasks {
     /// Ends tasks whose deadline has passed, and releases tasks that may start. Each call handles a limited number.
     pub(crate) fn follow_plans(&mut self, now: ClusterTime, step: &mut Step<'_>) {
         let start_cutoff = if is_on(Bug::StartsEarly) { now + Duration::from_secs(2) } else { now };
-        let needs = self.plans.count_needs();
+        let needs_before = self.plans.count_needs();
         for _ in 0..MAX_EXPIRED_AT_ONCE {
-            if self.plans.has_removed_many(needs) {
+            if self.plans.has_removed_many(needs_before) {
                 break;
             }
             if let Some(id) = self.plans.due(&self.plans.deadlines, now) {
@@ -493,7 +495,8 @@ impl Tasks {
 /// The lowest key of a date in an index. All cluster times sort before it.
 const FIRST_DATE: (Moment, TaskId) = (Moment::Date(UnixTime(0)), TaskId(0));
 
-/// Returns the second tasks of all pairs with this first one.
+/// Returns the second task of each pair that begins with `first`: its needs in `needs`, or its followers in
+/// `followers`.
 fn others(pairs: &OrdSet<(TaskId, TaskId)>, first: TaskId) -> impl Iterator<Item = TaskId> {
     pairs.range((first, TaskId(0))..=(first, TaskId(u64::MAX))).map(|&(_, second)| second)
 }

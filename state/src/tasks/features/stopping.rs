@@ -11,7 +11,7 @@
 //!
 //! # Invariants
 //!
-//! * A stopping attempt keeps the permits, the resources and the key of its task (D14).
+//! * A stopping attempt keeps the permits, the resources and the `one_per` key of its task (D14).
 //! * The task's next attempt, its undo tasks and the tasks that wait for its end start only after the stop.
 //! * The record of the task is not removed before the stop.
 //! * A task has at most one stopping attempt, and no live one beside it.
@@ -143,7 +143,8 @@ impl Tasks {
         true
     }
 
-    /// Handles a worker's confirmation that an attempt has stopped. A repetition changes nothing.
+    /// Handles a worker's confirmation that an attempt has stopped. A repetition changes nothing in the state, but is
+    /// also reported as `Stopped`.
     pub(crate) fn confirm_stop(&mut self, id: TaskId, fence: Fence, step: &mut Step<'_>) {
         if self.stopping_of(id).is_some_and(|stopping| stopping.fence == fence) {
             self.end_stop(id, step);
@@ -165,10 +166,10 @@ impl Tasks {
     pub(in crate::tasks) fn restore_stopping(&mut self, stopping: StoppingAttempt) -> bool {
         let id = stopping.attempt.task;
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
-        let (end, waits) = (record.end(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
+        let (end, waits_for_stop) = (record.end(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
         // The task has ended or waits for the stop. An image has the stopping attempts before all plans, so no plan may
         // exist yet.
-        let is_sound = (end.is_some() || waits) && !self.stopping.has(id) && self.plans.is_empty();
+        let is_sound = (end.is_some() || waits_for_stop) && !self.stopping.has(id) && self.plans.is_empty();
         if is_sound {
             self.stopping.insert(stopping);
             self.settle(id);
@@ -181,6 +182,7 @@ impl Tasks {
         let StoppingAttempt { fence, not_before, .. } = self.stopping.remove(id).expect("the caller has found it");
         step.changes.push(ClusterChange::Stopped { task: id, fence });
         let record = self.records.get(&id).expect("the record stays until the stop").record();
+        // A finished task takes the steps that the stop has delayed, such as starting its undo tasks.
         if let Some(end) = record.end() {
             let is_replayable = record.is_replayable(self.version);
             self.follow_member(id);
@@ -192,6 +194,7 @@ impl Tasks {
             }
             return self.follow_undo(id, step);
         }
+        // An unfinished task may run again, after the side effects of the stopped attempt are undone.
         let not_before = self.undo_before_retry(id, not_before.max(step.time), step);
         step.changes.push(self.resume_at(id, not_before).unwrap_or(ClusterChange::HeldBack(id)));
     }

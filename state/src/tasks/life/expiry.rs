@@ -17,7 +17,8 @@ use crate::{Options, TaskStage};
 
 impl Tasks {
     /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
-    /// some tasks have not been told yet that a task they wait for has finished.
+    /// some tasks have not been told yet that a task they wait for has finished. Telling them needs the record of that
+    /// task.
     pub(crate) fn expire_one(&mut self, time: ClusterTime, pressure: Pressure) -> bool {
         let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
         let Some(&(_, id)) = first else { return false };
@@ -36,8 +37,8 @@ impl Tasks {
     /// Returns the task whose record must be evicted next, if any. `others` is the size of all data but tasks, in
     /// bytes.
     pub fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
-        // Acknowledged results may fill half of the quota. The higher threshold here keeps them from displacing last
-        // night's failures.
+        // Acknowledged results are evicted once half of the quota is in use, but retained records only at three
+        // quarters. So a flood of results does not displace last night's failures.
         let is_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
         let retained =
             self.queues.first_retained().filter(|_| is_short()).and_then(|oldest| self.retained_to_evict(oldest));
@@ -92,7 +93,7 @@ impl Tasks {
     }
 
     /// Returns true if a record stays beyond its retention period: the task can be replayed, the replay of another task
-    /// needs its outcome, or it is reported for signals that it has not received.
+    /// needs its outcome, or it has finished without receiving queued signals, which is reported to operators.
     fn may_retain_for_replay(&self, record: &Record) -> bool {
         let awaits_replay = record.options.job().is_none() && record.is_replayable(self.version);
         let is_needed =
@@ -103,6 +104,7 @@ impl Tasks {
             && record.has_default_keep()
     }
 
+    /// Marks a record as retained for replay, and frees its idempotency key. A search by that key still finds the task.
     fn retain_for_replay(&mut self, id: TaskId) {
         self.requeue(id, |record| record.options = Options { is_lingering: true, ..record.options.unpack() }.into());
         self.forget_attachments(id);

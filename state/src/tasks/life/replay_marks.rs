@@ -1,4 +1,5 @@
-//! Replays up to cluster version 8, which has no links from dead tasks to their successors.
+//! The bookkeeping of replays up to cluster version 8. Later versions store a link from a dead task to its *successor*,
+//! the task that replays it.
 //!
 //! In those versions, the only sign that t42 was replayed is another task with the idempotency key `KIND/replay/t42`.
 //! That key is the *mark*. The record of the replay must therefore outlast the record of the dead task, or t42 could be
@@ -29,7 +30,8 @@ impl Tasks {
         }
     }
 
-    /// Marks the new task of a retried member as the replay of the old task, if the old record must stay.
+    /// Handles the retry of a job's member, which replaces the task `old` with a new one. If the old record must stay
+    /// and could still be replayed, the new task gets its mark, so that the work does not run a second time.
     pub(in crate::tasks) fn mark_retry(&self, old: TaskId, next: &mut TaskDefinition) {
         if self.version >= Version::V9 || self.may_remove(old, Removal::Discard) || !self.is_replayable(old) {
             return;
@@ -40,8 +42,8 @@ impl Tasks {
         }
     }
 
-    /// A purge sets the retention period of a cancelled replay to zero, so its mark would vanish too early. This gives
-    /// such a replay the period of its dead task again, and returns that period.
+    /// Gives a purged replay the retention period of its dead task, and returns that period. A purge cancels a task and
+    /// sets its retention period to zero, so the mark would otherwise vanish before the dead task.
     pub(super) fn revive_purged(&mut self, id: TaskId) -> Option<Duration> {
         let keep_of = |task| self.records.get(&task).map(|stored| stored.record().spec().keep);
         let keep = keep_of(self.dead_task_marked_by(id)?)
@@ -59,6 +61,7 @@ impl Tasks {
         }
     }
 
+    /// Returns the dead task that the task `id` replays. Returns `None` from version 9 on, which needs no marks.
     fn dead_task_marked_by(&self, id: TaskId) -> Option<TaskId> {
         self.records.get(&id).filter(|_| self.version < Version::V9)?.record().options().replay_of
     }

@@ -1,8 +1,12 @@
 //! The sizes of task records for each prefix with a quota, and the finished records of each prefix.
 //!
-//! A record that can be evicted, because it is acknowledged or retained for replay, does not count against its prefix.
-//! It is evicted only when the whole cluster is short of memory, and would otherwise use up its team's quota until
-//! then.
+//! A team's prefix, such as `photos/`, can have its own quota. A task counts against it if its task type begins with
+//! the prefix. This file keeps the sum for each prefix up to date as records change. It also lists the finished records
+//! by prefix, so that the state can choose which of them to archive or evict.
+//!
+//! A record that can be evicted, because a client has acknowledged its outcome or it is only retained for replay, does
+//! not count against its prefix. It is evicted only when the whole cluster is short of memory, and would otherwise use
+//! up its team's quota until then.
 
 use std::sync::Arc;
 
@@ -81,9 +85,9 @@ impl PrefixSizes {
             return PrefixSum::default();
         }
         // A record that expires soon is not worth archiving, and the member of a job stays as long as its job.
-        let is_result =
+        let is_archivable =
             !record.state().stage().is_dead() && record.spec().keep > MIN_KEEP && record.options.job().is_none();
-        PrefixSum { sum: self.sums.get_mut(kind), list: is_result.then_some(&mut self.results).zip(position) }
+        PrefixSum { sum: self.sums.get_mut(kind), list: is_archivable.then_some(&mut self.results).zip(position) }
     }
 
     /// Notes that the record of a task was removed.
@@ -109,6 +113,7 @@ pub(super) struct PrefixSum<'a> {
 }
 
 impl PrefixSum<'_> {
+    /// Records that the size of the record has changed from `before` to `after` bytes. Zero stands for no record.
     pub(super) fn resize(self, before: u64, after: u64) {
         if let Some(sum) = self.sum {
             *sum = *sum - before + after;

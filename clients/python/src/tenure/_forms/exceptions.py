@@ -1,7 +1,11 @@
 """The JSON form of an exception: its classes, text, arguments, attributes and causes.
 
-As for values, the JSON can only name classes of imported modules, and no ``__init__`` runs. A class that cannot be
-found or instantiated gets a *stand-in*: a new class of the same name, derived from its nearest usable base.
+Suppose that a step of a workflow raises an exception, and the workflow catches it. A later attempt, perhaps in another
+process, skips the step and must catch the same exception. So the exception is stored with the step, and rebuilt.
+
+Like the decoding of values, this only looks up classes in modules that are already imported, and runs no ``__init__``.
+A class that cannot be found or instantiated gets a *stand-in*: a new class of the same name, derived from its nearest
+usable base.
 """
 
 from __future__ import annotations
@@ -23,8 +27,8 @@ def dump_error(error: BaseException) -> str | None:
     """Return the JSON of an error, in at most ``SIZE_MAX`` bytes. Large parts and deep causes are dropped first."""
     # Tries smaller and smaller limits for the depth of causes and for the length of each argument or attribute.
     for depth, part_max in ((5, 4096), (5, 256), (1, 256), (0, 256), (0, 0)):
-        with suppress(Exception):  # The methods of the error are foreign code.
-            text = masked(json_text({"python": _described(error, depth, part_max)}))
+        with suppress(Exception):  # The methods of the error are the application's code, and may raise.
+            text = masked(json_text({"python": _encode_error(error, depth, part_max)}))
             if len(text.encode()) <= SIZE_MAX:
                 return text
     return None
@@ -41,7 +45,7 @@ def load_error(text: str | None) -> BaseException | None:
         # attempts.
         if is_imported(own := form["classes"][0]) and find_class(own) is None:
             raise ValueError(f"the class `{own}` does not exist")
-        return _restored(form)
+        return _decode_error(form)
     except ValueError:
         raise
     except Exception as error:
@@ -79,12 +83,14 @@ class Detached:
         raise AttributeError(f"`{name}` was not stored with the error; read it inside the step")
 
 
-def _described(error: BaseException, depth: int, part_max: int) -> dict[str, Any]:
+def _encode_error(error: BaseException, depth: int, part_max: int) -> dict[str, Any]:
+    """Return the JSON form of an error. A *part* is one of its arguments, attributes or causes."""
+
     def part(value: Any) -> dict[str, Any] | None:
         if isinstance(value, BaseException):
-            return {"error": _described(value, depth - 1, part_max)} if depth else None
+            return {"error": _encode_error(value, depth - 1, part_max)} if depth else None
         if isinstance(value, (list, tuple)) and value and all(isinstance(item, BaseException) for item in value):
-            return {"errors": [_described(item, depth - 1, part_max) for item in value]} if depth else None
+            return {"errors": [_encode_error(item, depth - 1, part_max) for item in value]} if depth else None
         with suppress(Exception):
             data = to_json(value, is_exact=True)
             return {"value": data} if len(json_text(data)) <= part_max else None
@@ -105,16 +111,16 @@ def _described(error: BaseException, depth: int, part_max: int) -> dict[str, Any
     }
 
 
-def _restored(form: dict[str, Any]) -> BaseException:
+def _decode_error(form: dict[str, Any]) -> BaseException:
     # An argument or attribute whose class this process lacks is skipped, because most handlers never read it.
     args, attributes = [None] * len(form["args"]), {}
     for place, part in enumerate(form["args"]):
         with suppress(ValueError):
-            args[place] = _restored_part(part)
+            args[place] = _decode_part(part)
     for name, part in form["attributes"].items():
         if _is_attribute(name) or name in _CAUSES:
             with suppress(ValueError):
-                attributes[name] = _restored_part(part)
+                attributes[name] = _decode_part(part)
     for name in form["classes"]:
         cls = find_class(name)
         if cls is None or BaseException not in cls.__mro__:
@@ -130,10 +136,10 @@ def _restored(form: dict[str, Any]) -> BaseException:
     raise ValueError(f"`{form['name']}` is not an exception")
 
 
-def _restored_part(part: dict[str, Any]) -> Any:
+def _decode_part(part: dict[str, Any]) -> Any:
     if "errors" in part:
-        return [*map(_restored, part["errors"])]
-    return _restored(part["error"]) if "error" in part else from_json(part["value"], TAG.encode())
+        return [*map(_decode_error, part["errors"])]
+    return _decode_error(part["error"]) if "error" in part else from_json(part["value"], TAG.encode())
 
 
 @lru_cache(maxsize=1024)

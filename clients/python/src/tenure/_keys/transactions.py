@@ -1,9 +1,13 @@
 """The request for a transaction whose sessions and guards may belong to another cluster.
 
-A rebuilt cluster issues the same session ids and fencing tokens again, so a request that contains any must name their
-cluster. It can name only one, and every other cluster refuses the whole request. The client therefore tries each
-cluster that the transaction mentions, and finally none. In each try, the sessions and guards of the other clusters are
-replaced with a session that does not exist. Their conditions are then false, and a put fails if its branch is executed.
+Suppose that a program takes a lock, the cluster is rebuilt at the same address, and the program then sends a
+transaction with the condition that it holds the lock. That condition must be false. But the new cluster issues the same
+session ids and fencing tokens again, so a request that contains any must name their cluster in a header.
+
+A request can name only one cluster, and every other cluster refuses the whole request. The client therefore sends it
+once for each cluster that the transaction mentions, until one accepts it, and finally without naming a cluster. In each
+try, the sessions and guards of the other clusters are replaced with a session that does not exist. Their conditions are
+then false, and a put with such a session fails if its branch is executed.
 """
 
 from __future__ import annotations
@@ -45,7 +49,7 @@ def send_transaction(
     except Lost as error:
         if refusal is None or error.code != "no-session" or error.maybe_applied:
             raise
-        raise refusal from None  # It gives the reason, whereas this error names only `NO_SESSION`.
+        raise refusal from None  # The earlier refusal gives the reason. This error names only `NO_SESSION`.
 
 
 def _fields_in(cluster: str | None, part: Condition | Operation) -> Mapping[str, Any]:
@@ -56,7 +60,11 @@ def _fields_in(cluster: str | None, part: Condition | Operation) -> Mapping[str,
 
 
 def _is_other_cluster(http: Transport, cluster: str) -> bool:
-    """Return true if the nodes belong to another cluster. A put whose session has ended gets the same error code."""
+    """Return true if the nodes belong to another cluster than ``cluster``.
+
+    The error code ``no-session`` does not prove that, because a put whose session has ended gets it, too. So this sends
+    a transaction without steps, which only the wrong cluster refuses.
+    """
     body = {"when": [{"session": NO_SESSION}]}
     try:
         http.send("POST", "/v1/txn", body, headers=cluster_header(cluster), repeatable=True)

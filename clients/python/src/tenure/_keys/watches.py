@@ -3,8 +3,10 @@
 Each long poll begins where the last response ended, at any node. The node checks that position, and responds with
 ``compacted`` if changes may be missing.
 
-Each page of a snapshot is read at its own revision. The snapshot therefore continues with the changes that the earlier
-pages lack, up to the revision of the last page. Only then do its entries add up to a state that has existed.
+A watch may begin with a *snapshot*, a list of the existing keys. Each page of that list is read at its own revision.
+Suppose that page 1 is read at revision 10 and page 2 at revision 12: a key of page 1 may have changed at revision 11.
+The snapshot therefore continues with the changes that the earlier pages lack, up to the revision of the last page. Only
+then do its entries add up to a state that has existed.
 
 The *markers* are the events :class:`SnapshotEnd` and :class:`Resync`. A watch yields them only if its caller asks for
 them.
@@ -74,7 +76,8 @@ class KeyWatcher:
     """The state of one watch."""
 
     def __init__(self, http: Transport, prefix: str, snapshot: bool, markers: bool, timeout: float | None) -> None:
-        # With markers, a new `tenure dev` is a gap like any other rebuilt cluster.
+        # A transport may follow `tenure dev` to a newly started cluster. With markers, the watch reports that as a gap,
+        # like any other rebuilt cluster. Without them it cannot, so it stays with its first cluster.
         self._poller = Poller(http if markers else http.pinned(), timeout)
         self._path = f"/v1/kv?prefix={escape(prefix)}"
         self._has_snapshot = snapshot
@@ -88,7 +91,7 @@ class KeyWatcher:
         self._page_revisions: list[int] = []
 
     def open(self, after: int | None) -> Batches[WatchEvent]:
-        """Fix the point at which the watch begins, and return its steps."""
+        """Fix the point at which the watch begins, and return a generator of its events."""
         first_page = None
         if after is None:
             first_page = self._start_over()
@@ -172,6 +175,7 @@ class KeyWatcher:
     def _not_in_pages(self, changes: list[Any]) -> list[Change]:
         """Return the changes of one response that the pages do not contain."""
         kept = [change for change in changes if not self._is_in_pages(change)]
+        # A change has `more` if the next one has the same revision.
         following = [change["revision"] for change in kept[1:]]
         return [_change(change, more=change["revision"] == after) for change, after in zip_longest(kept, following)]
 

@@ -1,9 +1,13 @@
 """The types of ``submit``, whose named arguments mix the arguments of a function with the options of a task.
 
-Python's types cannot add named arguments to the parameters of a function. The overloads with ``P`` check calls without
-options. The overloads with ``Ts`` infer the result of a call with options and only positional arguments. The others
-accept any arguments beside an option. Each of them requires one option, because a single overload with optional ones
-would also accept every wrong call.
+In ``submit(resize, "a.jpg", width=100, retries=3)``, ``width`` is for the function, and ``retries`` is an option.
+Python's types cannot express "the parameters of this function, plus these named ones". So a call with a function
+matches one of three groups of overloads:
+
+1. The overloads with ``P`` check calls without options.
+2. The overloads with ``Ts`` infer the result of a call with options and only positional arguments.
+3. The others accept any arguments beside an option. Each of them requires one option, because a single overload with
+   optional ones would also accept every wrong call.
 
 These last overloads, one for each option, do not check positional arguments either. They avoid ``Ts`` and
 ``Concatenate``, with which a type checker infers the type of a literal before it looks at the parameter, and so refuses

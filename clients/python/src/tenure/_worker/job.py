@@ -1,4 +1,8 @@
-"""An attempt in a child: the call of its function within the hooks, and its outcome."""
+"""Runs one attempt in a child of the worker, and turns what its function returns or raises into an outcome.
+
+A *child* is a process or thread that runs task functions. It sends the outcome to the *supervisor*, which talks to the
+cluster. The *hooks* are the context managers that the application has registered to run around each attempt.
+"""
 
 from __future__ import annotations
 
@@ -55,7 +59,7 @@ class Job:
         try:
             output = b""
             with own_flask_context(), around(self.attempt), self._until_suspended():
-                call = self._bound()
+                call = self._bind_or_pause()
                 with ending_children():
                     try:
                         self.thread = threading.get_ident()
@@ -63,7 +67,7 @@ class Job:
                     finally:
                         self.thread = None
                 if inspect.isawaitable(result):
-                    result = self._await(result, loop())
+                    result = self._await_in_loop(result, loop())
                 output, self.state.result = output_of(self.attempt, result), result
             return self._outcome(output)
         except BaseException as error:
@@ -81,7 +85,7 @@ class Job:
             with own_flask_context():
                 async with around_async(self.attempt):
                     with self._until_suspended():
-                        call = self._bound()
+                        call = self._bind_or_pause()
                         with ending_children():
                             result = await self.state.steps.run_async(call())
                         output, self.state.result = output_of(self.attempt, result), result
@@ -139,14 +143,15 @@ class Job:
                     self.start.attempt,
                 )
 
-    def _bound(self) -> Callable[[], Any]:
+    def _bind_or_pause(self) -> Callable[[], Any]:
         """Return the function with its arguments. If they do not fit, the task may pause until the code is fixed."""
         try:
             return self._with_arguments()
         except (Fatal, LookupError) as error:
-            # After a pause, the input may be a repair by hand, which must not end the task.
-            may_wait = self.start.was_paused or not self.function or is_from_code(*self.state.assignment.input)
-            pause_for_input(self.attempt, error, is_from_code=may_wait)
+            # The task may pause if new code can fix the error. It may also pause if it has paused before: an operator
+            # may then have replaced its input by hand, and a mistake in that must not end the task.
+            may_pause = self.start.was_paused or not self.function or is_from_code(*self.state.assignment.input)
+            pause_for_input(self.attempt, error, is_from_code=may_pause)
             raise
 
     def _with_arguments(self) -> Callable[[], Any]:
@@ -158,7 +163,7 @@ class Job:
         args, kwargs = self.state.arguments()
         return partial(self.function.function, *args, **kwargs)
 
-    def _await(self, result: Awaitable[Any], loop: asyncio.AbstractEventLoop) -> Any:
+    def _await_in_loop(self, result: Awaitable[Any], loop: asyncio.AbstractEventLoop) -> Any:
         async def call() -> Any:
             async with around_async(self.attempt, only_async=True):
                 with self._until_suspended():
@@ -170,6 +175,7 @@ class Job:
         return ended.result().result()
 
     def _outcome(self, output: bytes) -> Outcome:
+        """Return the outcome of a function that has returned. If a step has ended the attempt, that prevails."""
         state = self.state
         with self._until_suspended():
             done = Done(self.start.fence, output, effects_of(self.attempt), state.steps.are_stored, state.gives_way)
@@ -187,7 +193,8 @@ class Job:
             "progress": self.progress(),
             "restart": restart,
         }
-        # A name may be a member of an enum, which a message cannot carry.
+        # The name of a step may be a member of an enum, which a message to the supervisor cannot carry. The round trip
+        # through JSON, and `join` below, turn such names into plain strings.
         plain = json.loads(json.dumps({name: value for name, value in details.items() if value}))
         return Suspension(self.start.fence, "".join(ending.step), pause, plain)
 

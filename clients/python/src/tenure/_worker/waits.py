@@ -1,7 +1,10 @@
 """Reports which task each attempt waits for, so that the cluster can detect deadlocks.
 
-Each report is a write to the log. So a task is reported only if it was the oldest one that the attempt waited for at
-two consecutive checks. One thread sends one report at a time, so that many waiting attempts cannot crowd out results.
+For example, if t1 waits for the result of t2, and t2 needs a permit that t1 holds, only these reports reveal the cycle.
+
+Each report is a write to the log, so short waits are not reported: a task is reported only if it was the oldest one
+that the attempt waited for at two consecutive checks. One thread sends one report at a time, so that many waiting
+attempts cannot crowd out results.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ from .pool import Run
 
 
 @dataclass
-class _State:
+class _ReportState:
     """The state of the reports about one attempt."""
 
     #: The oldest awaited task at the last check.
@@ -31,13 +34,13 @@ class _State:
 
 
 class Waits:
-    """The waits of one registration. ``running`` returns its attempts."""
+    """The waits during one registration of the worker with the cluster. ``running`` returns its attempts."""
 
     def __init__(self, link: Link, running: Callable[[], list[Run]], is_lost: threading.Event) -> None:
         self._link = link
         self._running = running
         self._is_lost = is_lost
-        self._states: dict[Run, _State] = {}
+        self._states: dict[Run, _ReportState] = {}
 
     def watch(self) -> None:
         """Report waits until the registration has ended."""
@@ -46,7 +49,7 @@ class Waits:
 
     def look(self) -> None:
         """Send the changes since the last check."""
-        self._states = {run: self._states.get(run) or _State() for run in self._running()}
+        self._states = {run: self._states.get(run) or _ReportState() for run in self._running()}
         for run, state in self._states.items():
             task = run.oldest_awaited
             state.wanted, state.seen = task if task == state.seen else None, task
@@ -56,9 +59,10 @@ class Waits:
             if state.wanted != state.stored and not self._send(run, state):
                 break
 
-    def _send(self, run: Run, state: _State) -> bool:
+    def _send(self, run: Run, state: _ReportState) -> bool:
         """Send a report unless the node has refused it. Returns false if all reports must wait for the next check."""
         report = (state.wanted, self._link.moves)
+        # `is_settled` is clear while the worker moves to another node.
         if self._is_lost.is_set() or not self._link.is_settled.is_set():
             return False
         if report == state.refused:

@@ -91,6 +91,7 @@ class Membership(Guard):
     def set(self, value: str | bytes) -> None:
         """Replace the value of this member. Raises :class:`Lost` if the membership has ended."""
         self._publish(bytes_of(value))
+        # If this guard is entered again later, it must join with the new value.
         if self._claim_again:
             self._claim_again = partial(self._claim_again, fields=value_field(value))
 

@@ -50,6 +50,7 @@ class QueueItem(Guard):
     _is_reusable = False
 
     def _complete(self) -> None:
+        # The `with` block has ended without an exception. A forked process must not finish its parent's item.
         if not self._is_released and self.session._is_own():
             self.done()
 

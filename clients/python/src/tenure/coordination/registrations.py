@@ -55,7 +55,7 @@ class Registration:
         self._process = process()
         self._listed = Flag()
         self._stopped = threading.Event()
-        self._thread = threading.Thread(target=self._stay, name="tenure-registration", daemon=True)
+        self._thread = threading.Thread(target=self._keep_registered, name="tenure-registration", daemon=True)
         active.add(self)
         self._thread.start()
 
@@ -84,12 +84,13 @@ class Registration:
             self._thread.join(LEAVE_TIMEOUT)
 
     def _time_left(self) -> float:
+        """Return how long a wait may last: forever, or zero after :meth:`leave` and in a forked process."""
         return 0.0 if self._stopped.is_set() or self._process != process() else math.inf
 
     def _is_listed(self) -> bool:
         return self._listed.is_set() and self._time_left() > 0
 
-    def _stay(self) -> None:
+    def _keep_registered(self) -> None:
         log, pause, has_failed = logging.getLogger("tenure"), 0.0, False
         while not self._stopped.wait(pause):
             try:
@@ -167,7 +168,7 @@ class _Member:
         try:
             path = f"/v1/sessions/{self._session}"
             view = self._http.send("PUT", path, headers=self._cluster, repeatable=True, timeout=self.ttl / 3).json()
-            # The node puts the prefix of a team before the label.
+            # The label shows that the session is still ours. A node may put the prefix of a team before it.
             if view["label"].endswith(self._label):
                 return int(view["claims"])
         except TenureError as error:

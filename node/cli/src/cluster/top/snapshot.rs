@@ -1,4 +1,5 @@
-//! The responses from which `top` builds its view.
+//! The responses from which `tenure top` builds its view. `NodeDocuments` has them as raw JSON, and `ClusterSnapshot`
+//! has the same data parsed.
 //!
 //! # Invariants
 //!
@@ -59,10 +60,10 @@ impl NodeDocuments {
         let running = TasksQuery { state: Some("assigned".into()), limit: Some(RUNNING_MAX), ..TasksQuery::default() };
         let (status, members, kinds, limits, running, problems) = tokio::join!(
             cluster.send(status::STATUS.at(())),
-            part(reader, status::MEMBERS.at(())),
-            part(reader, kinds::LIST.request((), &page)),
-            part(reader, limits::LIST.request((), &page)),
-            part(reader, task::LIST.request((), &running)),
+            fetch_or_null(reader, status::MEMBERS.at(())),
+            fetch_or_null(reader, kinds::LIST.request((), &page)),
+            fetch_or_null(reader, limits::LIST.request((), &page)),
+            fetch_or_null(reader, task::LIST.request((), &running)),
             problems::read(reader),
         );
         let (status, problems) = (status?, json!(problems));
@@ -91,39 +92,40 @@ impl ClusterSnapshot {
         Ok(Self {
             at: Instant::now(),
             node,
-            status: read(status)?,
-            members: read::<Members>(or_empty(members))?.members,
-            kinds: read::<Kinds>(or_empty(kinds))?.kinds,
-            limits: read::<Limits>(or_empty(limits))?.limits,
-            running: read::<Tasks>(or_empty(running))?.tasks,
-            problems: read(problems)?,
+            status: parse(status)?,
+            members: parse::<Members>(or_empty(members))?.members,
+            kinds: parse::<Kinds>(or_empty(kinds))?.kinds,
+            limits: parse::<Limits>(or_empty(limits))?.limits,
+            running: parse::<Tasks>(or_empty(running))?.tasks,
+            problems: parse(problems)?,
         })
     }
 
-    /// Returns the HTTP addresses of some members that this machine reaches. A request tries one after the other.
+    /// Returns the HTTP addresses of some members that this machine can reach. Later requests can try them in turn if
+    /// the present node fails.
     pub(super) fn addresses(&self) -> impl Iterator<Item = String> {
         contacts(&self.members).into_iter().filter_map(address).take(ASKED_MAX)
     }
 }
 
-fn read<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
+fn parse<T: DeserializeOwned>(document: Value) -> Result<T, Diagnostic> {
     api::types::from_json(&document)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot read the node's response: {error}")))
 }
 
-/// Returns the time since the epoch began. Each node reports when it entered the epoch, which is too late for a node
-/// that started after the election. So the longest reported time is used.
+/// Returns the time since the epoch began. Each node reports how long it has been in the epoch, which is too short for
+/// a node that started after the election. So the longest reported time is used.
 pub(super) async fn epoch_age(cluster: &Cluster, epoch: u64) -> Option<Duration> {
     let reader = &cluster.clone().timeout(PART_TIMEOUT);
     let nodes = reader.nodes().iter().take(ASKED_MAX);
     let responses = join_all(nodes.map(|node| reader.send_to(node, monitoring::METRICS.at(())))).await;
-    let own = format!("tenure_epoch {epoch}");
-    let is_current = |text: &str| text.lines().any(|line| line == own);
+    let epoch_line = format!("tenure_epoch {epoch}");
+    let is_current = |text: &str| text.lines().any(|line| line == epoch_line);
     let current = responses.iter().flatten().filter(|reply| is_current(&String::from_utf8_lossy(&reply.body)));
     current.filter_map(epoch_age_s).max().map(|age_s| Duration::from_secs(u64::try_from(age_s).unwrap_or_default()))
 }
 
-async fn part<A>(cluster: &Cluster, request: Request<A>) -> Value {
+async fn fetch_or_null<A>(cluster: &Cluster, request: Request<A>) -> Value {
     cluster.send(request).await.and_then(|reply| reply.json()).unwrap_or_default()
 }
 

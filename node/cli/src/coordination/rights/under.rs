@@ -76,7 +76,7 @@ fn grace_within(requested: Option<Duration>, ttl: Duration) -> Result<Duration, 
     Ok(grace)
 }
 
-/// The treatment of a primitive after its command has succeeded.
+/// The action to take on a primitive after its command has succeeded.
 pub(super) enum OnSuccess {
     /// Release it to the next client in line.
     Release,
@@ -99,8 +99,9 @@ pub(super) async fn run_under(
     // A client that waits for a lock or an election is typically a standby process, which may start before the cluster.
     // So it keeps trying to connect during its wait, while other commands fail immediately.
     let is_standby = matches!(right.kind, RightKind::Election | RightKind::Lock);
-    let limit = if is_standby { wait.min(frame.timeout.unwrap_or(FOREVER)) } else { Duration::ZERO };
-    let (mut session, grace) = reconnecting(Some(limit), &frame.output, || under.open(&cluster, &label)).await?;
+    let connect_limit = if is_standby { wait.min(frame.timeout.unwrap_or(FOREVER)) } else { Duration::ZERO };
+    let (mut session, grace) =
+        reconnecting(Some(connect_limit), &frame.output, || under.open(&cluster, &label)).await?;
     let granted = claim::claim_with_retries(&mut session, (&right, claim), (end, grace), &frame.output).await;
     let result = match granted {
         Ok(grant) if grant.state == ClaimState::Settled => {
@@ -117,14 +118,15 @@ pub(super) async fn run_under(
         }
         Err(error) => Err(error),
     };
-    let own = session.id().to_owned();
+    let own_session = session.id().to_owned();
     session.close().await;
     match result {
         Ok(exit) => Ok(exit),
-        Err(error) => Err(with_holders(error, &right, &own, &cluster).await),
+        Err(error) => Err(with_holders(error, &right, &own_session, &cluster).await),
     }
 }
 
+/// Runs the command while the granted claim is held, and settles the claim afterwards if `on_success` says so.
 async fn run_granted(
     frame: &CommandFrame,
     session: &mut HeldSession,
@@ -160,7 +162,7 @@ async fn settle(session: &HeldSession, claim: (&RightId, &str), outcome: &'stati
     loop {
         let settled = tokio::select! {
             settled = cluster.send(request.clone()) => settled,
-            () = session.lost() => return Err(unrecorded(claim.0)),
+            () = session.lost() => return Err(unconfirmed_result_error(claim.0)),
         };
         match settled {
             Ok(_) => return Ok(()),
@@ -168,7 +170,7 @@ async fn settle(session: &HeldSession, claim: (&RightId, &str), outcome: &'stati
             // unless another client released it in the session's name.
             Err(error) if error.code == Code::Fenced => match session.is_alive().await {
                 Ok(true) if may_have_settled => return Ok(()),
-                Ok(_) => return Err(unrecorded(claim.0)),
+                Ok(_) => return Err(unconfirmed_result_error(claim.0)),
                 Err(_) => {}
             },
             Err(error) if error.code.is_retryable() => may_have_settled |= error.maybe_applied,
@@ -178,7 +180,7 @@ async fn settle(session: &HeldSession, claim: (&RightId, &str), outcome: &'stati
     }
 }
 
-fn unrecorded(right: &RightId) -> Diagnostic {
+fn unconfirmed_result_error(right: &RightId) -> Diagnostic {
     let why = format!("the command succeeded, but {} was lost before the cluster confirmed the result", named(right));
     Diagnostic::new(Code::Lost, why).hint("another client may do the same work again")
 }

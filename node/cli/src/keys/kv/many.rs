@@ -49,6 +49,7 @@ pub(super) async fn list(args: Ls, frame: &CommandFrame) -> Result<Exit, Diagnos
     Ok(Exit::OK)
 }
 
+/// Lists one level of keys like a directory, for `--folders`.
 async fn list_level(args: Ls, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut list = frame.output.list("entries", &["NAME", "KEYS"]);
@@ -62,6 +63,7 @@ async fn list_level(args: Ls, frame: &CommandFrame) -> Result<Exit, Diagnostic> 
     Ok(Exit::OK)
 }
 
+/// Returns the row of a key or a prefix. Only a prefix has a count of keys.
 fn level_row(entry: &LevelEntry) -> Vec<String> {
     let more = if entry.is_lower_bound { " or more" } else { "" };
     vec![entry.name.clone(), or_dash(entry.key.is_none().then(|| format!("{}{more}", entry.keys)))]
@@ -75,17 +77,17 @@ pub(super) async fn transact(file: &Path, frame: &CommandFrame) -> Result<Exit, 
         kv::TRANSACT.at(()).bytes(parse::text_of_file(&body).into_owned()).header("content-type", "application/json");
     let response: Document<TransactionAnswer<Value>> =
         frame.cluster()?.send(request.with_random_key()).await?.json()?;
-    let has_held = response.held;
+    let conditions_held = response.held;
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(response),
         Format::Name => frame.output.line(response.revision.to_string()),
         Format::Table | Format::Wide => {
-            let held = if has_held { "the conditions held" } else { "a condition did not hold" };
+            let held = if conditions_held { "the conditions held" } else { "a condition did not hold" };
             frame.output.line(format!("{held}; revision {}", response.revision));
             response.results.iter().for_each(|result| frame.output.line(escaping::json(&result.to_string())));
         }
     }
-    Ok(if has_held { Exit::OK } else { Code::Conflict.into() })
+    Ok(if conditions_held { Exit::OK } else { Code::Conflict.into() })
 }
 
 fn row(key: &Key) -> Vec<String> {

@@ -1,5 +1,5 @@
-//! Finds the containers and TTL znodes in ZooKeeper's data files. This is necessary because its protocol shows them as
-//! persistent znodes.
+//! Finds the containers and TTL znodes in ZooKeeper's data files, for an import of its tree. The import reads the
+//! znodes from a running server, but ZooKeeper's protocol shows these two kinds as persistent znodes.
 //!
 //! They are collected from the newest snapshot and from the transaction logs. Each is recorded with the zxid that
 //! created it, so a later znode with the same path is never mistaken for it, and removals need not be followed. The
@@ -37,16 +37,16 @@ pub(super) fn read(directories: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
     let (snapshots, logs) = (files(directories, "snapshot.")?, files(directories, "log.")?);
     let hint = "name ZooKeeper's dataDir, and with a second --data its dataLogDir; snapshots must not be compressed";
     let mut readable =
-        snapshots.iter().rev().filter(|(_, file)| open(file).and_then(|from| kinds.snapshot(from)).is_ok());
-    let Some(&(saved, _)) = readable.next().filter(|_| !logs.is_empty()) else {
+        snapshots.iter().rev().filter(|(_, file)| open(file).and_then(|from| kinds.read_snapshot(from)).is_ok());
+    let Some(&(snapshot_zxid, _)) = readable.next().filter(|_| !logs.is_empty()) else {
         let why = format!("{} has no snapshot and transaction log of ZooKeeper that can be read", first.display());
         return Err(Diagnostic::new(Code::Config, why).hint(hint));
     };
     // A log is named after its first transaction, so reading begins with the last log that starts at or before the
     // snapshot.
-    let needed = logs.partition_point(|(first, _)| *first <= saved).saturating_sub(1);
-    for (_, file) in &logs[needed..] {
-        match open(file).and_then(|from| kinds.log(from)) {
+    let first_needed_log = logs.partition_point(|(first, _)| *first <= snapshot_zxid).saturating_sub(1);
+    for (_, file) in &logs[first_needed_log..] {
+        match open(file).and_then(|from| kinds.read_log(from)) {
             Err(error) if error.kind() != ErrorKind::UnexpectedEof => return Err(unreadable(file, &error)),
             _ => {}
         }
@@ -55,12 +55,13 @@ pub(super) fn read(directories: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
 }
 
 impl ZnodeKinds {
-    /// Returns the kind of the znode that this change has created, unless it is a persistent one.
+    /// Returns the kind of the znode at `key` that the transaction `czxid` has created, or `None` if it is neither
+    /// kind.
     pub(super) fn of(&self, key: &str, czxid: i64) -> Option<ZnodeKind> {
         self.0.get(&format!("/{key}")).filter(|(created, _)| *created == czxid).map(|(_, kind)| *kind)
     }
 
-    fn snapshot(&mut self, mut from: FieldReader<impl Read>) -> io::Result<()> {
+    fn read_snapshot(&mut self, mut from: FieldReader<impl Read>) -> io::Result<()> {
         from.header(b"ZKSN")?;
         // Sessions with their timeouts, and access lists with their numbers.
         (0..from.int()?).try_for_each(|_| from.array::<12>().map(drop))?;
@@ -81,7 +82,7 @@ impl ZnodeKinds {
         }
     }
 
-    fn log(&mut self, mut from: FieldReader<impl Read>) -> io::Result<()> {
+    fn read_log(&mut self, mut from: FieldReader<impl Read>) -> io::Result<()> {
         from.header(b"ZKLG")?;
         loop {
             let (_checksum, record, [end]) = (from.long()?, from.bytes()?, from.array()?);
@@ -93,17 +94,17 @@ impl ZnodeKinds {
             let (_session_and_xid, zxid, _time, op) =
                 (record.array::<12>()?, record.long()?, record.long()?, record.int()?);
             if op != op::MULTI {
-                self.transaction(op, zxid, record)?;
+                self.read_transaction(op, zxid, record)?;
                 continue;
             }
             for _ in 0..record.int()? {
                 let (op, part) = (record.int()?, record.bytes()?);
-                self.transaction(op, zxid, FieldReader(&part[..]))?;
+                self.read_transaction(op, zxid, FieldReader(&part[..]))?;
             }
         }
     }
 
-    fn transaction(&mut self, op: i32, zxid: i64, mut from: FieldReader<&[u8]>) -> io::Result<()> {
+    fn read_transaction(&mut self, op: i32, zxid: i64, mut from: FieldReader<&[u8]>) -> io::Result<()> {
         if op == op::CREATE_CONTAINER {
             self.note(from.text()?, zxid, ZnodeKind::Container);
         } else if op == op::CREATE_TTL {
@@ -213,9 +214,9 @@ mod tests {
             [&[0; 12][..], &9i64.to_be_bytes(), &[0; 8], &op::CREATE_CONTAINER.to_be_bytes(), &text("/locks")].concat();
         let log = [&b"ZKLG"[..], &[0; 20], &(record.len() as i32).to_be_bytes(), &record, b"B", &[0; 13]].concat();
         let mut kinds = ZnodeKinds::default();
-        kinds.snapshot(FieldReader(&snapshot[..])).unwrap();
+        kinds.read_snapshot(FieldReader(&snapshot[..])).unwrap();
         assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [Some(ZnodeKind::Container), None]);
-        kinds.log(FieldReader(&log[..])).unwrap();
+        kinds.read_log(FieldReader(&log[..])).unwrap();
         assert_eq!([7, 9].map(|czxid| kinds.of("locks", czxid)), [None, Some(ZnodeKind::Container)]);
 
         let mut random = SmallRng::seed_from_u64(1);
@@ -224,7 +225,7 @@ mod tests {
             file[place] = random.random();
             file.truncate(random.random_range(place..=file.len()));
             let mut kinds = ZnodeKinds::default();
-            let results = [kinds.snapshot(FieldReader(&file[..])), kinds.log(FieldReader(&file[..]))];
+            let results = [kinds.read_snapshot(FieldReader(&file[..])), kinds.read_log(FieldReader(&file[..]))];
             assert!(results.iter().any(Result::is_err) && kinds.0.len() <= 1, "{file:?}");
         }
     }

@@ -1,4 +1,4 @@
-//! The progress of a run, and its summary.
+//! The progress line and the final summary of `tenure map`. A *line* is one line of its input, which runs as one task.
 
 use api::diagnostic::Diagnostic;
 use api::types::TaskState;
@@ -27,10 +27,10 @@ pub(super) struct LineCounts {
     interrupted: u64,
     /// Number of lines that ran again for neither reason, for example because an output was lost.
     repeated: u64,
-    /// Number of outputs that are truncated, but not counted in `lacking`. They do not change the exit code.
-    cut: u64,
+    /// Number of outputs that are truncated, but not counted in `incomplete`. They do not change the exit code.
+    truncated: u64,
     /// Number of outputs that are missing or incomplete.
-    lacking: u64,
+    incomplete: u64,
     /// The value of `--retries`, if it is known.
     retries: Option<u32>,
     progress: ProgressLine,
@@ -41,6 +41,7 @@ impl LineCounts {
         Self { retries, ..Self::default() }
     }
 
+    /// Counts a line that has ended. `is_cut` is true if its output was truncated.
     pub(super) fn add(&mut self, ended: &EndedLine, is_cut: bool) {
         self.lines += 1;
         match ended.state {
@@ -54,8 +55,8 @@ impl LineCounts {
         self.retried += u64::from(ended.was_retried);
         self.interrupted += u64::from(ended.was_interrupted);
         self.repeated += u64::from(ended.attempts > 1 && !ended.was_retried && !ended.was_interrupted);
-        self.cut += u64::from(is_cut && ended.lack.is_none());
-        self.lacking += u64::from(ended.lack.is_some());
+        self.truncated += u64::from(is_cut && ended.lack.is_none());
+        self.incomplete += u64::from(ended.lack.is_some());
     }
 
     /// Counts a line that was cancelled before its first attempt.
@@ -64,8 +65,8 @@ impl LineCounts {
         self.cancelled += 1;
     }
 
-    /// Shows the progress of a run that takes longer. `open` tasks are in flight, and `waiting` results wait for an
-    /// earlier line. `first` is the progress of the first task that has not ended.
+    /// Shows the progress, once the run has lasted a few seconds. `open` tasks are in flight, and `waiting` results
+    /// wait for an earlier line. `first` is the progress of the first task that has not ended.
     pub(super) fn progress(&mut self, open: usize, waiting: usize, first: Option<&str>, output: &Output) {
         let mut text = format!("{} lines done, {} of them failed, {open} in progress", self.lines, self.failed);
         if waiting > 0 {
@@ -96,8 +97,8 @@ impl LineCounts {
             (self.retried, retried.as_str()),
             (self.interrupted, "lines were run more than once, because their worker died or stopped"),
             (self.repeated, "lines were run more than once"),
-            (self.cut, "outputs are truncated"),
-            (self.lacking, "outputs are missing or incomplete"),
+            (self.truncated, "outputs are truncated"),
+            (self.incomplete, "outputs are missing or incomplete"),
             (self.failed, "lines failed"),
             (self.lost, "lines were lost"),
             (self.cancelled, "lines were cancelled"),
@@ -114,7 +115,7 @@ impl LineCounts {
         if self.lacks_program {
             output.note("hint: a program was not found; if only this machine has it, send it with --send");
         }
-        if self.failed + self.lost + self.cancelled + self.lacking == 0 { Exit::OK } else { Exit::FAILED }
+        if self.failed + self.lost + self.cancelled + self.incomplete == 0 { Exit::OK } else { Exit::FAILED }
     }
 }
 

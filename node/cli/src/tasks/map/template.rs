@@ -1,4 +1,7 @@
-//! The command of a run, with placeholders such as `{}`, `{/.}`, `{2}` and `{#}`.
+//! The command of `tenure map`, with placeholders that are filled from each line of the input.
+//!
+//! For the line `photos/a.jpg`, `{}` is the whole line, `{/}` is `a.jpg`, `{/.}` is `a`, and `{#}` is the line's
+//! number. If the input is a table, each line is a *row* of *cells*, and `{2}` or `{city}` selects one of them.
 //!
 //! The placeholders are the same as in GNU parallel. Braces are also syntax of shells, `awk` and JSON, so every
 //! placeholder except `{}` must be enabled by a flag, such as `--paths` or `--csv`. Even then, `${1}` stays as it is,
@@ -17,7 +20,7 @@ pub(super) struct Template {
     words: Vec<Vec<TemplatePiece>>,
     /// True if `{#}` is a placeholder.
     has_line_numbers: bool,
-    /// A note about the first text that looks like a placeholder and is none.
+    /// A note for the user about the first text that looks like a placeholder, but is passed on unchanged.
     pub(super) hint: Option<String>,
 }
 
@@ -66,7 +69,7 @@ impl Template {
         Ok(template)
     }
 
-    /// Finds the placeholders in any words.
+    /// Finds the placeholders in these words. Unlike `parse`, it appends nothing if there are none.
     pub(super) fn of_words(
         words: &[OsString],
         syntax: Syntax,
@@ -75,15 +78,17 @@ impl Template {
     ) -> Result<Self, Diagnostic> {
         let mut template = Self { has_line_numbers, ..Self::default() };
         for word in words {
-            template.push(word.as_bytes(), syntax, header)?;
+            template.push_word(word.as_bytes(), syntax, header)?;
         }
         Ok(template)
     }
 
-    /// Returns the command for the row in a line, or the reason why it has none. A cell is never split.
+    /// Returns the command for the row with these cells and this line number. Fails if the row lacks a column that the
+    /// command uses. A cell is never split into several words.
     pub(super) fn command(&self, line: u64, cells: &[Vec<u8>]) -> Result<Vec<Word>, String> {
         let mut words = Vec::new();
         for pieces in &self.words {
+            // A word that is only `{}` becomes one word for each cell.
             if let [TemplatePiece::Row(part)] = pieces.as_slice() {
                 words.extend(cells.iter().map(|cell| part(cell).to_vec()));
             } else {
@@ -95,14 +100,14 @@ impl Template {
 
     /// Splits one word of the command into literal text and placeholders. Braces that `syntax` does not enable stay
     /// literal, and the first such case becomes the hint.
-    fn push(&mut self, word: &[u8], syntax: Syntax, header: &[String]) -> Result<(), Diagnostic> {
-        // The bytes of `word` before `done` are already in `pieces`.
-        let (mut pieces, mut done) = (Vec::new(), 0);
+    fn push_word(&mut self, word: &[u8], syntax: Syntax, header: &[String]) -> Result<(), Diagnostic> {
+        // The bytes of `word` before `consumed` are already in `pieces`.
+        let (mut pieces, mut consumed) = (Vec::new(), 0);
         for (open, close) in braces(word) {
-            let (before, inner) = (&word[done..open], String::from_utf8_lossy(&word[open + 1..close]));
+            let (before, inner) = (&word[consumed..open], String::from_utf8_lossy(&word[open + 1..close]));
             let (column, part) = split(&inner, header);
-            let is_variable = before.ends_with(b"$") && !inner.is_empty();
-            if is_variable {
+            let is_shell_variable = before.ends_with(b"$") && !inner.is_empty();
+            if is_shell_variable {
                 continue;
             }
             let is_column = header.iter().any(|name| name == column);
@@ -128,19 +133,19 @@ impl Template {
             {
                 // Doubled braces escape a placeholder: `{{1}}` becomes the text `{1}`.
                 pieces.push(TemplatePiece::Text([before, &word[open + 1..close]].concat()));
-                done = close + 1;
+                consumed = close + 1;
             } else {
-                let place = match index_from_end(column) {
+                let placeholder = match index_from_end(column) {
                     _ if is_line_number => TemplatePiece::LineNumber,
                     Some(index) if !is_column => TemplatePiece::CellFromEnd(index, part),
                     _ if column.is_empty() => TemplatePiece::Row(part),
                     _ => TemplatePiece::Cell(index(column, header)?, part),
                 };
-                pieces.extend([TemplatePiece::Text(before.to_vec()), place]);
-                done = close + 1;
+                pieces.extend([TemplatePiece::Text(before.to_vec()), placeholder]);
+                consumed = close + 1;
             }
         }
-        pieces.push(TemplatePiece::Text(word[done..].to_vec()));
+        pieces.push(TemplatePiece::Text(word[consumed..].to_vec()));
         pieces.retain(|piece| !matches!(piece, TemplatePiece::Text(text) if text.is_empty()));
         self.words.push(pieces);
         Ok(())
@@ -150,7 +155,7 @@ impl Template {
 impl Syntax {
     /// Returns the lowest level at which the text between two braces is a placeholder.
     fn required_for(inner: &str, column: &str, header: &[String]) -> Option<Self> {
-        let is_name = column.trim() == column && column.chars().all(is_plain);
+        let is_name = column.trim() == column && column.chars().all(is_name_char);
         match () {
             () if inner.is_empty() => Some(Self::Line),
             () if column.is_empty() => Some(Self::Paths),
@@ -207,7 +212,7 @@ fn braces(word: &[u8]) -> impl Iterator<Item = (usize, usize)> {
 
 /// Splits a placeholder such as `2/.` into the column and the part. A name of the header, such as `No.`, stays whole.
 fn split<'a>(inner: &'a str, header: &[String]) -> (&'a str, PathPart) {
-    match PARTS.iter().find_map(|(suffix, part)| Some((inner.strip_suffix(*suffix)?, *part))) {
+    match PATH_SUFFIXES.iter().find_map(|(suffix, part)| Some((inner.strip_suffix(*suffix)?, *part))) {
         Some(split) if header.iter().all(|name| name != inner) => split,
         _ => (inner, whole as PathPart),
     }
@@ -238,13 +243,14 @@ fn known_columns(header: &[String]) -> String {
 
 /// Returns true if `text` is `name`, perhaps misspelt. Punctuation that the name lacks may belong to a program.
 fn is_spelling_of(text: &str, name: &str) -> bool {
-    text.trim() == text && text.chars().all(|c| is_plain(c) || name.contains(c)) && is_similar(text, name)
+    text.trim() == text && text.chars().all(|c| is_name_char(c) || name.contains(c)) && is_similar(text, name)
 }
 
 /// Returns true if `text` could be either a column or a part of a program, such as `row.id` or ` file `.
 fn may_mean_column(text: &str, header: &[String]) -> bool {
     let bare = |text: &str| text.replace(|c: char| !c.is_alphanumeric(), "");
-    let is_dotted = text.split('.').all(|word| word.starts_with(char::is_alphanumeric) && word.chars().all(is_plain));
+    let is_dotted =
+        text.split('.').all(|word| word.starts_with(char::is_alphanumeric) && word.chars().all(is_name_char));
     is_dotted || header.iter().map(|name| bare(name)).any(|name| !name.is_empty() && is_similar(&bare(text), &name))
 }
 
@@ -253,7 +259,7 @@ fn is_similar(text: &str, name: &str) -> bool {
     strsim::osa_distance(&text.to_lowercase(), &name.to_lowercase()) <= name.chars().count() / 4
 }
 
-fn is_plain(c: char) -> bool {
+fn is_name_char(c: char) -> bool {
     c.is_alphanumeric() || "_- ".contains(c)
 }
 
@@ -293,8 +299,8 @@ fn without_last_slashes(path: &[u8]) -> &[u8] {
     &path[..path.iter().rposition(|byte| *byte != b'/').map_or(0, |last| last + 1)]
 }
 
-/// The ends of placeholders, with the longer ones first.
-const PARTS: [(&str, PathPart); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
+/// The suffixes of placeholders that select a part of a path, with the longer ones first.
+const PATH_SUFFIXES: [(&str, PathPart); 4] = [("//", parent), ("/.", stem), ("/", file_name), (".", without_extension)];
 
 /// GNU parallel's placeholders `{#}` and `{%}`, for a job's number and its slot. Each has the advice for a command in
 /// which it stays plain text.

@@ -1,4 +1,4 @@
-//! The flags that `task replay` and `job retry` have in common.
+//! The flags with which `task replay` and `job retry` change the options of the tasks that run again.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -59,8 +59,8 @@ impl OptionChanges {
             backoff_max_ms: self.retry.backoff_max_ms(),
             jitter: self.retry.jitter(),
             priority: self.priority,
-            needs: texts(&self.needs, &self.without_label)?,
-            headers: texts(&self.headers, &self.without_header)?,
+            needs: changes_by_name(&self.needs, &self.without_label)?,
+            headers: changes_by_name(&self.headers, &self.without_header)?,
             tenant: self.tenant.clone(),
             keep_ms: self.keep.map(millis),
         };
@@ -69,7 +69,10 @@ impl OptionChanges {
 }
 
 /// Returns the changes to labels or headers, by name: the new value, or `None` for a name to remove.
-fn texts(set: &[(String, String)], removed: &[String]) -> Result<BTreeMap<String, Option<String>>, Diagnostic> {
+fn changes_by_name(
+    set: &[(String, String)],
+    removed: &[String],
+) -> Result<BTreeMap<String, Option<String>>, Diagnostic> {
     if let Some((name, _)) = set.iter().find(|(name, _)| removed.contains(name)) {
         return Err(Diagnostic::new(Code::Usage, format!("`{name}` cannot be both set and removed")));
     }
@@ -77,7 +80,7 @@ fn texts(set: &[(String, String)], removed: &[String]) -> Result<BTreeMap<String
     Ok(set.chain(removed.iter().map(|name| (name.clone(), None))).collect())
 }
 
-/// Refuses a name with a value, which would remove nothing.
+/// Parses the name of a label or header to remove. Refuses `NAME=VALUE`, which would remove nothing.
 fn name(text: &str) -> Result<String, String> {
     text.split_once('=').map_or_else(|| Ok(text.to_owned()), |(name, _)| Err(format!("give only the name `{name}`")))
 }

@@ -1,4 +1,5 @@
-//! The stdin of this process, as a part of a command's payload.
+//! Forwards the stdin of `tenure run` to its remote command. Stdin is not streamed: it is read to its end before the
+//! task is submitted, and becomes a part of the task's payload.
 
 use std::io::IsTerminal as _;
 use std::time::Duration;
@@ -19,6 +20,7 @@ pub(super) async fn add_stdin(payload: &mut ExecPayload, output: &Output) -> Res
     let bytes = read_stdin(output).await?;
     match str::from_utf8(&bytes) {
         Ok("") => {}
+        // Escapes can make text much longer in JSON. Such text is sent as base64, like binary data.
         Ok(text) if json!(text).to_string().len() <= STDIN_MAX => payload.stdin = Some(text.to_owned()),
         _ => payload.stdin_base64 = Some(base64(&bytes)),
     }
@@ -38,7 +40,8 @@ async fn read_stdin(output: &Output) -> Result<Vec<u8>, Diagnostic> {
     read.map_err(|error| error.hint("let the command read a file on its node, or use -n to ignore stdin"))
 }
 
-/// Maximum length of stdin, in bytes. As base64, it leaves 90 KiB of a task's input for the words and the variables.
+/// Maximum length of stdin, in bytes. As base64, it leaves 90 KiB of a task's input for the command line and the
+/// environment variables.
 const STDIN_MAX: usize = 700 << 10;
 
 /// Time without the end of stdin after which the user is told.

@@ -1,4 +1,5 @@
-//! The part `churn`: the traffic of an idle cluster, before and after many workers have joined and left.
+//! The part `churn` of the fleet benchmark: the traffic of an idle cluster, before and after many workers have joined
+//! and left. The two should be equal, because departed nodes must not cause traffic forever.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -11,7 +12,7 @@ use super::cluster::{ConditionWait, Fleet};
 use crate::bench::figure::Figure;
 use crate::bench::rig::NODES;
 
-/// Measures a cluster of `size` nodes.
+/// Measures a cluster of `size` nodes, before and after `departures` further workers have joined and left.
 pub(super) async fn measure(
     secret: &Path,
     size: usize,
@@ -65,6 +66,7 @@ async fn bytes_per_s_at_rest(length: Duration) -> f64 {
 /// The number of workers that join and leave together.
 pub(super) const BATCH_SIZE: usize = 10;
 
+/// The number of departures between two progress messages.
 const NOTE_EVERY: usize = 100;
 
 /// The measuring window as a multiple of `--length`. With the default length, every node exchanges its table of members

@@ -44,22 +44,25 @@ impl<'a> StoryCluster<'a> {
     pub(super) async fn delayed(&mut self, way: &Way) -> Result<Story, Diagnostic> {
         self.introduce(way, "");
         let task = self.submit(way, "delayed").await?;
-        let first = self.granted(&task, 1).await?;
-        self.until(&task, 1, UNLOCKS, way).await?;
-        self.move_master_away(first).await?;
-        self.freeze(first, "before it reports the result");
-        self.granted(&task, 2).await?;
-        self.until(&task, 2, UNLOCKS, way).await?;
-        self.done(&task).await?;
+        let first_worker = self.await_grant(&task, 1).await?;
+        self.await_journal(&task, 1, UNLOCKS, way).await?;
+        self.move_master_away(first_worker).await?;
+        self.freeze(first_worker, "before it reports the result");
+        self.await_grant(&task, 2).await?;
+        self.await_journal(&task, 2, UNLOCKS, way).await?;
+        self.await_done(&task).await?;
         std::fs::write(self.file("gate", way), "")
             .map_err(|error| failed(format!("cannot create the gate file: {error}")))?;
-        self.until(&task, 1, ENDS, way).await?;
+        self.await_journal(&task, 1, ENDS, way).await?;
         tokio::time::sleep(SCRIPT_EXIT_TIME).await;
-        self.wake(first).await?;
+        self.wake(first_worker).await?;
         let words = if self.is_refused(&task).await? {
-            format!("{} wakes up: its late result of {task}#1 is refused", self.processes.label(first))
+            format!("{} wakes up: its late result of {task}#1 is refused", self.processes.label(first_worker))
         } else {
-            format!("{} wakes up and sends no result, because {task}#1 was replaced", self.processes.label(first))
+            format!(
+                "{} wakes up and sends no result, because {task}#1 was replaced",
+                self.processes.label(first_worker)
+            )
         };
         self.screen.event(Paint::Good, "⊘", &words);
         self.report_outcome(way, &task, 0, way.lesson).await
@@ -71,18 +74,21 @@ impl<'a> StoryCluster<'a> {
         self.introduce(way, " (now frozen after the report)");
         // The gate file already exists.
         let task = self.submit(way, "reported").await?;
-        let first = self.granted(&task, 1).await?;
-        self.until(&task, 1, UNLOCKS, way).await?;
-        self.done(&task).await?;
-        self.move_master_away(first).await?;
-        self.freeze(first, "after it has reported the result");
-        self.await_declared_dead(first).await?;
+        let first_worker = self.await_grant(&task, 1).await?;
+        self.await_journal(&task, 1, UNLOCKS, way).await?;
+        self.await_done(&task).await?;
+        self.move_master_away(first_worker).await?;
+        self.freeze(first_worker, "after it has reported the result");
+        self.await_declared_dead(first_worker).await?;
         self.screen.event(
             Paint::Good,
             "●",
-            &format!("the session of {} has ended, and the task does not run again", self.processes.label(first)),
+            &format!(
+                "the session of {} has ended, and the task does not run again",
+                self.processes.label(first_worker)
+            ),
         );
-        self.wake(first).await?;
+        self.wake(first_worker).await?;
         self.report_outcome(
             way,
             &task,
@@ -120,7 +126,7 @@ impl<'a> StoryCluster<'a> {
     }
 
     /// Waits until this attempt of a task is granted, and returns the index of its worker.
-    async fn granted(&self, task: &str, number: usize) -> Result<usize, Diagnostic> {
+    async fn await_grant(&self, task: &str, number: usize) -> Result<usize, Diagnostic> {
         let begin = Instant::now();
         while begin.elapsed() < TIMEOUT {
             if let Some(label) = self.workers(task).await?.get(number - 1) {
@@ -128,13 +134,13 @@ impl<'a> StoryCluster<'a> {
                 let index = (0..self.processes.len()).find(|index| self.processes.label(*index) == label);
                 return index.ok_or_else(|| failed(format!("{label} is not a node of this cluster")));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(failed(format!("{task}#{number} was not granted within {} s", TIMEOUT.as_secs())))
     }
 
     /// Waits until the journal shows that an attempt has reached this point. Prints the new lines of the journal.
-    async fn until(&mut self, task: &str, number: usize, what: &str, way: &Way) -> Result<(), Diagnostic> {
+    async fn await_journal(&mut self, task: &str, number: usize, what: &str, way: &Way) -> Result<(), Diagnostic> {
         let begin = Instant::now();
         let attempt = format!("{task}#{number}");
         while begin.elapsed() < TIMEOUT {
@@ -146,14 +152,14 @@ impl<'a> StoryCluster<'a> {
             if journal.iter().any(|line| line.attempt == attempt && line.what == what) {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let view = self.cluster.fetch(task::GET.document().at(task)).await?;
         let seconds = TIMEOUT.as_secs();
         Err(failed(format!("{attempt} did not reach the step `{what}` within {seconds} s: {}", view.json)))
     }
 
-    async fn done(&self, task: &str) -> Result<(), Diagnostic> {
+    async fn await_done(&self, task: &str) -> Result<(), Diagnostic> {
         let view = self.cluster.ended(task).await?;
         if view.state != TaskState::Done {
             let message = view.message.as_deref().unwrap_or_default();
@@ -199,7 +205,7 @@ impl<'a> StoryCluster<'a> {
             if !answer.members.iter().any(works) {
                 return Ok(());
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(failed(format!("{} is still a worker after {} s", self.processes.label(index), TIMEOUT.as_secs())))
     }
@@ -220,7 +226,7 @@ impl<'a> StoryCluster<'a> {
             if history.iter().any(|line| line.event == TaskEventKind::LateResultRefused) {
                 return Ok(true);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(false)
     }
@@ -272,4 +278,4 @@ const SCRIPT_EXIT_TIME: Duration = Duration::from_millis(100);
 /// Time limit for a late result. A worker sends it as soon as it wakes up.
 const LATE_RESULT_TIMEOUT: Duration = Duration::from_secs(1);
 
-const LOOK_EVERY: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);

@@ -30,7 +30,8 @@ use crate::os::process_watch::WatchedProcess;
 /// A command's own process, which has not been reaped yet.
 pub(super) struct GroupLeader {
     id: Pid,
-    /// The kernel's handle for the child. It reports the end of the child without reaping it.
+    /// The kernel's handle for the process, which is a child of the node. It reports the end of the child without
+    /// reaping it.
     process: Arc<WatchedProcess>,
     janitor: Option<Arc<Janitor>>,
     /// The inode of the pipe that is its stdin.
@@ -75,7 +76,7 @@ impl GroupLeader {
             }
             Err(error) => {
                 ProcessSession::led_by(id).kill();
-                collect(id, janitor.as_deref());
+                reap(id, janitor.as_deref());
                 Err(io::Error::other(format!("its process cannot be monitored: {error}")))
             }
         }
@@ -154,7 +155,7 @@ impl GroupLeader {
 
     /// Reaps a child that has ended.
     pub(super) fn collect(mut self) {
-        collect(self.id, self.janitor.as_deref());
+        reap(self.id, self.janitor.as_deref());
         self.is_reaped = true;
     }
 }
@@ -168,7 +169,7 @@ impl Drop for GroupLeader {
         let (id, process, janitor) = (self.id, self.process.clone(), self.janitor.take());
         tokio::spawn(async move {
             process.ended().await;
-            collect(id, janitor.as_deref());
+            reap(id, janitor.as_deref());
         });
     }
 }
@@ -193,7 +194,8 @@ fn receiver(pipe: PipeReader) -> io::Result<Receiver> {
 }
 
 /// Reaps a child that has ended or was killed. After that, its id may belong to another process.
-fn collect(id: Pid, janitor: Option<&Janitor>) {
+fn reap(id: Pid, janitor: Option<&Janitor>) {
+    // The janitor must forget the session first, or it could kill an unrelated session that reuses the id.
     janitor.iter().for_each(|janitor| janitor.note(id, false));
     // This fails only if the application has already reaped the child.
     let _ = waitpid(id, None);

@@ -1,4 +1,6 @@
 //! The built-in task type `exec`, which runs a command on the node's machine.
+//! `tenure run` and `tenure map` submit such tasks. This file has their public payload, and the handler is in
+//! `handler`. Below, *session* always means a Unix session, not a session of the cluster.
 //!
 //! # Invariants
 //!
@@ -16,7 +18,7 @@
 //! * On Linux, a command is also killed when the node's process is killed. If the node is the `tenure` binary, all
 //!   processes in the command's session are killed too, and so are all of the command's descendants if the task
 //!   requests resources (see `janitor`).
-//! * An output whose beginning or end may be missing has a [`Cut`].
+//! * An output whose beginning or end may be missing has a [`Cut`], which says so.
 //! * The output of the task contains what the command printed, even if the command failed or was stopped. The combined
 //!   size of stdout and stderr is limited. A stream that is too long loses its beginning, and its first line says so.
 //! * A node stores the complete stdout in a file (`outputs`) if it is too long for the result. If the node cannot store

@@ -1,7 +1,10 @@
 //! The settings that make Java, Go, `sort` and the libraries for GPUs keep to the resources of an attempt.
 //!
-//! They depend on the environment of the worker, so a node does not send them to external workers. The Python package
-//! has the same rules in `_processes/runtimes.py`.
+//! Such programs size their heaps and thread pools by the whole machine. A command whose task has requested 1 GiB would
+//! then use more, and be killed. So the worker passes the attempt's share to them before it starts the command.
+//!
+//! The settings depend on the environment of the worker, so a node does not send them to external workers. The Python
+//! package has the same rules in `_processes/runtimes.py`.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -14,8 +17,8 @@ use crate::handler::{allocation, gpus};
 pub(super) fn configure(command: &mut LaunchCommand, allocation: &BTreeMap<String, String>) {
     let memory = allocation.get(allocation::MEMORY).and_then(|bytes| bytes.parse().ok());
     if let Some(bytes) = memory {
-        command.advised_memory = Some(usable(bytes));
-        set_default(command, "GOMEMLIMIT", &usable(bytes).to_string());
+        command.advised_memory = Some(runtime_memory_limit(bytes));
+        set_default(command, "GOMEMLIMIT", &runtime_memory_limit(bytes).to_string());
     }
     configure_java(command, memory, allocation.get(allocation::CPUS).map(String::as_str));
     if let Some(ids) = allocation.get(gpus::VARIABLE) {
@@ -25,7 +28,7 @@ pub(super) fn configure(command: &mut LaunchCommand, allocation: &BTreeMap<Strin
 
 /// Returns the memory limit that is passed to a runtime. It is below the task's limit, because the runtime may use all
 /// of it, and a command has other processes, too.
-fn usable(memory: u64) -> u64 {
+fn runtime_memory_limit(memory: u64) -> u64 {
     memory / 8 * 7
 }
 
@@ -39,9 +42,9 @@ fn configure_java(command: &mut LaunchCommand, memory: Option<u64>, cpus: Option
     if given.as_ref().map_or(memory.is_none(), |given| given.is_empty()) {
         return;
     }
-    // These options only change the default, which is a quarter of the machine. `-Xmx` would conflict with a larger
-    // `-Xms`.
-    let heap = memory.map(|bytes| usable(bytes).saturating_sub(JAVA_NON_HEAP_BYTES).max(bytes / 2));
+    // These options only change the default size of the heap, which is a quarter of the machine's memory. `-Xmx` is not
+    // used, because it would conflict with a larger `-Xms` of the command.
+    let heap = memory.map(|bytes| runtime_memory_limit(bytes).saturating_sub(JAVA_NON_HEAP_BYTES).max(bytes / 2));
     let heap = heap.map(|bytes| format!("-XX:MaxRAMPercentage=100.0 -XX:ErgoHeapSizeLimit={bytes}"));
     let cpus = cpus.map(|count| format!("-XX:ActiveProcessorCount={count}"));
     let options = Vec::from_iter(heap.into_iter().chain(cpus).map(OsString::from).chain(given));

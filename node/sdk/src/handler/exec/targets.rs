@@ -1,8 +1,8 @@
 //! The targets of a command: files that are removed if the command is interrupted after it has changed them.
 //!
-//! A build tool such as make takes a half-written file for a finished one. It removes the file itself if the command
-//! fails. At Ctrl-C it removes the file, too, but a command on another machine may still be running, and write the file
-//! again.
+//! Suppose that make runs a recipe on another machine with `tenure run`, and the user presses Ctrl-C. Make removes the
+//! half-written target, because the next build would mistake it for a finished file. But the remote command may still
+//! be running, and write the file again. So the file must also be removed after the command has stopped.
 //!
 //! Both the node and the client remove the targets, because either of them may die.
 
@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, Default)]
 pub struct TargetFiles(Vec<(PathBuf, Option<TargetStamp>)>);
 
-/// The inode, size and modification time of a regular file.
+/// The inode, the size, and the seconds and nanoseconds of the modification time of a regular file.
 type TargetStamp = (u64, u64, i64, i64);
 
 impl TargetFiles {

@@ -23,6 +23,7 @@ pub(super) const VARIABLE: &str = "TENURE_WAITING";
 #[must_use]
 pub struct WaitGuard {
     _lock: Option<File>,
+    /// The task that this process waits for, and its locked marker file.
     awaited: Option<(TaskId, NamedTempFile)>,
 }
 

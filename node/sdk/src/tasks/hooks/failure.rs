@@ -1,4 +1,7 @@
 //! The failure that an attempt of a hook gets as its input.
+//! A hook is a task that the cluster submits after another task has failed, for example to send an alert. The cluster
+//! stores only a short *notice* of the failure with it. Before the hook's handler runs, its node reads the record of
+//! the failed task, and passes the full description to the handler.
 //!
 //! # Invariants
 //!
@@ -104,15 +107,18 @@ impl Failure {
 
     /// Reads the record of the failed task, and returns the failure with its key, its input and its output.
     async fn read(cx: &TaskCx, notice: &FailureNotice) -> Self {
-        let (ended, submitted) = tokio::join!(failed_task(cx, TaskPart::View), failed_task(cx, TaskPart::Input));
-        let Some((ended, submitted)) = ended.zip(submitted) else { return Self::from_notice(notice, None) };
-        let mut failure = Self::from_notice(notice, Some(&ended.definition));
-        failure.key = ended.definition.key_of_work().map(str::to_owned);
-        match String::from_utf8(submitted.definition.spec.payload.into()) {
+        let (with_outcome, with_input) =
+            tokio::join!(failed_task(cx, TaskPart::View), failed_task(cx, TaskPart::Input));
+        let Some((with_outcome, with_input)) = with_outcome.zip(with_input) else {
+            return Self::from_notice(notice, None);
+        };
+        let mut failure = Self::from_notice(notice, Some(&with_outcome.definition));
+        failure.key = with_outcome.definition.key_of_work().map(str::to_owned);
+        match String::from_utf8(with_input.definition.spec.payload.into()) {
             Ok(text) => failure.input = Some(text),
             Err(other) => failure.input_base64 = Some(base64(other.as_bytes())),
         }
-        if let Some(TaskState::Failed { output, .. }) = ended.view.map(|view| view.state) {
+        if let Some(TaskState::Failed { output, .. }) = with_outcome.view.map(|view| view.state) {
             failure.add_output(&output);
         }
         failure
@@ -158,7 +164,7 @@ impl Failure {
             ("TENURE_FAILED_OUTPUT", self.output.as_ref()),
             ("TENURE_FAILED_STDERR", self.stderr.as_ref()),
         ];
-        // A variable cannot contain this character.
+        // An environment variable cannot contain a NUL character.
         values.map(|(name, value)| (name.to_owned(), Word(value.map_or("", String::as_str).replace('\0', " ").into())))
     }
 }

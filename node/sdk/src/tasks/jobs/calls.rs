@@ -90,14 +90,14 @@ impl JobCalls {
 
     /// Returns the job as soon as it has ended, or as it is after `wait`.
     pub async fn wait(&self, wait: Duration) -> Result<JobView, Error> {
-        let answer = self.read(JobQuery::Await(self.job()), wait, JobQuery::Job(self.job())).await?;
+        let answer = self.long_poll(JobQuery::Await(self.job()), wait, JobQuery::Job(self.job())).await?;
         Ok(self.remember_id(answer.try_into()?))
     }
 
     /// Returns a page as soon as it has a member or the job has ended, or an empty one after `wait`.
     pub async fn members(&self, range: MemberRange, wait: Duration) -> Result<MemberPage, Error> {
         let (waiting, plain) = (JobQuery::AwaitMembers(self.job(), range), JobQuery::Members(self.job(), range));
-        let (job, members): (JobView, Vec<MemberView>) = self.read(waiting, wait, plain).await?.try_into()?;
+        let (job, members): (JobView, Vec<MemberView>) = self.long_poll(waiting, wait, plain).await?.try_into()?;
         let page = MemberPage::new(self.remember_id(job), members, range);
         let has_caught_up = page.job.counts.unfinished() > 0 && page.members.len() < range.limit as usize;
         if has_caught_up && !wait.is_zero() {
@@ -120,9 +120,10 @@ impl JobCalls {
         }
     }
 
-    /// Runs a portion of the ended members after a number again.
+    /// Runs one portion of the ended members again, beginning after the member with the number `after`.
     pub async fn retry_portion(&self, wanted: &WantedRetry, after: u64) -> Result<Retried, Error> {
         let mut retry = JobRetry::new(self.status().await?.kinds);
+        // This destructuring assignment copies each field of `wanted` into `retry`.
         WantedRetry {
             with_lost: retry.with_lost,
             numbers: retry.numbers,
@@ -140,7 +141,8 @@ impl JobCalls {
         self.write(JobAction::Remove).await.map(drop)
     }
 
-    /// Executes an action. While the job is busy, this repeats it for half of the client's timeout.
+    /// Executes an action. While the job is busy stopping or removing tasks, this repeats it for half of the client's
+    /// timeout.
     async fn write(&self, action: JobAction) -> Result<Answer, Error> {
         let begin = Instant::now();
         loop {
@@ -153,7 +155,7 @@ impl JobCalls {
     }
 
     /// Returns the response to `waiting` if it arrives within `wait`, and otherwise the response to `plain`.
-    async fn read(&self, waiting: JobQuery, wait: Duration, plain: JobQuery) -> Result<Answer, Error> {
+    async fn long_poll(&self, waiting: JobQuery, wait: Duration, plain: JobQuery) -> Result<Answer, Error> {
         if !wait.is_zero() {
             match self.client.clone().timeout(wait).read(Query::Jobs(waiting)).await {
                 // The wait has expired. The query below reports any real problem.

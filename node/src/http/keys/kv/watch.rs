@@ -95,7 +95,7 @@ async fn status_once_joined(state: &HttpState, prefix: &str, headers: &HeaderMap
         return Ok(first);
     }
     // The read waits for a cluster, within the time limit of the request.
-    newest(state, prefix, headers).await?;
+    newest_revision(state, prefix, headers).await?;
     let second = status().await?;
     if second.cluster == ClusterId::NONE { Err(state.no_quorum(Duration::ZERO).await) } else { Ok(second) }
 }
@@ -108,9 +108,9 @@ async fn long_poll_start(
     applied: Revision,
     headers: &HeaderMap,
 ) -> Result<Revision, Diagnostic> {
-    let Some(from) = from else { return newest(state, prefix, headers).await };
+    let Some(from) = from else { return newest_revision(state, prefix, headers).await };
     // Only a linearizable read can tell a revision that does not exist from one that this node has not applied yet.
-    if from > applied && !stale::is_requested(headers) && from > newest(state, prefix, headers).await? {
+    if from > applied && !stale::is_requested(headers) && from > newest_revision(state, prefix, headers).await? {
         return Err(foreign_revision_error(from, "is newer than the newest revision of this cluster"));
     }
     Ok(from)
@@ -131,6 +131,7 @@ async fn long_poll(
     headers: &HeaderMap,
 ) -> HandlerResult {
     let client = state.client(headers);
+    // A request that does not wait needs only one query, if the cluster is new enough to answer it immediately.
     if wait.is_zero() && !stale::is_requested(headers) && state.answer(answers_changes_at_once(&client)).await? {
         let Changes { changes, next } = state.answer(client.changes_so_far(prefix, next)).await?;
         return Ok(json(&KeyChanges { schema: Schema, changes: changes.iter().map(change).collect(), next: next.0 }));
@@ -143,8 +144,8 @@ async fn long_poll(
     let received = match received {
         Ok(received) => received,
         Err(Error::NoQuorum { .. }) => {
-            // The client reports an expired wait as a missing quorum.
-            let received = end_wait(&client, prefix, next, newest(state, prefix, headers)).await?;
+            // The SDK's client returns `NoQuorum` also if the wait has merely expired. `end_wait` tells the two apart.
+            let received = end_wait(&client, prefix, next, newest_revision(state, prefix, headers)).await?;
             next = received.next;
             received.changes
         }
@@ -181,7 +182,7 @@ async fn changes_after(
 }
 
 /// Returns the response to a wait that has expired. Either there were no changes, or there is no quorum. The query
-/// `newest` tells these apart, because it fails without a quorum.
+/// `newest_revision` tells these apart, because it fails without a quorum.
 ///
 /// The query for changes is also sent once more. If a node may soon forget the changes after the revision `next`, it
 /// responds immediately with a newer revision. So the client can continue from there, however fast other keys change.
@@ -193,7 +194,7 @@ async fn end_wait(
 ) -> Result<Changes, Diagnostic> {
     let changes = pin!(client.changes(prefix, next, task::WAIT_MAX));
     let newest = pin!(newest);
-    // The query for changes is sent first, and its response counts if both are there.
+    // The query for changes is sent first, and its response is preferred if both responses have arrived.
     let received = match select(changes, newest).await {
         Either::Left((received, newest)) => {
             newest.await?;
@@ -208,7 +209,7 @@ async fn end_wait(
 }
 
 /// Returns the newest acknowledged revision. The keys are listed only because a list has a revision.
-async fn newest(state: &HttpState, prefix: &str, headers: &HeaderMap) -> Result<Revision, Diagnostic> {
+async fn newest_revision(state: &HttpState, prefix: &str, headers: &HeaderMap) -> Result<Revision, Diagnostic> {
     Ok(state.answer(state.client(headers).kv().list(prefix).keys_only().limit(1)).await?.revision)
 }
 
@@ -229,8 +230,8 @@ impl WatchEventEncoder {
         #[deny(clippy::wildcard_enum_match_arm, reason = "every variant needs an event")]
         let (event, revision, is_last) = match event {
             WatchEvent::Snapshot(page) => return page_events(&page, is_mid_snapshot),
-            // The event before the last one of a revision has no id, so a client that reconnects between them gets both
-            // again.
+            // Only the last event of a revision gets an id, so a client that reconnects in the middle of a revision
+            // gets all its events again.
             WatchEvent::Put { key, value } => (named("put", &document(&key, &value, true)), value.modified, is_last),
             WatchEvent::Delete { key, why, revision } => {
                 (named("delete", &deletion(&key, why, revision)), revision, is_last)

@@ -43,23 +43,25 @@ async fn find_work(state: HttpState, headers: HeaderMap, (): (), query: WorkQuer
 
 /// Converts the parameters. An empty parameter is ignored.
 fn search_of(query: TaskHistoryQuery) -> Result<HistorySearch, String> {
-    let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+    let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
     let mut search = HistorySearch::new(query.limit.unwrap_or(100).clamp(1, LIST_MAX));
-    (search.task, search.key, search.before) = (query.task, given(query.key), query.before);
-    (search.job, search.schedule, search.kind) = (given(query.job), given(query.schedule), given(query.kind));
-    (search.command, search.parent, search.roots) = (given(query.command), query.parent, query.roots);
-    search.since = given(query.since).as_deref().map(parse::past).transpose()?;
-    search.until = given(query.until).as_deref().map(parse::past).transpose()?;
+    (search.task, search.key, search.before) = (query.task, non_empty(query.key), query.before);
+    (search.job, search.schedule, search.kind) =
+        (non_empty(query.job), non_empty(query.schedule), non_empty(query.kind));
+    (search.command, search.parent, search.roots) = (non_empty(query.command), query.parent, query.roots);
+    search.since = non_empty(query.since).as_deref().map(parse::past).transpose()?;
+    search.until = non_empty(query.until).as_deref().map(parse::past).transpose()?;
     if search.until.is_some() && search.since > search.until {
         return Err("`since` is later than `until`".to_owned());
     }
-    search.stages = parse::list(query.state.as_deref().unwrap_or_default()).map(outcome).collect::<Result<_, _>>()?;
+    search.stages =
+        parse::list(query.state.as_deref().unwrap_or_default()).map(parse_final_stage).collect::<Result<_, _>>()?;
     search.stages.sort();
     search.stages.dedup();
     Ok(search)
 }
 
-fn outcome(word: &str) -> Result<TaskStage, String> {
+fn parse_final_stage(word: &str) -> Result<TaskStage, String> {
     let outcomes = [TaskStage::Done, TaskStage::Failed, TaskStage::Cancelled, TaskStage::Lost];
     outcomes.into_iter().find(|stage| TaskState::from(*stage).as_str() == word).ok_or_else(|| {
         format!("no task ends in the state `{}`; use done, failed, cancelled or lost", word.escape_debug())

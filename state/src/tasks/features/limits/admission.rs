@@ -2,7 +2,10 @@
 //!
 //! A task that names limits is hidden from the master until it is *admitted*, which means that it has a permit of each
 //! limit. So it takes no slot while it waits. When a permit becomes free, the same log entry admits the next task. Each
-//! command admits only a limited number of tasks, and `Expire` does the rest. `permits` decides which task is next.
+//! command admits only a limited number of tasks, and later `Expire` commands admit the rest.
+//!
+//! Each limit has a *line*, the queue of the tasks that wait for its permits. The module `permits` keeps these lines,
+//! and decides which task is next. This file has the methods of `Tasks` that call it.
 
 use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
@@ -58,10 +61,13 @@ impl Tasks {
     }
 
     /// Gives permits to the first tasks in line, and adds these tasks to the queues of the master. Takes permits back
-    /// from tasks that must not keep them. Each call handles at most `steps` tasks.
-    pub(crate) fn admit(&mut self, steps: usize, step: &mut Step<'_>) {
-        let steps = if self.version < Version::V4 { MAX_EXPIRED_AT_ONCE } else { steps.min(MAX_EXPIRED_AT_ONCE) };
-        for _ in 0..steps {
+    /// from tasks that must not keep them. Each call handles at most `tasks_max` tasks.
+    pub(crate) fn admit(&mut self, tasks_max: usize, step: &mut Step<'_>) {
+        let tasks_max =
+            if self.version < Version::V4 { MAX_EXPIRED_AT_ONCE } else { tasks_max.min(MAX_EXPIRED_AT_ONCE) };
+        for _ in 0..tasks_max {
+            // Each round does one thing. Events that are due come first, such as the end of a rate's window. Then
+            // permits are taken back or given out. Last, a task that needs several limits and is stalled moves on.
             if self.permits.advance(step.time) {
                 continue;
             }
@@ -87,14 +93,14 @@ impl Tasks {
     /// Takes the permits for a task on standby that is about to be granted. If they are in use, the grant is refused,
     /// and the task waits for the next free permits.
     pub(in crate::tasks) fn end_standby(&mut self, id: TaskId, step: &mut Step<'_>) -> Result<(), Refused> {
-        let lined_up = self.permits.end_standby(id);
-        for &task in &lined_up {
+        let back_in_line = self.permits.end_standby(id);
+        for &task in &back_in_line {
             self.settle(task);
             // The master may have a grant for this task in flight, which will be refused. This change tells the master
             // why, so that it does not pause the task because of that refusal.
             step.changes.push(ClusterChange::HeldBack(task));
         }
-        if lined_up.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
+        if back_in_line.contains(&id) { Err(Refused::Conflict { current: Revision(0) }) } else { Ok(()) }
     }
 
     /// Holds a new task back until it has the permits that it needs. Its plan was added before.
@@ -122,11 +128,11 @@ impl Tasks {
         task: LimitedTask,
         seat: Option<PermitSeat>,
     ) -> bool {
-        let is_held_back = self.is_set_aside(id);
+        let is_set_aside = self.is_set_aside(id);
         // The stage that the limits have recorded must agree with the state of the task.
-        let fits = match (self.stage(id), task.stage) {
+        let stages_agree = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == PermitStage::Running,
-            (Some(TaskStage::Pending), PermitStage::Planned) => is_held_back,
+            (Some(TaskStage::Pending), PermitStage::Planned) => is_set_aside,
             (
                 Some(TaskStage::Pending),
                 PermitStage::Later(_)
@@ -136,13 +142,13 @@ impl Tasks {
                 | PermitStage::Parked
                 | PermitStage::Standby
                 | PermitStage::Collecting,
-            ) => !is_held_back,
-            (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_held_back && !task.lines().is_empty(),
+            ) => !is_set_aside,
+            (Some(TaskStage::Pending), PermitStage::Behind(_)) => !is_set_aside && !task.lines().is_empty(),
             (Some(TaskStage::Assigned), PermitStage::Running) => true,
             (_, PermitStage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
             _ => false,
         };
-        let is_sound = fits && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
+        let is_sound = stages_agree && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
         if is_sound {
             self.add_limited(id, task, seat);
             if self.workflows.is_closing(id) && !self.stopping.has(id) {
@@ -152,9 +158,11 @@ impl Tasks {
         is_sound
     }
 
+    /// Hands a new or restored task to `permits`, together with the facts about it that are derived from its record.
     fn add_limited(&mut self, id: TaskId, mut task: LimitedTask, seat: Option<PermitSeat>) {
         task.seat = seat;
         let key = task.one_per.as_deref().filter(|_| task.stage != PermitStage::Dead);
+        // The rank orders the tasks that share a `one_per` key (see `permits::keys`).
         task.rank = match key {
             Some(_) if self.is_undoing(id) => KeyRank::Undoing,
             Some(key) if self.belongs_to_begun_run(id, key) => KeyRank::Begun,

@@ -1,5 +1,6 @@
-//! The last run that a schedule has skipped. It distinguishes a schedule that is skipping runs now from one that did so
-//! long ago.
+//! The last run that a schedule has skipped. A schedule also counts its skips, but a count cannot tell a schedule that
+//! is skipping runs at present from one that did so long ago. The list of the cluster's problems needs that
+//! distinction.
 //!
 //! # Invariants
 //!
@@ -52,9 +53,9 @@ pub(crate) struct LastSkip {
 }
 
 impl ScheduleRecord {
-    pub(super) fn note_skip(&mut self, reason: SkipReason, to: &TickSubmitter<'_, '_>) {
-        if to.tasks.version >= Version::V7 {
-            self.last_skip = Some(LastSkip { at: to.step.time, reason, after: self.last_task });
+    pub(super) fn note_skip(&mut self, reason: SkipReason, submitter: &TickSubmitter<'_, '_>) {
+        if submitter.tasks.version >= Version::V7 {
+            self.last_skip = Some(LastSkip { at: submitter.step.time, reason, after: self.last_task });
         }
     }
 

@@ -6,8 +6,9 @@
 //! request. If the task returns its result while signals are queued, the state starts the next task from the starter,
 //! and moves the signals there.
 //!
-//! A started task is found by its key, like a replay, but does not hold that key. So its steps have keys of their own,
-//! and the mail service does not mistake the second digest for a repetition of the first.
+//! A started task is found by its key, like a replay, but does not hold that key as its own idempotency key. So its
+//! steps have other idempotency keys than the previous task's steps, and the mail service does not mistake the second
+//! digest for a repetition of the first.
 //!
 //! # Invariants
 //!
@@ -59,7 +60,7 @@ pub struct SignalWithStart {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Starter {
     next: Arc<TaskDefinition>,
-    /// The next number of the owner's signal queue at the time when the state started the owner. That number grows when
+    /// The next number of the owner's signal queue, as it was when the state started the owner. That number grows when
     /// a signal arrives or is taken, so a comparison shows whether either has happened. It is zero if a later request
     /// has replaced the starter, or if the owner is a replay.
     first_number: u64,
@@ -109,6 +110,7 @@ impl State {
                     .map(|()| found);
             }
         }
+        // The key has no unfinished task, so a new one is started, if the quota has room for it.
         let others = self.usage_beside(&self.tasks);
         let ceilings = others.ceilings();
         let allowance =
@@ -125,11 +127,11 @@ impl Tasks {
     /// Starts the next task of a key, if this one has just returned its result and has signals for it.
     pub(in crate::tasks) fn pass_on_signals(&mut self, done: TaskId, step: &mut Step<'_>) {
         let (workflows, starter) = (&self.workflows, self.workflows.starters.get(&done).cloned());
-        let has_work = |starter: &Starter| {
-            let is_rivalled = self.rival_of(done).is_some();
-            workflows.inbox.queued(done) > 0 && workflows.inbox.next_number(done) > starter.first_number && !is_rivalled
+        let needs_next_task = |starter: &Starter| {
+            let has_rival = self.rival_of(done).is_some();
+            workflows.inbox.queued(done) > 0 && workflows.inbox.next_number(done) > starter.first_number && !has_rival
         };
-        if let Some(starter) = starter.filter(|starter| has_work(starter) && !is_on(Bug::EndDropsSignals)) {
+        if let Some(starter) = starter.filter(|starter| needs_next_task(starter) && !is_on(Bug::EndDropsSignals)) {
             self.start(starter, Some(done), None, step);
         }
         self.workflows.forget_inputs(done);
@@ -180,8 +182,8 @@ impl Tasks {
         starter: Starter,
         step: &mut Step<'_>,
     ) -> Result<(), Refused> {
-        let known = self.workflows.starters.get(&target.task).map_or(0, |known| known.weight(&target.task));
-        target.check_room(starter.weight(&target.task).saturating_sub(known) as usize)?;
+        let old_bytes = self.workflows.starters.get(&target.task).map_or(0, |old| old.weight(&target.task));
+        target.check_room(starter.weight(&target.task).saturating_sub(old_bytes) as usize)?;
         self.send(target, &request.id, &request.value, step)?;
         self.workflows.starters.insert(&target.task, starter);
         Ok(())
@@ -195,13 +197,14 @@ impl Tasks {
         signal: &QueuedSignal,
         allowance: Allowance<'_>,
     ) -> Result<(), Refused> {
-        let moved = previous.filter(|task| self.is_done(*task)).map_or(0, |task| self.workflows.inbox.queued(task));
-        require((moved as usize) < MAX_QUEUED_SIGNALS, RefusalCode::MANY_SIGNALS, 0)?;
+        let moved_signals =
+            previous.filter(|task| self.is_done(*task)).map_or(0, |task| self.workflows.inbox.queued(task));
+        require((moved_signals as usize) < MAX_QUEUED_SIGNALS, RefusalCode::MANY_SIGNALS, 0)?;
         let task = TaskDefinition { spec: starter.spec_without_key(), ..TaskDefinition::clone(&starter.next) };
-        let rows = starter.weight(&TaskId(0)) + signal.size() as u64;
-        let room = allowance.quota.left(allowance.taken).checked_sub(rows).ok_or_else(full)?;
+        let added_bytes = starter.weight(&TaskId(0)) + signal.size() as u64;
+        let room = allowance.quota.left(allowance.taken).checked_sub(added_bytes).ok_or_else(full)?;
         self.check_ceiling(&task, allowance.ceilings)?;
-        self.check_one(task, allowance.pauses, room, allowance.share.with(rows))
+        self.check_one(task, allowance.pauses, room, allowance.share.with(added_bytes))
     }
 
     /// Records the task of a starter, with the signals that a done predecessor has left.
@@ -216,6 +219,8 @@ impl Tasks {
         let origin = Resumed { task: self.records.last_id().next(), once_key: spec.once_key.clone() };
         let options = Options { origin: Some(Box::new(origin)), ..options.clone() };
         let id = self.create(&starter.spec_without_key(), Some(plan), options.into(), step);
+        // A done predecessor hands over its queued signals. Any other keeps them, and passes on only the ids by which
+        // duplicates are recognised.
         match previous.map(|task| (task, self.stage(task))) {
             Some((done, Some(TaskStage::Done))) => {
                 self.workflows.inbox.pass_on(done, id);

@@ -86,6 +86,7 @@ class Reader:
 
         arguments = get_args(annotation)
         if cls is tuple and _has_fixed_length(annotation):
+            # Older versions of Python report the arguments of the empty `Tuple[()]` as `((),)`.
             return FixedTuple(tuple, [] if arguments == ((),) else [*map(argument, range(len(arguments)))])
         if cls in _HOMOGENEOUS_CLASSES:
             return Homogeneous(cls, argument(0))
@@ -131,13 +132,14 @@ class Reader:
 
 
 def _alias_value(alias: Any, arguments: tuple[Any, ...]) -> Any:
-    """Return the value of a ``type`` statement."""
+    """Return the value of a ``type`` statement, with ``arguments`` in place of its type parameters."""
     given = dict(zip(alias.__type_params__, arguments))
     used = getattr(alias.__value__, "__parameters__", ()) if given else ()
     return alias.__value__[tuple(given.get(it, Any) for it in used)] if used else alias.__value__
 
 
 def _has_fixed_length(annotation: Any) -> bool:
+    """Return true for ``tuple[int, str]`` and ``tuple[()]``, and false for ``tuple[int, ...]`` or a bare ``tuple``."""
     arguments = get_args(annotation)
     if not arguments:
         return repr(annotation).endswith("[()]")

@@ -1,5 +1,9 @@
 """The children of a pool: their starts, replacements and ends.
 
+A Python worker has a supervisor, which talks to the cluster, and a pool of *children*, the processes or threads that
+run the task functions. The pool's :class:`Plan` says how many children there should be. A child that *retires* gets no
+more attempts, and ends after its last one.
+
 Suppose that each process has one slot, and a function that is not ``async`` waits for a child task. That function
 **holds** its process, but lends its slot. The slot goes to a further process, which starts when no other one is free,
 and ends when it is not needed.
@@ -61,6 +65,7 @@ class State:
     #: Its additional variables. It runs only attempts that have the same.
     env: Mapping[str, str] | None = None
     gpu_ids: frozenset[str] = frozenset()
+    #: Its attempts, by fencing token.
     runs: dict[int, Run] = field(default_factory=dict)
     #: The number of these attempts whose slots are lent.
     waiting: int = 0
@@ -70,6 +75,7 @@ class State:
     lease: Lease | None = None
     #: The number of attempts that it has got.
     given: int = 0
+    #: The time at which its start began.
     since: float = field(default_factory=now)
     #: True if the worker has said that its start takes long.
     is_slow: bool = False
@@ -77,7 +83,7 @@ class State:
     #: True if it gets no more attempts.
     is_retiring: bool = False
     is_killed: bool = False
-    #: True if its attempt with GPUs has left programs.
+    #: True if its attempt with GPUs has left programs running.
     has_leftovers: bool = False
     #: The time by which it must have ended, after it was told to.
     exit_at: float | None = None
@@ -119,7 +125,7 @@ class Processes:
 
     def __init__(self, plan: Plan, listener: Listener, timers: threading.Event) -> None:
         self.states: dict[Child, State] = {}
-        #: The reason why the last child has not started.
+        #: The reason why the last start of a child has failed.
         self.broken: str | None = None
         #: Time in seconds that the last start of a child has taken.
         self.start_time = 0.0
@@ -160,6 +166,7 @@ class Processes:
         return min(free, self._plan.max_tasks - state.given) if self._plan.max_tasks else free
 
     def least_busy(self, is_wanted: Callable[[State], bool]) -> Child | None:
+        """Return the wanted child with the fewest running attempts. Children that have started come first."""
         wanted = {child: state for child, state in self.states.items() if is_wanted(state)}
         return min(wanted, key=lambda it: (not wanted[it].is_ready, wanted[it].busy, wanted[it].waiting), default=None)
 
@@ -187,7 +194,7 @@ class Processes:
 
     def replenish(self) -> None:
         """Start the children that are missing. One that retires is replaced as soon as it has a free slot."""
-        present = self._present()
+        present = self._planned_children()
         usable = [state for state in present if not state.holders]
         if len(usable) <= self._plan.children:
             self._needed_at = now()
@@ -197,13 +204,14 @@ class Processes:
             if not self.is_closed and now() >= self._next_launch:
                 self.launch()
 
-    def _present(self) -> list[State]:
+    def _planned_children(self) -> list[State]:
+        """Return the children that count towards the plan. A retiring child counts while all its slots are busy."""
         states = (state for state in self.states.values() if not state.is_extra)
         return [state for state in states if not state.is_retiring or state.busy >= self._plan.slots]
 
     def _dismiss_surplus(self) -> None:
         """End the newest idle children while there are more usable ones than the plan requires."""
-        surplus = sum(not state.holders for state in self._present()) - self._plan.children
+        surplus = sum(not state.holders for state in self._planned_children()) - self._plan.children
         idle = [pair for pair in reversed(self.states.items()) if pair[1].is_serving and not pair[1].runs]
         for child, state in idle[: max(0, surplus)]:
             self._dismiss_if_done(child, state)
@@ -214,6 +222,7 @@ class Processes:
         self.replenish()
 
     def _dismiss_if_done(self, child: Child, state: State) -> None:
+        """Tell a child to exit if it runs nothing. An attempt whose outcome is withheld has already returned."""
         if state.exit_at is None and all(run.withheld for run in state.runs.values()):
             child.send(Exit())
             state.is_retiring = True
@@ -294,14 +303,16 @@ QUARANTINE_MAX = 8
 HELD_MAX = 32
 HELD_PER_CHILD = 4
 
-#: Number of processes beyond those, which start one by one while waiting functions hold all others.
+#: Number of processes beyond ``Plan.processes_max``, which start one by one while waiting functions hold all others.
 GROWTH_MAX = 224
 
-#: Number of processes for each child beyond all those. The cluster distinguishes 32 depths of tasks, and gives a worker
-#: one task of each depth for each slot. So a tree of that depth can run, however wide it is.
+#: Number of processes for each child beyond ``GROWTH_MAX``, which only start for a task that a parent awaits. The
+#: cluster distinguishes 32 depths of tasks, and gives a worker one task of each depth for each slot. So a tree of that
+#: depth can run, however wide it is.
 RESERVE_PER_CHILD = 32
 
-#: Time in seconds for which an idle extra process waits for an attempt. Another worker may have got it.
+#: Time in seconds for which an idle extra process waits for the attempt that it was started for. That attempt may never
+#: come, because another worker may have got it.
 SPARE_TIME = 60.0
 
 #: Time in seconds before the next try, if a child has not started.

@@ -4,6 +4,8 @@
 //! The counts of the job say how many such lines exist, so the search reads no further than the last of them. It
 //! assumes that a line stays finished once it was printed or seen. A retry breaks this assumption, but then a line is
 //! merely saved later, when it is printed.
+//!
+//! Each *line* of the input of `tenure map` is one task of the job, and these tasks are numbered from 1.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -42,13 +44,13 @@ impl Saver {
     {
         self.unseen = self.unseen.split_off(&from);
         // The unseen tasks that are neither waiting nor running have finished, and are the ones to find.
-        let mut wanted = self.count_unseen(from, job.total).saturating_sub(job.waiting + job.running);
-        while wanted > 0
+        let mut left_to_find = self.count_unseen(from, job.total).saturating_sub(job.waiting + job.running);
+        while left_to_find > 0
             && let Some((first, _)) = self.range_from(from)
         {
             let mut page = handle.with_retries(|| handle.tasks(first.max(from), PAGE)).await?;
             page.tasks.retain(|task| task.is_final && task.number.is_some_and(|number| self.mark_seen(number)));
-            wanted = wanted.saturating_sub(page.tasks.len() as u64);
+            left_to_find = left_to_find.saturating_sub(page.tasks.len() as u64);
             stream::iter(page.tasks).map(&save).buffer_unordered(FETCHES_MAX).try_collect::<()>().await?;
             let Some(next) = page.next else { break };
             from = next;
@@ -56,7 +58,7 @@ impl Saver {
         Ok(())
     }
 
-    /// Notes that a task has ended. Returns false if that was known.
+    /// Notes that a task has finished, by cutting its number out of its unseen range. Returns false if that was known.
     fn mark_seen(&mut self, number: u64) -> bool {
         let Some((first, last)) = self.range_from(number).filter(|(first, _)| *first <= number) else { return false };
         self.unseen.remove(&last);
@@ -65,7 +67,7 @@ impl Saver {
         true
     }
 
-    /// Returns the first unseen range that does not end before a number.
+    /// Returns the first and the last number of the first unseen range that does not end before `number`.
     fn range_from(&self, number: u64) -> Option<(u64, u64)> {
         self.unseen.range(number..).next().map(|(&last, &first)| (first, last))
     }
@@ -75,7 +77,7 @@ impl Saver {
     }
 }
 
-/// Number of tasks in a request. Most of them may be known or unfinished.
+/// Number of tasks that one request lists. It is large, because most of them may be seen already or unfinished.
 const PAGE: u32 = 200;
 
 #[cfg(test)]

@@ -1,7 +1,8 @@
 //! The `one_per` keys: of all tasks with the same key, only one runs at a time.
 //!
 //! Suppose that 100 tasks have the key `customer-7`, and also name the limit `api`. Only the first of them is in the
-//! line of `api`, and none is while one of them runs. So a busy key does not block other tasks.
+//! *line* of `api`, the queue for its permits, and none is while one of them runs. So a busy key does not block other
+//! tasks.
 //!
 //! The tasks with one key have ranks ([`KeyRank`]): ordinary tasks are lowest, then comes the run of a schedule that
 //! has begun its steps, and undo tasks are highest. A task may *reserve* its key for the tasks of a given rank and
@@ -37,6 +38,7 @@ impl Permits {
         self.reserve(id, KeyRank::Begun, true);
     }
 
+    /// Begins or ends a task's reservation of its key, which keeps all tasks below `rank` from using that key.
     pub(super) fn reserve(&mut self, id: TaskId, rank: KeyRank, is_reserved: bool) {
         if let Some(key) = self.tasks.get(&id).and_then(|task| task.one_per.clone()) {
             let entry = (key.clone(), Reverse(rank), id);

@@ -2,17 +2,17 @@
 //!
 //! Suppose that 10,000 GPU tasks and one CPU task wait for the limit `api`, and all GPUs are busy. The first GPU task
 //! gets a permit, finds no worker, and is put on `standby`, which means that it returns the permit while it waits. The
-//! other GPU tasks would fare no better, so their lane is
-//! *closed*, and the CPU task is next.
+//! other GPU tasks would fare no better, so their lane is *closed*, and the CPU task is next.
 //!
-//! Only the first task of a lane, its *head*, is in the lines of the limits, and none is while the lane is closed. So
-//! one step removes any number of tasks without a worker from the lines, and one step brings them back.
+//! Only the first task of a lane, its *head*, is in the *lines* of the limits, the queues for their permits, and none
+//! is while the lane is closed. So one step removes any number of tasks without a worker from the lines, and one step
+//! brings them back.
 //!
 //! # Invariants
 //!
 //! * Every index is derived from the tasks.
-//! * All tasks of a lane have the same priority and belong to one group of `gates`. So an open lane does not change the
-//!   order of admissions.
+//! * All tasks of a lane have the same priority and job, and so belong to one group in the module `gates`. An open lane
+//!   therefore does not change the order of admissions.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use crate::{Depth, Requirements};
 /// The tasks of all lanes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lanes {
-    /// The tasks that wait for permits, and not for their key.
+    /// The tasks that wait for permits, and not for their `one_per` key.
     waiting: OrdSet<(Arc<PermitLane>, LinePosition)>,
     on_standby: OrdSet<(Arc<PermitLane>, LinePosition)>,
     /// The first tasks of the open lanes, and the waiting tasks without a lane, by limit.
@@ -39,10 +39,12 @@ pub(super) struct Lanes {
 /// The facts that the tasks of a lane share.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct PermitLane {
+    /// The names of their limits.
     names: Vec<Arc<str>>,
     job: Option<JobId>,
     priority: i32,
     first_try: FirstTry,
+    /// Their requirements for a worker.
     need: Arc<Requirements>,
     /// The submitter and the tenant matter, because each tenant of each submitter avoids the workers on which its own
     /// tasks fail.

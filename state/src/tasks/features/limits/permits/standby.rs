@@ -6,12 +6,17 @@
 //! 1. A limit is **contested** if it has no spare permit, and its admitted and waiting tasks do not all need the same
 //!    workers (see `lanes`).
 //! 2. If the master has no worker for an admitted task of such a limit, it *passes over* the task. The task is then on
-//!    **standby**: it keeps its key, its position in the master's queue and its reserved resources, but no permit.
+//!    **standby**: it keeps its `one_per` key, its position in the master's queue and its reserved resources, but no
+//!    permit.
 //! 3. When the master grants such a task, it takes free permits, or the permits of admitted tasks whose turn came
 //!    later.
 //! 4. If there are none, the grant is refused, and the task goes to the front of its lines. It also tries to *claim*
 //!    its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over again.
 //!    The master reserves the resources for it, so that it can use its next permits immediately.
+//!
+//! An *admitted* task has its permits and waits for a worker. The *line* of a limit is the queue of the tasks that wait
+//! for its permits. To *recall* an admitted task is to take its permits back, and a *collector* is a task that gathers
+//! the permits of several limits.
 //!
 //! # Invariants
 //!
@@ -43,8 +48,10 @@ pub(super) struct Standby {
 pub(in crate::tasks) struct Contests {
     /// The contested limits.
     limits: OrdSet<Arc<str>>,
+    /// The admitted tasks, by limit.
     admitted: OrdSet<(Arc<str>, LinePosition)>,
     claims: LimitClaims,
+    /// The tasks that wait for permits, by limit.
     lines: OrdSet<(Arc<str>, LinePosition)>,
     /// The limits whose rate is used up or nearly so, by the end of their window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
@@ -141,26 +148,29 @@ impl Permits {
     /// although an admitted task finds none. It is enough to look at the first and the last admitted task, because the
     /// others take their places as they start.
     fn has_rivals(&self, name: &Arc<str>) -> bool {
-        let Some((admitted, _)) = self.unclaimed(name).next().zip(first(&self.lines, name)) else { return false };
+        let Some((admitted, _)) = self.admitted_without_claim(name).next().zip(first(&self.lines, name)) else {
+            return false;
+        };
         let lane = self.lane_of(admitted);
-        let mut others = self.lanes.heads(name).take(2).chain(self.unclaimed(name).next_back());
+        let mut others = self.lanes.heads(name).take(2).chain(self.admitted_without_claim(name).next_back());
         lane.is_none() || others.any(|other| self.lane_of(other) != lane)
     }
 
     /// Returns true if a limit has a permit for a task on standby, at least after a recall.
     fn is_available(&self, name: &Arc<str>, standby: LinePosition) -> bool {
         let (account, freed) = (self.accounts[name], u64::from(self.task_to_displace(name, standby).is_some()));
-        let rest = LimitAccount { taken: account.taken - freed, queued: account.queued - freed, ..account };
-        rest.has_room_for(self.kept_for_collector(name) + 1)
+        let after_recall = LimitAccount { taken: account.taken - freed, queued: account.queued - freed, ..account };
+        after_recall.has_room_for(self.kept_for_collector(name) + 1)
     }
 
-    /// Returns the admitted task that must give its permit to a task on standby, if the limit has no spare one.
+    /// Returns the admitted task that must give its permit to a task on standby, if the limit has no spare one. That is
+    /// the last admitted task without a claim, unless its priority is higher.
     fn task_to_displace(&self, name: &Arc<str>, standby: LinePosition) -> Option<TaskId> {
-        let last = self.unclaimed(name).next_back()?;
+        let last = self.admitted_without_claim(name).next_back()?;
         (last.priority.0 <= standby.priority.0 && !self.has_spare(name)).then_some(last.task)
     }
 
-    fn unclaimed(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = LinePosition> {
+    fn admitted_without_claim(&self, name: &Arc<str>) -> impl DoubleEndedIterator<Item = LinePosition> {
         without_claim(&self.recalls.by_limit, &self.claims, name)
     }
 }
