@@ -1,4 +1,4 @@
-//! Settings of a membership, and the errors that prevent its start.
+//! Settings of a `Membership`, which is one node's part in gossip, and the errors that prevent its start.
 //!
 //! # Invariants
 //!

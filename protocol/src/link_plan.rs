@@ -33,7 +33,7 @@ pub struct LinkPlan {
     /// The role of this node in the log, such as voter or learner. `None` until it is in a cluster.
     part: Option<Part>,
     /// The addresses of the join list.
-    listed: BTreeSet<SocketAddr>,
+    join_list: BTreeSet<SocketAddr>,
     /// The other living members, with their addresses and roles in the log.
     members: BTreeMap<NodeId, (SocketAddr, Option<Part>)>,
     by_address: BTreeMap<SocketAddr, NodeId>,
@@ -44,10 +44,11 @@ pub struct LinkPlan {
     /// The members without the log and without a link, each with the round in which that began.
     unlinked: BTreeMap<NodeId, u64>,
     /// The unlinked members that a holder dials in this round.
-    called: Vec<NodeId>,
+    dialled_members: Vec<NodeId>,
+    /// The number of calls of `next_round` so far.
     round: u64,
     /// The targets that the caller received from the last call of `take_targets`.
-    taken: DialTargets,
+    last_targets: DialTargets,
 }
 
 /// Addresses to dial, each with the node that must answer there. Any node may answer at an address of the join list.
@@ -59,7 +60,7 @@ impl LinkPlan {
 
     /// Sets the addresses of the join list.
     pub fn set_join_list(&mut self, addresses: impl IntoIterator<Item = SocketAddr>) {
-        self.listed = addresses.into_iter().collect();
+        self.join_list = addresses.into_iter().collect();
     }
 
     /// Notes that this node is in a cluster, with this role in the log.
@@ -107,23 +108,24 @@ impl LinkPlan {
     /// may allow connections only from the holder to the member.
     pub fn next_round(&mut self) {
         self.round += 1;
-        let last = std::mem::take(&mut self.called).pop().unwrap_or(NodeId(0));
+        let last = std::mem::take(&mut self.dialled_members).pop().unwrap_or(NodeId(0));
         if holds_log(self.part) {
+            // Round robin: continues after the member that was dialled last, and wraps around.
             let in_turn = self.unlinked.range((Excluded(last), Unbounded)).chain(self.unlinked.range(..=last));
             let overdue = in_turn.filter(|(_, since)| **since + 1 < self.round);
-            self.called = overdue.map(|(node, _)| *node).take(CALLED_MAX).collect();
+            self.dialled_members = overdue.map(|(node, _)| *node).take(DIALLED_MAX).collect();
         }
     }
 
     /// Returns the addresses to dial. Links to other addresses stay open.
     #[must_use]
     pub fn targets(&self) -> DialTargets {
-        let called = self.called.iter().filter(|_| holds_log(self.part));
+        let dialled_members = self.dialled_members.iter().filter(|_| holds_log(self.part));
         let target = |node: &NodeId| self.members.get(node).map(|(address, _)| (*address, Some(*node)));
-        let mut targets: DialTargets = self.holders.iter().chain(called).filter_map(target).collect();
+        let mut targets: DialTargets = self.holders.iter().chain(dialled_members).filter_map(target).collect();
         if !self.needs_holders_only() {
             // This replaces the expected node, because another one may have taken the address over.
-            targets.extend(self.listed.iter().map(|address| (*address, None)));
+            targets.extend(self.join_list.iter().map(|address| (*address, None)));
         }
         targets
     }
@@ -131,10 +133,10 @@ impl LinkPlan {
     /// Returns the addresses to dial, if they have changed since the last call.
     pub fn take_targets(&mut self) -> Option<DialTargets> {
         let targets = self.targets();
-        if targets == self.taken {
+        if targets == self.last_targets {
             return None;
         }
-        self.taken.clone_from(&targets);
+        self.last_targets.clone_from(&targets);
         Some(targets)
     }
 
@@ -177,7 +179,7 @@ fn holds_log(part: Option<Part>) -> bool {
 }
 
 /// The most members without the log that a holder dials in one round.
-const CALLED_MAX: usize = 8;
+const DIALLED_MAX: usize = 8;
 
 #[cfg(test)]
 mod tests {
@@ -238,7 +240,7 @@ mod tests {
         let mut dialled = BTreeSet::new();
         for _ in 0..3 {
             plan.next_round();
-            assert_eq!(ports(&plan).len(), CALLED_MAX);
+            assert_eq!(ports(&plan).len(), DIALLED_MAX);
             dialled.extend(ports(&plan));
         }
         assert!(dialled.into_iter().eq(1..=20_u16));

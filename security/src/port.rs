@@ -1,5 +1,9 @@
 //! TLS on the port for ZooKeeper's clients, which may show certificates of their own.
 //!
+//! This port has its own files, which an operator provides: optionally a certificate with its key, and the CA
+//! certificates (*authorities*) that issue the clients' certificates. A `FileStamp` notices when a file changes, so
+//! certificates can be renewed without a restart.
+//!
 //! # Invariants
 //!
 //! * A changed file counts from the next connection on. While it cannot be used, the last content stays in use.

@@ -6,6 +6,13 @@
 //! A `Step` carries the time, the revision counter and the list of changes of the command that is being applied.
 //! `Step::grant` takes the next revision. A variable called `room` holds the bytes that may still be added under the
 //! quota, and `run` is one process (incarnation) of a node.
+//!
+//! The limits on memory have these names. A `share` is the part of the quota that one sort of data may take, such as
+//! tasks, or `marks`, the idempotency keys of counters. `ceilings` are the quotas of prefixes. An `allowance` bundles
+//! the limits for a job or a step, and `pressure` holds the facts that decide if finished tasks must leave memory.
+//!
+//! There are three levels of dispatch: `apply` for commands, `execute` for the operations of clients, and `decide` for
+//! the decisions of the master.
 
 use std::time::Duration;
 
@@ -33,6 +40,7 @@ impl State {
     pub fn configure(&mut self, time: ClusterTime, conf: &ConfState, changes: &mut Vec<ClusterChange>) {
         self.time = self.time.max(time);
         let before = self.roster.digest();
+        // Records which voters replace which. This needs the previous configuration, so it comes first.
         self.pass_seats(conf);
         self.roster.configure(conf);
         if self.roster.digest() != before {
@@ -52,7 +60,7 @@ impl State {
                 match self.clients.admit(*session, *seq, *first_incomplete) {
                     RequestAdmission::Answer(answer) => Ok(answer),
                     RequestAdmission::Execute if *operation == Operation::Close => self.close(*session, changes),
-                    // No reply is stored for this refusal, so the client can retry the same request later.
+                    // The backlog is full. No reply is stored for this refusal, so the client can retry the request.
                     RequestAdmission::Execute if self.is_crowded(operation) => Ok(Answer::Refused(Refused::Busy)),
                     RequestAdmission::Execute => {
                         let executed =
@@ -93,6 +101,7 @@ impl State {
         let admissions =
             base_admissions + 2 * changes[first_change..].iter().filter(|change| change.earns_admissions()).count();
         self.tasks.admit(admissions, &mut Step { time: self.time, revision: &mut self.revision, changes });
+        // Actors that wait for the tasks that the command has ended get their outcomes.
         self.answer_actors(first_change, changes);
         // Update the sizes that the changed tasks count for in the quotas of prefixes.
         self.charge_changes(&changes[first_change..]);
@@ -125,8 +134,8 @@ impl State {
 
     pub(super) fn register(&mut self, opening: &OpenSession) -> Result<Answer, Refused> {
         self.clients.check(opening)?;
-        let over = |host: Host| self.nodes.of_node(host.node).is_some_and(|(_, run)| run > host.incarnation);
-        if opening.about.host.is_some_and(over) {
+        let is_outdated = |host: Host| self.nodes.of_node(host.node).is_some_and(|(_, run)| run > host.incarnation);
+        if opening.about.host.is_some_and(is_outdated) {
             return Err(Refused::Invalid("the run that hosts the session is over".into()));
         }
         self.revision = self.revision.next();
@@ -146,7 +155,7 @@ impl State {
         Ok(Answer::Ok)
     }
 
-    fn end_named(
+    fn end_existing_client(
         &mut self,
         session: SessionId,
         cause: ClientEnd,
@@ -197,6 +206,7 @@ impl State {
         self.rights.end_session(session, step);
     }
 
+    /// Executes the operation of a client's request. The caller has made sure that the request is not a duplicate.
     pub(super) fn execute(
         &mut self,
         operation: &Operation,
@@ -209,12 +219,12 @@ impl State {
         if let Operation::Idempotent(request) = operation {
             return self.execute_once(request, changes);
         }
-        let taken = self.bytes();
-        let (room, now) = (self.room_for_operation(operation, self.quota.left(taken)).bytes, self.now());
+        let used_bytes = self.bytes();
+        let (room, now) = (self.room_for_operation(operation, self.quota.left(used_bytes)).bytes, self.now());
         let (share, pressure) = (self.share_of_tasks(), self.pressure());
         let others = self.usage_beside(&self.tasks);
         let ceilings = others.ceilings();
-        let allowance = Allowance { ceilings, ..Allowance::new(self.quota, taken, share, &self.pauses) };
+        let allowance = Allowance { ceilings, ..Allowance::new(self.quota, used_bytes, share, &self.pauses) };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match operation {
             Operation::Submit(_) | Operation::SubmitPlanned { .. } | Operation::SubmitWith { .. } => {
@@ -264,12 +274,13 @@ impl State {
             Operation::RemoveEnded(purge) => self.tasks.remove_ended(purge),
             Operation::Tree(operation) => self.change_tree(operation, changes),
             Operation::OpenSession(opening) => self.register(opening),
-            Operation::EndSession { session, cause } => self.end_named(*session, *cause, changes),
+            Operation::EndSession { session, cause } => self.end_existing_client(*session, *cause, changes),
             Operation::Close => unreachable!("the caller closes"),
             Operation::Right(operation) => {
                 if let RightOperation::Claim(claim) = operation {
                     self.clients.require(claim.session)?;
                 }
+                // A claim on a queue may exceed the quota a little, because consumers are what empties a full queue.
                 let growth = Growth::of(operation);
                 let free =
                     if growth == Growth::Accepted { self.room_for_consumers() } else { self.room_beside_tasks() };
@@ -471,9 +482,10 @@ impl State {
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.idempotency_keys.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.joins.forget_one(time)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.schedules.retry_one(time)).for_each(drop);
-        let most = changes.len() + MAX_ENDED_AT_ONCE;
+        // Ending a session also ends all that it owns, so this loop is bounded by the number of changes, too.
+        let changes_max = changes.len() + MAX_ENDED_AT_ONCE;
         for _ in 0..MAX_EXPIRED_AT_ONCE {
-            if changes.len() > most {
+            if changes.len() > changes_max {
                 break;
             }
             if let Some(session) = self.nodes.sessions().due(time) {
@@ -507,7 +519,7 @@ impl State {
                 let run = NodeRun { node: *worker, incarnation: *moves, offer, outside };
                 return self.open_outside(run, *ttl, changes).inspect_err(|why| not_opened(*worker, why, changes));
             }
-            MasterCommand::EndNode { session, begun } => (None, self.say_goodbye(*session, begun, changes)),
+            MasterCommand::EndNode { session, begun } => (None, self.end_leaving_node(*session, begun, changes)),
             MasterCommand::EndReleased(host) => return self.end_released(*host, changes),
             MasterCommand::Assign { attempt, session } => {
                 (Some(attempt.task), self.assign(*attempt, *session, GpuSet::NONE, changes))
@@ -563,6 +575,8 @@ impl State {
         (tasks, metadata, Step { time: *time, revision, changes })
     }
 
+    /// Grants the first attempt of a task that was submitted in the same entry. The master did not know the task's id,
+    /// so `ticket` names the client's request, and the id is read from the stored reply to that request.
     fn assign_submitted(
         &mut self,
         ticket: Ticket,
@@ -592,6 +606,7 @@ impl State {
     ) -> Result<Answer, Refused> {
         let run = &self.nodes.sessions().get(session).ok_or(Refused::SessionExpired)?.holder;
         self.pauses.check_grant(attempt.task, self.is_drained(run), &self.tasks)?;
+        // The task's prefix is so far over its quota that its tasks get no attempts.
         if self.is_halted(attempt.task) {
             return Err(Refused::Conflict { current: Revision(0) });
         }
@@ -619,6 +634,7 @@ impl State {
         if self.joins.is_removed(node) {
             return Err(Refused::Invalid("an operator has removed this worker".into()));
         }
+        // The node may have a session already: of a newer process, of this process, or of an older one, which ends.
         let session = match self.nodes.of_node(node) {
             Some((_, newer)) if newer > incarnation => return Err(Refused::SessionExpired),
             Some((session, known)) if known == incarnation || is_on(Bug::RunsShareSessions) => {
@@ -652,7 +668,7 @@ impl State {
     }
 
     /// Ends the session of a node that has sent a leave message. `begun` lists the attempts that may have started.
-    fn say_goodbye(
+    fn end_leaving_node(
         &mut self,
         session: SessionId,
         begun: &Begun,

@@ -274,7 +274,7 @@ pub enum Operation {
 
 impl Operation {
     /// Returns an upper bound of the operation's size in the log, in bytes. The session and request number are not
-    /// included.
+    /// included. The constants stand for the fields of fixed size, with up to ten bytes for each encoded number.
     #[must_use]
     pub fn size(&self) -> usize {
         match self {

@@ -1,5 +1,7 @@
 //! The reasons why tasks wait: the answer to [`Query::Waits`](crate::Query::Waits).
 //!
+//! Suppose that an operator asks with `tenure explain t42` why a task has not started. These types carry the facts.
+//!
 //! A **hold** keeps a task from starting on any worker, for example because its kind is paused. Independently of that,
 //! each worker would either take the task or is **unfit** for it, for example because it lacks a label. The state knows
 //! most holds, and the master checks each worker with its placement filter. Nothing here is stored.

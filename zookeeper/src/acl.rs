@@ -1,5 +1,10 @@
 //! Access lists and identities, and their conversion between ZooKeeper's form and the form in which the tree stores
 //! them.
+//!
+//! In ZooKeeper, each znode has a list of rules. A rule has a *scheme*, an id and permissions, as in
+//! `ip:10.0.0.0/8:r`. The tree knows only three sorts of *principal*: anyone, a network, and a `Digest` string. So SASL
+//! users and certificate subjects are stored as `Digest` strings, too, with a prefix that tells them apart. A `Caller`
+//! holds all identities that a connection has proved.
 
 use std::collections::BTreeSet;
 use std::fmt;

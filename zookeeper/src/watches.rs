@@ -1,5 +1,9 @@
 //! Watches: the connections that want an event when a znode changes.
 //!
+//! A znode is ZooKeeper's name for a node of the tree, and is stored as a key. Suppose that a client reads `/config`
+//! and sets a watch. The gateway adds the watch to this table. When the znode changes, `fire` returns the connections
+//! to notify, and removes the watches that fire only once.
+//!
 //! # Invariants
 //!
 //! * A connection gets one event for a change, however many of its watches it fires.
@@ -28,6 +32,7 @@ pub(crate) struct WatchKinds(u8);
 #[derive(Debug, Default)]
 struct WatchedKeys {
     keys: BTreeSet<Arc<str>>,
+    /// The approximate memory of these watches.
     bytes: usize,
 }
 
@@ -48,7 +53,7 @@ impl WatchKinds {
         all.get(usize::try_from(number).ok()?.checked_sub(1)?).copied()
     }
 
-    fn meets(self, other: Self) -> bool {
+    fn intersects(self, other: Self) -> bool {
         self.0 & other.0 != 0
     }
 }
@@ -65,7 +70,7 @@ impl WatchTable {
 
     /// Returns true if a connection has a watch of one of these kinds.
     pub(crate) fn has(&self, connection: ConnectionId, key: &str, kinds: WatchKinds) -> bool {
-        self.by_key.get(key).and_then(|all| all.get(&connection)).is_some_and(|set| set.meets(kinds))
+        self.by_key.get(key).and_then(|all| all.get(&connection)).is_some_and(|set| set.intersects(kinds))
     }
 
     pub(crate) fn remove(&mut self, connection: ConnectionId, key: &str, kinds: WatchKinds) {
@@ -93,7 +98,7 @@ impl WatchTable {
 
     /// Fires the watches for a change of a key. Returns their connections.
     pub(crate) fn fire(&mut self, key: &str, event: EventKind) -> BTreeSet<ConnectionId> {
-        let (once, staying) = match event {
+        let (once, persistent) = match event {
             EventKind::Created | EventKind::DataChanged => {
                 (WatchKinds::DATA, WatchKinds(WatchKinds::PERSISTENT.0 | WatchKinds::RECURSIVE.0))
             }
@@ -103,11 +108,11 @@ impl WatchTable {
             ),
             EventKind::ChildrenChanged => (WatchKinds::CHILDREN, WatchKinds::PERSISTENT),
         };
-        let mut fired: BTreeSet<_> = self.watching(key, staying).collect();
-        let mut above = key;
-        while event != EventKind::ChildrenChanged && !above.is_empty() {
-            above = parent_of(above);
-            fired.extend(self.watching(above, WatchKinds::RECURSIVE));
+        let mut fired: BTreeSet<_> = self.watching(key, persistent).collect();
+        let mut ancestor = key;
+        while event != EventKind::ChildrenChanged && !ancestor.is_empty() {
+            ancestor = parent_of(ancestor);
+            fired.extend(self.watching(ancestor, WatchKinds::RECURSIVE));
         }
         for connection in self.watching(key, once).collect::<Vec<_>>() {
             self.remove(connection, key, once);
@@ -144,7 +149,7 @@ impl WatchTable {
 
     fn watching(&self, key: &str, kinds: WatchKinds) -> impl Iterator<Item = ConnectionId> {
         let all = self.by_key.get(key).into_iter().flatten();
-        all.filter(move |(_, set)| set.meets(kinds)).map(|(connection, _)| *connection)
+        all.filter(move |(_, set)| set.intersects(kinds)).map(|(connection, _)| *connection)
     }
 
     /// Removes a connection from the entry of a key in `by_key`.

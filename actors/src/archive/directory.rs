@@ -1,5 +1,7 @@
 //! The files of the archive in the data directory.
 //!
+//! The archiver, a state machine, decides which files to write, read and remove. This is the disk on which it does so.
+//!
 //! The directory has a lock of its own, because it may be a symbolic link to another disk, which a copy of the data
 //! directory shares with the original.
 

@@ -1,10 +1,13 @@
 //! The store on disk: a redb file with a journal in front of it.
 //!
+//! The store keeps the node's identity, its votes, its log and its snapshots. redb is an embedded key-value database,
+//! which the code also calls the *engine*. A *commit* here is one durable write to the store, not a commit of Raft.
+//!
 //! A commit of the log is written only to the journal, with one write and one fsync. In redb, the same commit would
 //! rewrite seven pages. The store also keeps it in memory, and later writes many commits to the redb file in one
 //! transaction. This happens when the journal is full, when the disk is idle, when a change does not fit into the
-//! journal (snapshots, large batches), and at the end. At the start, the store does it with the commits that an earlier
-//! process left in the journal, so that the redb file alone holds everything.
+//! journal (snapshots, large batches), and when the store closes. When it opens, the store also copies the commits that
+//! an earlier process left in the journal, so that the redb file alone holds everything.
 //!
 //! The redb file holds all data, so that a vote, a truncation and an append can be one transaction. redb commits in one
 //! phase here: it writes pages and header, then syncs once. After a crash it takes the newer of two headers whose whole
@@ -12,8 +15,8 @@
 //!
 //! This has a price. If a page of the very last commit before a crash is damaged later, it looks like an unfinished
 //! commit, and that commit is undone. Commits in two phases would show the difference, but cost a second fsync each.
-//! The commits that the journal held before are then either still there and written again, or overwritten by the next
-//! round, which is detected.
+//! If the undone transaction had copied the journal, its commits are either still in the journal and are copied again,
+//! or the next round has overwritten them, which is detected.
 //!
 //! A *round* of the journal is the series of commits between two of the transactions that copy it into the redb file.
 //!
@@ -58,6 +61,7 @@ pub struct DiskStore {
     path: PathBuf,
     node: NodeId,
     incarnation: Incarnation,
+    /// The beginning and the end of the log in the redb file.
     extent: Extent,
     /// True if the rows of all entries up to the base, the entry before the start of the log, have been removed. To
     /// *sweep* is to remove such unneeded rows, a few in each commit.
@@ -250,7 +254,7 @@ impl DiskStore {
         if batches.is_empty() || batches.len() < changes.len() {
             return Ok(false);
         }
-        let is_appended = self.attempt(|store| store.journal.append(&batches))?;
+        let is_appended = self.unless_failed(|store| store.journal.append(&batches))?;
         if is_appended {
             self.journal_only.extend(batches.into_iter().cloned());
         }
@@ -263,13 +267,14 @@ impl DiskStore {
     }
 
     /// Writes the commits of the journal and then `changes` to the redb file, in one transaction, and begins a new
-    /// round of the journal. If `is_tidying`, also removes a part of the unneeded rows.
-    fn write_to_redb(&mut self, changes: &[StoreChange], is_tidying: bool) -> Result<(), StoreError> {
+    /// round of the journal. If `should_sweep`, also removes a part of the unneeded rows.
+    fn write_to_redb(&mut self, changes: &[StoreChange], should_sweep: bool) -> Result<(), StoreError> {
         let journal_only = mem::take(&mut self.journal_only);
         let batches = || journal_only.iter().chain(changes.iter().filter_map(StoreChange::batch));
         let (before, was_swept, mut snapshots) = (self.extent, self.is_swept, self.snapshots.clone());
         let (incarnation, round) = (self.incarnation, self.journal.next_round());
         let format = changes.iter().filter_map(StoreChange::version).max().map(tables::of_version);
+        // Only the last promise, genesis and vote of all batches need to be written.
         let mut latest = Persist::default();
         batches().for_each(|batch| merge_into(batch, &mut latest));
         (self.extent, self.is_swept) = self.write(|rows| {
@@ -281,11 +286,12 @@ impl DiskStore {
             rows.put_some(tables::HARD_STATE, latest.hard_state.as_ref())?;
             rows.change_snapshots(changes, &mut snapshots)?;
             let extent = rows.change_log(batches(), before)?;
-            if !is_tidying {
+            if !should_sweep {
                 return Ok((extent, false));
             }
             rows.sweep_snapshots(&mut snapshots)?;
             let appended = batches().map(|batch| batch.append.len()).sum();
+            // The log needs no sweep if it was swept before and its base has not moved.
             let is_swept = was_swept && extent.base == before.base || rows.sweep_log(extent.base, appended)?;
             Ok((extent, is_swept))
         })?;
@@ -296,11 +302,11 @@ impl DiskStore {
 
     /// Writes to the redb file with `run`, in one durable transaction.
     fn write<T>(&mut self, run: impl FnOnce(&TableWriter<'_>) -> Result<T, StoreError>) -> Result<T, StoreError> {
-        self.attempt(|store| tables::transaction(store.engine.db(), &store.path, run))
+        self.unless_failed(|store| tables::transaction(store.engine.db(), &store.path, run))
     }
 
     /// Runs a step that may fail, unless an earlier one has failed. The first error is kept.
-    fn attempt<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
+    fn unless_failed<T>(&mut self, run: impl FnOnce(&mut Self) -> Result<T, StoreError>) -> Result<T, StoreError> {
         if let Some(first) = &self.failed {
             return Err(StoreError::Halted { first: first.clone() });
         }
@@ -323,7 +329,7 @@ impl LogStore for DiskStore {
             self.write_to_redb(changes, true)?;
         }
         // Checked after the sync, so that the next start finds everything that is acknowledged.
-        self.attempt(|store| store.directory.as_ref().map_or(Ok(()), LockedDirectory::check))?;
+        self.unless_failed(|store| store.directory.as_ref().map_or(Ok(()), LockedDirectory::check))?;
         // True asks for another commit when the disk is idle, to sweep or to empty the journal.
         Ok(!self.is_swept || !self.snapshots.is_swept() || self.journal.is_half_full())
     }
@@ -425,14 +431,15 @@ fn database(file: File, path: &Path) -> Result<Database, DatabaseError> {
 }
 
 /// Reads the format of a file without changing it. Returns `None` if only opening the file can tell it. Refuses a newer
-/// format, of redb or of ours. redb would report the first one as damaged. Opening the file finds all other errors.
+/// version of redb's file format, which redb itself would report as damage, and a newer version of our data format.
+/// Opening the file finds all other errors.
 pub(super) fn read_format(path: &Path) -> Result<Option<u32>, StoreError> {
-    let mut head = [0; ENGINE_HEAD];
+    let mut head = [0; REDB_HEADER_BYTES];
     let is_read = File::open(path).and_then(|file| file.read_exact_at(&mut head, 0)).is_ok();
-    if !is_read || !head.starts_with(&ENGINE_MAGIC) {
+    if !is_read || !head.starts_with(&REDB_MAGIC) {
         return Ok(None);
     }
-    let found = ENGINE_FORMAT_AT.map(|at| head[at]).into_iter().max().unwrap_or_default();
+    let found = REDB_FORMAT_OFFSETS.map(|at| head[at]).into_iter().max().unwrap_or_default();
     if found > ENGINE_FORMAT {
         return Err(StoreError::Engine { path: path.to_path_buf(), found, known: ENGINE_FORMAT });
     }
@@ -564,7 +571,7 @@ fn builder() -> Builder {
     builder
 }
 
-/// Turns a panic of redb into an error that reports the file as damaged.
+/// Calls `run`, and turns a panic of redb into an error that reports the file as damaged.
 pub(super) fn guarded<T>(path: &Path, run: impl FnOnce() -> Result<T, StoreError>) -> Result<T, StoreError> {
     catch_unwind(AssertUnwindSafe(run))
         .unwrap_or_else(|panic| Err(StoreError::corrupt(path, super::thread::reason(panic.as_ref()))))
@@ -578,10 +585,11 @@ const DRAFT: &str = "tenure.redb.new";
 pub(super) const JOURNAL: &str = "tenure.journal";
 const JOURNAL_DRAFT: &str = "tenure.journal.new";
 
-/// The first bytes of a redb file, the places where its two headers have their format, and the length of all that.
-const ENGINE_MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
-const ENGINE_FORMAT_AT: [usize; 2] = [64, 192];
-const ENGINE_HEAD: usize = 320;
+/// The first bytes of a redb file, the offsets of the format byte in its two headers, and the length of both headers
+/// together with those first bytes.
+const REDB_MAGIC: [u8; 9] = *b"redb\x1a\x0a\xa9\x0d\x0a";
+const REDB_FORMAT_OFFSETS: [usize; 2] = [64, 192];
+const REDB_HEADER_BYTES: usize = 320;
 
 /// The first part of the names of damaged files. A number follows.
 pub(super) const DAMAGED: &str = "tenure.redb.damaged-";

@@ -1,6 +1,8 @@
 //! Restoration: creates the data directory of a new cluster from a backup.
 //!
-//! The files are written and exchanged as in a recovery (see [`super::recovery`]), but there are no old ones.
+//! The caller reads the backup, passes each file of the archive to `add`, and then passes the state to `finish`. As in
+//! a recovery (see [`super::recovery`]), the new files are written to a temporary directory and then moved into place.
+//! Unlike there, no old files have to be set aside.
 //!
 //! # Invariants
 //!

@@ -107,6 +107,7 @@ impl<'a> TableReader<'a> {
         let log = self.txn.open_table(LOG).map_err(|error| self.engine(error))?;
         let rows = log.range(0..END).map_err(|error| self.engine(error))?.rev().map_while(Result::ok);
         let entries = rows.filter_map(|(key, row)| record::read::<u64, Entry>(&key.value(), row.value()).ok());
+        // The rows are read backwards, so the first configuration among them is the newest.
         let changed = entries.filter_map(|entry| match entry.payload {
             Payload::Config(conf) => Some((entry.id.index, conf)),
             Payload::Noop | Payload::Commands(_) => None,
@@ -138,7 +139,7 @@ pub(super) struct TableWriter<'a> {
 }
 
 impl TableWriter<'_> {
-    /// Writes all rows of a new file, with the values of `blank`.
+    /// Initialises ("founds") a new file: writes all its rows, with the values of `blank`.
     pub(super) fn found(&self, blank: &Durable) -> Result<(), StoreError> {
         self.put(FORMAT_ROW, &FORMAT)?;
         self.put(NODE, &blank.node)?;

@@ -1,5 +1,9 @@
 //! An excerpt: a part of a segment of the task history, which is stored as a segment of its own.
 //!
+//! A *segment* is one file of the history, and its *head* (the type `Segment`) summarises it. Finished tasks have
+//! rising serial numbers, and a *mark* is a position in that sequence. A segment covers the tasks after the mark
+//! `after`, up to the mark `last`. A *gap* is a range that no segment covers.
+//!
 //! For example, if the middle of a segment is damaged, the intact records before and after the damage become two
 //! excerpts, with a gap between them. Excerpts are also made to rewrite a segment without its erased tasks, and to send
 //! tasks to a node that lacks them.
@@ -36,17 +40,17 @@ impl Excerpt {
     /// is any.
     pub(super) fn newest(mut head: Segment, bodies: &[&[u8]], bytes: usize, erased: &TaskSet) -> Self {
         let mark_of = |body: &[u8]| frames::decode::<PastTask>(body).as_ref().map(Mark::from).unwrap_or_default();
-        let up_to = |mark: Mark| bodies.partition_point(|body| mark_of(body).serial <= mark.serial);
-        let mut bodies = bodies.get(up_to(head.after)..up_to(head.last)).unwrap_or_default();
+        let count_up_to = |mark: Mark| bodies.partition_point(|body| mark_of(body).serial <= mark.serial);
+        let mut bodies = bodies.get(count_up_to(head.after)..count_up_to(head.last)).unwrap_or_default();
         let mut len = 0;
         // Adds up the sizes from the newest task backwards, and finds the first task that does not fit any more.
-        let excess = bodies.iter().rposition(|body| {
+        let last_omitted = bodies.iter().rposition(|body| {
             let is_newest = len == 0;
             len += frames::len(&[*body]);
             len > bytes && !is_newest
         });
-        if let Some(excess) = excess {
-            (head.after, bodies) = (mark_of(bodies[excess]), &bodies[excess + 1..]);
+        if let Some(last_omitted) = last_omitted {
+            (head.after, bodies) = (mark_of(bodies[last_omitted]), &bodies[last_omitted + 1..]);
         }
         Self::new(head, bodies.iter().copied(), erased)
     }

@@ -1,4 +1,9 @@
 //! The handle through which the node runs operations, called orders, on the thread of the task history.
+//!
+//! Only that thread touches the files of the history. The node uses this handle to erase tasks, to serve the searches
+//! of other nodes, and to fill *gaps*: ranges of finished tasks that its own files lack, for example because it was
+//! down. To fill a gap, a node picks one from `wanted`, another node responds with `fetch`, and the first node stores
+//! that response with `fill`.
 
 use std::io;
 use std::path::PathBuf;
@@ -26,8 +31,10 @@ use crate::store::spare::{self, Worth};
 pub struct HistoryHandle {
     pub(super) feed: HistoryFeed,
     pub(super) client: ClientHandle,
+    /// The node's data directory.
     pub(super) data: PathBuf,
     pub(super) is_on: bool,
+    /// True if the directory of the history existed when this process started.
     pub(super) had_files: bool,
 }
 
@@ -46,18 +53,18 @@ impl HistoryHandle {
 
     /// Returns the gaps that are worth filling, the most valuable first.
     pub async fn wanted(&self) -> Result<Vec<Wanted>, String> {
-        self.order(|store| Ok(store.wanted())).await
+        self.run_on_thread(|store| Ok(store.wanted())).await
     }
 
     /// Responds to a node that wants to fill a gap.
     pub async fn fetch(&self, wanted: Wanted) -> Result<HistoryReply, String> {
-        self.order(move |store| store.fetch(wanted)).await
+        self.run_on_thread(move |store| store.fetch(wanted)).await
     }
 
     /// Stores the response of another node to [`Self::fetch`], durably.
     pub async fn fill(&self, wanted: Wanted, reply: HistoryReply) -> Result<(), String> {
         let data = self.data.clone();
-        self.order(move |store| {
+        self.run_on_thread(move |store| {
             // Requires free space for a whole segment, so that the new file is not evicted immediately from a nearly
             // full disk. Only the least valuable files are evicted for it.
             if matches!(reply, HistoryReply::Excerpt(_)) && !spare::make_room(&data, SEGMENT_MAX, Worth::SpareOutput) {
@@ -97,14 +104,15 @@ impl HistoryHandle {
             store.set_erased(erased);
             store.erase_next()
         };
-        let mut has_more = self.order(begin).await?;
+        let mut has_more = self.run_on_thread(begin).await?;
         while has_more {
-            has_more = self.order(HistoryStore::erase_next).await?;
+            has_more = self.run_on_thread(HistoryStore::erase_next).await?;
         }
         Ok(())
     }
 
-    async fn order<T: Send + 'static>(
+    /// Runs `work` as an order on the thread of the history, and waits for its result.
+    async fn run_on_thread<T: Send + 'static>(
         &self,
         work: impl FnOnce(&mut HistoryStore) -> io::Result<T> + Send + 'static,
     ) -> Result<T, String> {

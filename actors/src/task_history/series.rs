@@ -4,6 +4,10 @@
 //! Each segment covers a range of serial numbers. If one segment ends at 100 and the next begins after 150, the series
 //! has a *gap*: it does not know the tasks in between.
 //!
+//! There are three *classes*: runs of schedules, other dead tasks, and all remaining tasks. They share one sequence of
+//! serial numbers, and a *mark* is a position in it. The type `Segment` is the *head* of a file, which summarises it
+//! and has its range, from the mark `after` to the mark `last`. A file is named after the serial number of `after`.
+//!
 //! # Invariants
 //!
 //! * The last segment is open, and is never removed for its age or size. It tells a restarted node where the series
@@ -99,18 +103,19 @@ impl Series {
         if mark.serial <= self.open.last.serial {
             return;
         }
+        // A series without any task has missed nothing by a restart: the earlier tasks precede this node's history.
         let cause = match cause {
             GapCause::Restart | GapCause::Snapshot if self.open.last.serial == 0 => GapCause::Earlier,
             _ if self.open.cluster != self.cluster => GapCause::Recovery,
             cause => cause,
         };
-        self.begin(mark, cause, now);
+        self.begin_segment(mark, cause, now);
     }
 
     /// Closes the open segment, which must have records.
     pub(super) fn rotate(&mut self, now: ClusterTime) {
         // A gap appears at this place only if the closed file is removed.
-        self.begin(self.open.last, GapCause::Removed, now);
+        self.begin_segment(self.open.last, GapCause::Removed, now);
     }
 
     /// Writes the open segment, if it has changed.
@@ -172,6 +177,7 @@ impl Series {
             Err(error) if error.kind() == ErrorKind::NotFound => return self.remove(segment),
             records => records?,
         };
+        // `whole` is `None` for a damaged segment. An intact segment is rewritten only if it has an erased task.
         match segment.whole(&records).map(|bodies| frames::tasks(bodies).any(|task| erased.contains(task.id))) {
             Some(false) => return Ok(()),
             Some(true) => {}
@@ -262,7 +268,7 @@ impl Series {
     }
 
     /// Closes the open segment, and opens a new one after this mark. `cause` explains the gap between them, if any.
-    fn begin(&mut self, after: Mark, cause: GapCause, now: ClusterTime) {
+    fn begin_segment(&mut self, after: Mark, cause: GapCause, now: ClusterTime) {
         self.open = self.open.closed_at(now);
         // If the error lasts, the next flush reports it.
         let cause = if self.flush().is_ok() { cause } else { GapCause::Disk };

@@ -11,6 +11,10 @@
 //! To *renew* its identity, a node that was declared down joins again under a greater one. *Holders* are the members
 //! that store the log. A *confined* node reaches workers only through a voter, its *relay* (see `relay`).
 //!
+//! foca is the SWIM library, and a *row* is an entry of its own table. A member is *active* if it is alive or
+//! suspected, and *absent* if it is down or has left. To *greet* a node is to ask it for its table. An *item* is a fact
+//! that gossip carries beside the table: a node's tags, a leave message, or the current master.
+//!
 //! # Invariants
 //!
 //! * A node handles the entry about itself first. If another node considers it down, it renews its identity before it
@@ -86,7 +90,7 @@ impl Engine {
         }
     }
 
-    /// Returns the addresses of the members that were declared down last, with the log and without.
+    /// Returns the addresses of the members that were most recently declared down, both holders and others.
     fn unreachable(&self) -> Vec<SocketAddr> {
         [Absence::Holder, Absence::Down]
             .into_iter()
@@ -109,7 +113,7 @@ impl Engine {
         if !self.admit_sender(sender, from, effects) {
             return;
         }
-        let name = *self.me();
+        let identity = *self.me();
         self.apply_own_entry(now, &sync.entries, effects);
         for item in &sync.items {
             self.add_broadcast(item);
@@ -117,9 +121,9 @@ impl Engine {
         self.merge(now, sync, effects);
         self.mark_heard(now, &sender);
         self.ask_for_newer_tags(sync, from, effects);
-        self.correct(&sync.entries, from, effects);
+        self.send_corrections(&sync.entries, from, effects);
         // If this node has just renewed its identity, the sender must learn it, even if it expects no response.
-        if sync.wants_reply || name != *self.me() {
+        if sync.wants_reply || identity != *self.me() {
             self.answer(sender.node, from, &sync.entries, effects);
         } else if self.peers.get(sender.node).is_some_and(|peer| *peer.id == sender && !peer.is_active()) {
             self.send_message(from, &Message::SeenDown { name: sender }, effects);
@@ -127,11 +131,17 @@ impl Engine {
     }
 
     /// Renews this node's identity because another node considers it down, and sends the new one to that node.
-    pub(super) fn on_seen_down(&mut self, now: Nanos, from: SocketAddr, name: Identity, effects: &mut GossipEffects) {
-        if name != *self.me() {
+    pub(super) fn on_seen_down(
+        &mut self,
+        now: Nanos,
+        from: SocketAddr,
+        identity: Identity,
+        effects: &mut GossipEffects,
+    ) {
+        if identity != *self.me() {
             return;
         }
-        let outcome = self.foca.apply_many(std::iter::once(foca::Member::down(name)), true, &mut self.outbox);
+        let outcome = self.foca.apply_many(std::iter::once(foca::Member::down(identity)), true, &mut self.outbox);
         self.count(outcome);
         self.process_foca_changes(now, effects);
         self.greet(from, effects);
@@ -159,8 +169,8 @@ impl Engine {
     /// Handles items that were sent directly instead of by gossip.
     pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut GossipEffects) {
         // A message with several items is the response to a request for tags. Such tags are not news, and a large
-        // cluster has too many to gossip. Reporting the queue as at min_backlog `TAGS_BACKLOG` long keeps them out of
-        // it.
+        // cluster has too many to gossip. The tags of members without the log are not gossiped once the queue has
+        // `TAGS_BACKLOG` items, so this pretends that the queue is at least that long.
         let min_backlog = if self.is_large() && items.len() > 1 { TAGS_BACKLOG } else { 0 };
         for item in items {
             self.queue_item(item, self.foca.custom_broadcast_backlog().max(min_backlog));
@@ -176,12 +186,13 @@ impl Engine {
             self.on_duplicate(now, effects);
         }
         if own.id == me && own.state != EntryState::Alive {
-            let outcome = self.foca.apply_many(std::iter::once(row(own)), true, &mut self.outbox);
+            let outcome = self.foca.apply_many(std::iter::once(foca_row(own)), true, &mut self.outbox);
             self.count(outcome);
             self.process_foca_changes(now, effects);
         }
     }
 
+    /// Adds the sender and the entries of its table to this node's table.
     fn merge(&mut self, now: Nanos, sync: &Sync, effects: &mut GossipEffects) {
         let me = self.me().node;
         self.load(sync.from.node);
@@ -193,11 +204,11 @@ impl Engine {
             }
             if entry.state == EntryState::Down && self.is_present(&entry.id) {
                 self.doubt(now, entry.id, effects);
-            } else if self.admit(&row(entry)) {
-                rows.push(row(entry));
+            } else if self.admit(&foca_row(entry)) {
+                rows.push(foca_row(entry));
             }
         }
-        // In a large cluster, most other nodes have these entries already.
+        // In a large cluster, most other nodes have these entries already, so they are not gossiped further.
         let is_spread = !self.is_large() && !self.is_congested();
         if !is_spread && !rows.is_empty() {
             self.sync_soon(now);
@@ -207,11 +218,11 @@ impl Engine {
     }
 
     /// Records that a process has left. This is news for gossip only if the member is listed.
-    fn note_leave(&mut self, name: &Identity) {
-        let Ok(item) = broadcasts::item(&Item::Leave { node: name.node, incarnation: name.incarnation }) else {
+    fn note_leave(&mut self, identity: &Identity) {
+        let Ok(item) = broadcasts::item(&Item::Leave { node: identity.node, incarnation: identity.incarnation }) else {
             return;
         };
-        if self.peers.get(name.node).is_some() {
+        if self.peers.get(identity.node).is_some() {
             self.add_broadcast(&item);
         } else {
             self.broadcasts.lock().post(&item);
@@ -219,7 +230,7 @@ impl Engine {
     }
 
     /// Reports the members that another node lists as active, and that are absent or forgotten here.
-    fn correct(&mut self, entries: &[Entry], to: SocketAddr, effects: &mut GossipEffects) {
+    fn send_corrections(&mut self, entries: &[Entry], to: SocketAddr, effects: &mut GossipEffects) {
         let absent: Vec<Entry> =
             entries.iter().filter(|entry| is_active(entry)).filter_map(|entry| self.correction(entry)).collect();
         if !absent.is_empty() {
@@ -227,6 +238,8 @@ impl Engine {
         }
     }
 
+    /// Returns this node's entry about a member, if that says that the process in `entry` is down or has left. A
+    /// *tombstone* is what remains of a member that was removed from the table.
     fn correction(&self, entry: &Entry) -> Option<Entry> {
         if let Some(peer) = self.peers.get(entry.id.node) {
             return (!peer.is_active() && *peer.id >= entry.id).then(|| self.entry(peer));
@@ -308,6 +321,7 @@ impl Engine {
         self.send_message(to, &Message::Sync(Sync { wants_reply, ..last }), effects);
     }
 
+    /// Divides entries into datagrams. The first one also carries `own_items`, and exists even if there are no entries.
     fn chunks(&self, entries: Vec<Entry>) -> Vec<Sync> {
         let empty = Sync {
             from: *self.me(),
@@ -369,7 +383,7 @@ fn is_active(entry: &Entry) -> bool {
     matches!(entry.state, EntryState::Alive | EntryState::Suspect)
 }
 
-fn row(entry: &Entry) -> foca::Member<Identity> {
+fn foca_row(entry: &Entry) -> foca::Member<Identity> {
     let state = match entry.state {
         EntryState::Alive => State::Alive,
         EntryState::Suspect => State::Suspect,

@@ -1,5 +1,8 @@
 //! `tenure node --audit-log`: writes the audit log to a file of its own.
 //!
+//! The audit log has one line of JSON for each event that matters for security, such as a node that joins or leaves.
+//! To rotate the file, an operator moves it and sends SIGHUP, which makes the node open the path again.
+//!
 //! # Invariants
 //!
 //! * Only the owner can read a file that this process creates.

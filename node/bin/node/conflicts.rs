@@ -1,7 +1,8 @@
 //! Settings of `tenure node` that exclude each other, need each other, or have no effect.
 //!
 //! The node's `Builder` checks the values. This module checks what only the command line knows: where a value comes
-//! from, and how it was written.
+//! from, and how it was written. A setting's *source* is a flag, an environment variable, the configuration file or the
+//! default. The source with the higher `rank` takes precedence.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -72,10 +73,11 @@ impl StartArgs {
             ("tls-key", self.tls_key.as_ref()),
             ("tls-ca", self.tls_ca.as_ref()),
         ];
-        let place = |path: Option<&PathBuf>| path?.canonicalize().ok().or_else(|| std::path::absolute(path?).ok());
+        let resolved = |path: Option<&PathBuf>| path?.canonicalize().ok().or_else(|| std::path::absolute(path?).ok());
         for (one, path) in written {
-            let Some(path) = place(path) else { continue };
-            let is_same = |(other, its): &(&str, _)| *other != one && place(*its).as_ref() == Some(&path);
+            let Some(path) = resolved(path) else { continue };
+            let is_same =
+                |(other, other_path): &(&str, _)| *other != one && resolved(*other_path).as_ref() == Some(&path);
             if let Some((other, _)) = written.into_iter().chain(others).find(is_same) {
                 let (one, other) = (sources.name(one), sources.name(other));
                 return Err(config_error(format!("{one} and {other} both name {}", path.display()))
@@ -95,15 +97,17 @@ impl StartArgs {
             .hint("set --tls-cert, --tls-key and --tls-ca, or none of them"))
     }
 
+    /// Returns a warning for each `--zookeeper-*` setting if the ZooKeeper port is off.
     fn without_zookeeper(&self, sources: &Sources) -> Vec<Diagnostic> {
-        let idle = sources.given.keys().filter(|key| key.starts_with("zookeeper-") && self.port.zookeeper.is_none());
+        let unused = sources.given.keys().filter(|key| key.starts_with("zookeeper-") && self.port.zookeeper.is_none());
         let warning = |key: &String| {
             config_error(format!("{} has no effect without --zookeeper", sources.name(key)))
                 .hint("set the address for ZooKeeper clients with --zookeeper")
         };
-        idle.map(warning).collect()
+        unused.map(warning).collect()
     }
 
+    /// Returns warnings about labels that have two values, or surrounding blanks.
     fn odd_labels(&self) -> Vec<Diagnostic> {
         let (mut seen, mut warnings) = (BTreeMap::new(), Vec::new());
         for (key, value) in &self.label {

@@ -1,5 +1,8 @@
 //! A child process that can be stopped, continued and killed.
 //!
+//! The harness runs each node of a cluster as such a child, and injects faults with signals. The *watchdog* kills the
+//! process groups that it has been told about if this process dies.
+//!
 //! # Invariants
 //!
 //! * A signal is sent only to a process that was not waited for yet, so its id cannot belong to another process.
@@ -178,6 +181,7 @@ impl Drop for Child {
 
 /// The number of lines of a log that an error shows.
 pub(super) const LINES_SHOWN: usize = 8;
+
 /// Returns the other process groups that were founded by descendants of this group's members. A worker runs its tasks
 /// in process groups of their own, which a pause must reach, too. Only Linux can list processes.
 fn descendant_groups(group: Pid) -> BTreeSet<Pid> {

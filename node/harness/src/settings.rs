@@ -46,7 +46,7 @@ pub struct Settings {
     pub is_detached: bool,
     /// True if [`Processes::partition`](crate::Processes::partition) works. That slows the links a little.
     pub has_partitions: bool,
-    /// True if each node obeys the files in its
+    /// True if a test can inject faults such as a slow disk into each node, through the files in its
     /// [`Processes::conditions_directory`](crate::Processes::conditions_directory).
     pub has_conditions: bool,
     /// A program with its arguments that precedes the program of each node, and replaces itself with that program.

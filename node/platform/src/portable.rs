@@ -1,4 +1,7 @@
 //! The portable fallback implementation of [`System`]. It uses only calls that both macOS and Linux have.
+//!
+//! Where macOS has no such call, a method does nothing, reports that it knows nothing, or fails with "needs Linux". The
+//! trait describes each method.
 
 use std::ffi::CString;
 use std::fs::{self, File};
@@ -130,9 +133,10 @@ impl System for Portable {
         let id = abort.guard(move |pipe| {
             let pipe = pipe.try_clone_to_owned()?;
             let prepare = move || {
+                // This runs in the child. It starts a session, and sends its id so that `abort` can kill its group.
                 rustix::io::write(&pipe, &setsid()?.as_raw().to_ne_bytes())?;
                 open_files.into_iter().for_each(lower_open_files);
-                // The standard library would do this first, while the start cannot be aborted.
+                // With `current_dir`, the child would change its directory first, when it cannot be aborted yet.
                 Ok(folder.as_deref().map_or(Ok(()), rustix::process::chdir)?)
             };
             #[expect(unsafe_code, reason = "no safe interface gives a child a session or a limit")]
@@ -142,7 +146,7 @@ impl System for Portable {
             };
             Ok(command.spawn()?.id().cast_signed())
         })?;
-        // The child also runs if the reader has ended.
+        // An error is ignored, because the child should run even if the pipe's reader has ended.
         let _ = announce_to.map(|pipe| rustix::io::write(pipe, &id.to_ne_bytes()));
         Ok(Pid::from_raw(id))
     }

@@ -94,9 +94,11 @@ pub struct Client {
     /// handlers that wait for its current message in a chain of nested calls.
     #[cfg(feature = "ractor-0-16")]
     pub(crate) actor_depth: Option<Arc<std::sync::atomic::AtomicU8>>,
+    /// The caches that all clients of this backend share.
     memo: Arc<SharedCaches>,
     /// Batches concurrent messages to actors into one request.
     outbox: Arc<Outbox>,
+    /// An observer of all calls, if one was set.
     witness: Option<Witness>,
 }
 
@@ -482,7 +484,7 @@ pub(crate) async fn until_answered(client: &Client, work: CallWork) -> Result<An
     }
 }
 
-/// Returns the opened session, or the reason why there is none.
+/// Converts the outcome of opening a session that the client keeps alive. Any other answer becomes an error.
 pub fn kept(opened: Result<KeptSession, Answer>) -> Result<KeptSession, Error> {
     opened.map_err(|answer| match answer {
         Answer::Refused(refused) => refused.into(),

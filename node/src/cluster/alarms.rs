@@ -161,6 +161,7 @@ pub(crate) fn shown_sole_outputs(membership: &Membership) -> usize {
 
 /// Waits for gossip to spread the number of outputs that only this node has, if that number has changed. This must
 /// happen before the node leaves, because members ignore new tags of a node that has left.
+/// `shown_before` is the number that the node had published earlier.
 pub(crate) async fn spread_sole_outputs(files: &Files, membership: &Membership, shown_before: usize) {
     let shown = [shown_before, shown_sole_outputs(membership)];
     let has_others = membership.members().active().any(|it| it.node != membership.members().me.node);
@@ -205,6 +206,7 @@ fn days_until_refusal(now: u64, is_refused_at: impl Fn(u64) -> bool) -> Option<u
     [0, NOTICE_DAYS].into_iter().find(is_refused).and_then(|latest| (0..=latest).find(is_refused))
 }
 
+// The names of the gossip tags.
 const DISK: &str = "disk";
 const SPACE: &str = "space";
 const CERTIFICATE: &str = "cert";

@@ -1,5 +1,9 @@
 //! Messages for a node that waits for other nodes or an operator. They give the reason and a remedy, and appear in the
 //! log, the status and HTTP responses.
+//!
+//! Suppose that two of three voters are down. Instead of a bare timeout, a client then gets "no quorum: 1 of 3 voters
+//! answer", with the names of the missing voters and a hint. A node also waits during the bootstrap, until the other
+//! nodes of its join list respond. *Foreigners* are nodes in gossip that belong to another cluster of the same name.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -17,7 +21,7 @@ use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};
 use crate::cluster::reach::MAY_BE_CUT_OFF;
 use crate::cluster::symptoms;
 
-/// Describes a wait, with a remedy.
+/// Describes why a node that has no working cluster yet is waiting, with a remedy.
 pub(crate) fn in_words(wait: &BootstrapWait) -> Diagnostic {
     let (why, hint) = match wait {
         BootstrapWait::Answers(silent) => (
@@ -94,6 +98,8 @@ impl dyn NodeAccess {
             voters.iter().partition(|node| reach.answers(**node, &members));
         let quorum_size = voters.len() / 2 + 1;
         let master = status.leader.map(|node| name_of(&members, node));
+        // Enough voters respond, but this node knows that its log lacks a committed entry, so it votes only for a log
+        // that can hold that entry. Such a log may exist only on a voter that does not respond.
         if let Some(index) =
             status.lacks.filter(|_| responding.len() >= quorum_size && master.is_none() && !silent_voters.is_empty())
         {
@@ -113,7 +119,7 @@ impl dyn NodeAccess {
         let names = if names.is_empty() { String::new() } else { format!(" ({})", names.join(", ")) };
         let message =
             format!("no quorum: {} of {} voters answer{names}; need {quorum_size}", responding.len(), voters.len());
-        let is_beside_another = foreigners.keys().any(|node| presence(*node) == Some(Presence::Alive));
+        let sees_other_cluster = foreigners.keys().any(|node| presence(*node) == Some(Presence::Alive));
         // A voter that this node has never seen may have moved: this node looks only at the addresses from before its
         // restart.
         let is_unseen = |node: &NodeId| !members.iter().any(|member| member.node == *node);
@@ -122,7 +128,7 @@ impl dyn NodeAccess {
         } else {
             format!("{START_VOTERS}; if a majority permanently lost its data: {RECOVER}")
         };
-        let hint = if is_beside_another {
+        let hint = if sees_other_cluster {
             format!("{IF_RECOVERED}; if not: {remedy}")
         } else if silent_voters.iter().any(is_unseen) {
             format!(
@@ -211,8 +217,8 @@ const START_VOTERS: &str =
 const SEE_PROBLEMS: &str =
     "try again; if it keeps failing, repair these faults: `tenure status` gives a remedy for each";
 
-/// Introduces the remedy for lost data. Some nodes have empty directories, but one still has data. A new cluster beside
-/// it would be wrong.
+/// Introduces `RECOVER` in the hints for a bootstrap. A node with an empty directory cannot tell if another node still
+/// has the data of an earlier cluster. That data must be recovered, so the hints name this case before a new cluster.
 const LOST: &str = "if a majority of the nodes permanently lost their data: ";
 
 /// Remedy for a cluster that has lost the disks of a majority. A second recovery would create a second cluster.
@@ -225,7 +231,8 @@ pub(crate) async fn log_until_ready(node: Weak<dyn NodeAccess>) {
     loop {
         tokio::time::sleep(PAUSE).await;
         let Some(node) = node.upgrade().filter(|node| !node.is_leaving()) else { return };
-        // A node that was ready between two checks may meet an election, or the orderly stop of its cluster.
+        // The node may have become ready between two checks. If it has no master at this check, the cause is a later
+        // election or the shutdown of its cluster, which is not this function's concern.
         if node.readiness().has_been_ready.load(Ordering::Relaxed) {
             return;
         }

@@ -1,8 +1,13 @@
 //! The role and the names that each operation needs.
 //!
-//! Each case calls `need` with the lowest role that may make the request, and with the name that the token's prefix
-//! must cover. A task or session that is named only by its id is collected, so that the caller can look up its name and
-//! check it. A *command* is a task that runs a shell command.
+//! Suppose that a client with a token for the prefix `photos/` submits a task. Before the node passes the write on, a
+//! `Judge` checks that the token's role may submit tasks, and that the task type begins with `photos/`. This file is
+//! the part of `Judge` that checks writes.
+//!
+//! Each case calls `need` with the lowest role that may make the request, and with a scope: a name or key that the
+//! token's prefix must cover, `Common` for something without a name, or `Everything` for the whole cluster. A task or
+//! session that is named only by its id is collected, so that the caller can look up its name and check it. A *command*
+//! is a task that runs a shell command.
 
 use super::{AccessScope, ClientRole, EXEC, Forbidden, Judge, judge_effects};
 use crate::state::compat::{attached_to, schedule_of};
@@ -182,11 +187,13 @@ impl Judge<'_> {
         settings.iter().filter_map(JobSetting::hook).try_for_each(|hook| self.stored_task(&hook.task))
     }
 
+    /// Checks that the client may submit tasks of all these kinds.
     fn kinds<'k>(&mut self, mut kinds: impl Iterator<Item = &'k String>) -> Result<(), Forbidden> {
         self.need(ClientRole::Submitter, AccessScope::Common)?;
         kinds.try_for_each(|kind| self.task_spec(&TaskSpec::new(kind, "")))
     }
 
+    /// Checks the kind and the idempotency key of a new task.
     fn task_spec(&mut self, task: &TaskSpec) -> Result<(), Forbidden> {
         self.has_command |= task.kind == EXEC;
         let role = if task.kind == EXEC { ClientRole::Operator } else { ClientRole::Submitter };
@@ -213,7 +220,8 @@ impl Judge<'_> {
         schedule.on_failure.iter().try_for_each(|hook| self.stored_task(&hook.task))
     }
 
-    /// Judges the task of a schedule, a hook or an undo record, which waits for no other task.
+    /// Checks a task definition with its limits and options, such as the task of a schedule, a hook or an undo record.
+    /// It does not check the tasks that the definition waits for.
     fn stored_task(&mut self, task: &TaskDefinition) -> Result<(), Forbidden> {
         self.task_spec(&task.spec)?;
         self.task_limits(&task.plan.limits)?;

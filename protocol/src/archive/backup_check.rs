@@ -1,5 +1,9 @@
 //! The comparison of the archive files in a backup with the catalog in its state.
 //!
+//! A backup has a copy of the replicated state, followed by the files of the archive. The *catalog* is the state's list
+//! of these files, one for each bundle of tasks. `add` takes the files part by part, and `finish` counts what is
+//! missing.
+//!
 //! The files are read after the state was frozen, so the cluster may have removed some of their tasks meanwhile. A
 //! reader of the backup removes those tasks from the state, too, so that no idempotency key names a task that does not
 //! exist. Since cluster version 11, a backup has an empty file in place of a lost one. So a file that it lacks was

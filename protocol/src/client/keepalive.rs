@@ -37,9 +37,9 @@ struct RenewedSession {
 }
 
 impl KeepAlive {
-    /// Adds a session that was requested at `asked`, and returns its end.
-    pub(super) fn keep(&mut self, session: SessionId, ttl: Duration, asked: Nanos) -> Nanos {
-        let kept = RenewedSession { ttl, until: end(asked, ttl), renew_at: asked + ttl / 3 };
+    /// Adds a session that was requested at `sent_at`, and returns its end.
+    pub(super) fn keep(&mut self, session: SessionId, ttl: Duration, sent_at: Nanos) -> Nanos {
+        let kept = RenewedSession { ttl, until: end(sent_at, ttl), renew_at: sent_at + ttl / 3 };
         if let Some(before) = self.kept.insert(session, kept) {
             self.wakes.remove(&(before.wake(), session));
         }
@@ -47,11 +47,11 @@ impl KeepAlive {
         kept.until
     }
 
-    /// Records a renewal that was first sent at `asked`. Returns the new end if the session is still kept.
-    pub(super) fn renewed(&mut self, session: SessionId, asked: Nanos) -> Option<Nanos> {
+    /// Records a renewal that was first sent at `sent_at`. Returns the new end if the session is still kept.
+    pub(super) fn renewed(&mut self, session: SessionId, sent_at: Nanos) -> Option<Nanos> {
         self.change(session, |kept| {
-            kept.until = kept.until.max(end(asked, kept.ttl));
-            kept.renew_at = asked + kept.ttl / 3;
+            kept.until = kept.until.max(end(sent_at, kept.ttl));
+            kept.renew_at = sent_at + kept.ttl / 3;
         })
     }
 
@@ -74,21 +74,22 @@ impl KeepAlive {
     /// Removes and returns the sessions that have ended by now.
     pub(super) fn take_ended(&mut self, now: Nanos) -> Vec<SessionId> {
         let is_ended = |session: &SessionId| self.kept[session].until <= now;
-        let ended: Vec<SessionId> = self.awake(now).filter(is_ended).collect();
+        let ended: Vec<SessionId> = self.due_to_wake(now).filter(is_ended).collect();
         for session in &ended {
             self.forget(*session);
         }
         ended
     }
 
-    /// Returns the sessions for the next renewal, if one is due. Sessions that are due soon are included.
+    /// Returns the sessions for the next renewal, if one is due. Sessions that are due soon are included, so that they
+    /// share one request.
     pub(super) fn take_due(&mut self, now: Nanos) -> Vec<SessionId> {
         // With `ahead` set to 1, a session also counts if it is due within a sixth of its TTL.
         let is_due = |ahead: u32, session: &SessionId| {
             let kept = &self.kept[session];
             kept.renew_at <= now + kept.ttl / 6 * ahead
         };
-        if !self.awake(now).any(|session| is_due(0, &session)) {
+        if !self.due_to_wake(now).any(|session| is_due(0, &session)) {
             return Vec::new();
         }
         let next = self.wakes.iter().map(|&(_, session)| session);
@@ -109,7 +110,7 @@ impl KeepAlive {
         self.wakes.first().map_or(Nanos::NEVER, |&(at, _)| at)
     }
 
-    fn awake(&self, now: Nanos) -> impl Iterator<Item = SessionId> {
+    fn due_to_wake(&self, now: Nanos) -> impl Iterator<Item = SessionId> {
         self.wakes.range(..=(now, SessionId(u64::MAX))).map(|&(_, session)| session)
     }
 
@@ -123,17 +124,18 @@ impl KeepAlive {
 }
 
 impl RenewedSession {
+    /// Returns the time at which the session needs attention, because it ends or its renewal is due.
     fn wake(&self) -> Nanos {
         self.until.min(self.renew_at)
     }
 }
 
 /// Returns the end of a session for its application.
-fn end(asked: Nanos, ttl: Duration) -> Nanos {
+fn end(sent_at: Nanos, ttl: Duration) -> Nanos {
     if is_on(Bug::WaitsToBeTold) {
         return Nanos::NEVER;
     }
-    asked + shortened(ttl).saturating_sub(TICK)
+    sent_at + shortened(ttl).saturating_sub(TICK)
 }
 
 /// The granularity of cluster time. A timestamp in the log may be wrong by this much.

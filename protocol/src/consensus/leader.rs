@@ -3,6 +3,10 @@
 //! The leader first *probes* a follower with one append at a time, until it has found where their logs agree. It then
 //! streams entries without waiting for responses. In this file, the parameter `at` is a follower's index in `peers`.
 //!
+//! For each follower, `next` is the next entry to send, `matched` is the last entry that it is known to hold durably,
+//! and `told` is the commit index that it was last sent. The *base* is the entry before the start of the leader's log.
+//! A follower that lacks the base needs a snapshot. Codes such as R8 refer to `docs/internals/rules.md`.
+//!
 //! # Invariants
 //!
 //! * Only an entry of the leader's own epoch is committed by counting replicas. Older entries are committed with it
@@ -110,14 +114,14 @@ impl Consensus {
     /// the follower's disk, so a large entry is repeated at the same rate in bytes as a small probe (R11).
     fn may_resend(&self, at: usize, first: Index) -> bool {
         let bytes = if first > self.log.base().index { self.log.from(first).first().map_or(0, size) } else { 0 };
-        let beats = u32::try_from(bytes / PROBE_BYTES_MAX).unwrap_or(u32::MAX).min(RESEND_HEARTBEATS_MAX);
-        self.peers[at].oldest().is_none_or(|sent| sent + self.profile.heartbeat * beats <= self.now)
+        let heartbeats = u32::try_from(bytes / PROBE_BYTES_MAX).unwrap_or(u32::MAX).min(RESEND_HEARTBEATS_MAX);
+        self.peers[at].oldest().is_none_or(|sent| sent + self.profile.heartbeat * heartbeats <= self.now)
     }
 
     /// Sends as many entries as the limits allow (R8), or announces the snapshot if the follower needs one. Returns
     /// true if it sent an append.
     fn send_entries(&mut self, at: usize, effects: &mut Vec<Effect>) -> bool {
-        let mut is_any = false;
+        let mut has_sent = false;
         if matches!(self.peers[at].pace, ReplicationMode::Snapshot { .. })
             || self.peers[at].next <= self.log.base().index
         {
@@ -129,9 +133,9 @@ impl Consensus {
             let last = Index(prev.index.0 + entries.len() as u64);
             self.peers[at].note_sent(last, bytes, self.now);
             self.send_append(at, prev, entries, effects);
-            is_any = true;
+            has_sent = true;
         }
-        is_any
+        has_sent
     }
 
     /// Returns the next entries for a follower and the position before them. A probe may have no entries. Returns
@@ -187,7 +191,9 @@ impl Consensus {
         match reply.verdict {
             AppendVerdict::Matched(index) if index > self.log.last().index => {}
             AppendVerdict::Matched(index) => self.on_matched(at, index, reply.sent, effects),
-            AppendVerdict::Rejected { at: place, hint } => self.on_rejected(at, place, hint, reply.sent, effects),
+            AppendVerdict::Rejected { at: rejected_at, hint } => {
+                self.on_rejected(at, rejected_at, hint, reply.sent, effects)
+            }
         }
     }
 
@@ -204,20 +210,22 @@ impl Consensus {
         }
     }
 
+    /// Handles the response that a follower's log equals this one up to `index`. `sent` is the time at which the leader
+    /// sent the message that the follower responds to.
     fn on_matched(&mut self, at: usize, index: Index, sent: Nanos, effects: &mut Vec<Effect>) {
         let timeout = self.profile.heartbeat * 2;
         let base = self.log.base().index;
         let peer = &mut self.peers[at];
-        let is_news = index > peer.matched;
+        let has_advanced = index > peer.matched;
         peer.note_matched(index, base, self.now);
-        // This answers a message that was sent after the oldest append. If that one is still unacknowledged after a
-        // long time, it was lost.
+        // The oldest append in flight counts as lost if the follower has responded to a later message, and has still
+        // not acknowledged that append after two heartbeat intervals.
         let is_lost = peer.oldest().is_some_and(|oldest| sent >= oldest && oldest + timeout < self.now);
         let (node, first) = (peer.node, peer.matched.next());
         if is_lost && peer.pace == ReplicationMode::Replicate && self.may_resend(at, first) {
             self.peers[at].lose_flight();
         }
-        if is_news {
+        if has_advanced {
             self.advance_commit(effects);
         }
         // A commit may have completed a configuration change. Then the list of followers has changed, or this node no
@@ -228,20 +236,24 @@ impl Consensus {
         }
     }
 
-    fn on_rejected(&mut self, at: usize, place: Index, hint: LogId, sent: Nanos, effects: &mut Vec<Effect>) {
+    /// Handles the response that a follower's log differs from this one at `rejected_at`, and probes an earlier
+    /// position. `hint` is the last entry at which the follower thinks that the logs may agree.
+    fn on_rejected(&mut self, at: usize, rejected_at: Index, hint: LogId, sent: Nanos, effects: &mut Vec<Effect>) {
         let peer = &mut self.peers[at];
-        let has_lost = peer.has_lost(place, sent);
+        let has_lost = peer.has_lost(rejected_at, sent);
+        // The rejection is stale if the follower has matched this entry since, or if it is not for the current probe.
         let is_stale = match peer.pace {
-            ReplicationMode::Replicate => place <= peer.matched,
-            ReplicationMode::Probe => place.0 != peer.next.0 - 1,
+            ReplicationMode::Replicate => rejected_at <= peer.matched,
+            ReplicationMode::Probe => rejected_at.0 != peer.next.0 - 1,
             ReplicationMode::Snapshot { .. } => false,
         };
+        // `has_lost` means that the follower lacks an entry that it had acknowledged before this message was sent.
         if has_lost {
             peer.forget_matched();
         } else if is_stale {
             return;
         }
-        let hinted = hint.index.min(Index(place.0.saturating_sub(1)));
+        let hinted = hint.index.min(Index(rejected_at.0.saturating_sub(1)));
         if self.snapshot.is_some() && hinted < self.log.base().index {
             // The logs differ before the first entry that this leader holds. The probe will find that the follower
             // needs a snapshot.
@@ -291,6 +303,7 @@ impl Consensus {
         }
     }
 
+    /// Makes sure that `tell_commit` runs within a fraction of a heartbeat interval.
     fn tell_soon(&mut self) {
         self.tell_at = self.tell_at.min(self.now + self.profile.heartbeat / TELL_PART);
     }
@@ -304,8 +317,8 @@ impl Consensus {
     pub(super) fn advance_commit(&mut self, effects: &mut Vec<Effect>) {
         let own = if is_on(Bug::CountsUnsynced) { self.log.last().index } else { self.log.durable() };
         let index = Index(self.reached(own.0, |peer| peer.matched.0));
-        let is_ours = self.log.epoch_at(index) == Some(self.hard.epoch);
-        if index <= self.commit.index || !(is_ours || is_on(Bug::CommitsOldEpochs)) {
+        let is_of_this_epoch = self.log.epoch_at(index) == Some(self.hard.epoch);
+        if index <= self.commit.index || !(is_of_this_epoch || is_on(Bug::CommitsOldEpochs)) {
             return;
         }
         for entry in self.log.range(self.commit.index.next(), index) {
@@ -318,6 +331,7 @@ impl Consensus {
         let is_urgent = self.log.range(self.commit.index.next(), index).iter().any(is_epoch_or_config);
         if let Some(time) = self.log.time_at(self.commit.index.next()) {
             self.health.last_commit_time = Duration::from_millis(self.cluster_time(self.now).0.saturating_sub(time.0));
+            // The followers have completed this commit without the leader's disk, so it shows the speed of their disks.
             if index > own {
                 self.health.commit_time = self.health.last_commit_time;
             }

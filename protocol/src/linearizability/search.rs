@@ -1,6 +1,10 @@
 //! The search for a valid order of *acts*, the operations of a history. It is a depth-first search that remembers every
 //! dead end.
 //!
+//! Tests use it to check that the operations which clients have observed are linearizable: that one order of them, in
+//! which each takes effect between its start and its end, explains all responses. The `Model` gives the effect of each
+//! act. An act is *missing* while it is not in the current order, and a `place` is its position in the history.
+//!
 //! For example, suppose that a read overlaps a write and returns the new value. The search may try the read first, but
 //! the model rejects that, so it puts the write before the read. An act of unknown outcome, such as a write that timed
 //! out, may take effect at any later time, or never.
@@ -69,15 +73,15 @@ struct Bits(Vec<u64>);
 struct SearchStep<S> {
     state: S,
     /// The act of this step. `None` at the beginning.
-    via: Option<usize>,
+    reached_by: Option<usize>,
     /// The state before this act, if its outcome is unknown.
-    without: Option<S>,
+    state_before: Option<S>,
     /// The number of acts of known outcome in the order.
     placed: usize,
     /// All acts in `known` before this position are in the order.
-    first: usize,
+    first_missing: usize,
     /// All acts in `ranked` before this position are in the order.
-    lowest: usize,
+    lowest_missing: usize,
     /// The acts that may follow and were not tried yet. The last one is tried first.
     next: Vec<usize>,
     /// True if the acts of unknown outcome were added to `next`.
@@ -99,28 +103,31 @@ impl<'a, M: Model> OrderSearch<'a, M> {
     }
 
     fn run(mut self) -> Result<(), CheckFailure> {
-        let mut longest = CheckFailure::TooHard;
-        let mut most = None;
+        let mut failure = CheckFailure::TooHard;
+        let mut most_placed = None;
         self.enter(self.model.initial(), None, None);
         while let Some(step) = self.path.last() {
             if step.placed == self.known.len() {
                 return Ok(());
             }
-            if most < Some(step.placed) {
-                most = Some(step.placed);
-                longest = CheckFailure::NoOrder { placed: step.placed, stuck: self.stuck(step.first, step.lowest) };
+            if most_placed < Some(step.placed) {
+                most_placed = Some(step.placed);
+                failure = CheckFailure::NoOrder {
+                    placed: step.placed,
+                    stuck: self.stuck(step.first_missing, step.lowest_missing),
+                };
             }
             match self.try_next() {
                 Some((place, state)) => {
                     let step = self.path.last().expect("looked at above");
-                    let without = self.acts[place].end.is_none().then(|| step.state.clone());
-                    self.enter(state, Some(place), without);
+                    let state_before = self.acts[place].end.is_none().then(|| step.state.clone());
+                    self.enter(state, Some(place), state_before);
                 }
                 None if self.tries > TRIES_MAX => return Err(CheckFailure::TooHard),
                 None => self.leave(),
             }
         }
-        Err(longest)
+        Err(failure)
     }
 
     /// Returns the next act that can follow the current order, and the state after it.
@@ -134,21 +141,24 @@ impl<'a, M: Model> OrderSearch<'a, M> {
                 if std::mem::replace(&mut step.has_added_unknown, true) {
                     return None;
                 }
-                let first = step.first;
-                let unknown = self.unknown_candidates(first);
+                let first_missing = step.first_missing;
+                let unknown = self.unknown_candidates(first_missing);
                 self.path.last_mut().expect("as above").next = unknown;
                 continue;
             };
             self.tries += 1;
             let act = &self.acts[place].act;
-            let lowest = self.ranked.get(step.lowest).map(|(rank, _)| *rank);
-            if lowest.is_some_and(|lowest| self.model.rank(act).is_some_and(|rank| rank > lowest)) {
+            // An act cannot come before a missing act with a lower rank.
+            let lowest_rank = self.ranked.get(step.lowest_missing).map(|(rank, _)| *rank);
+            if lowest_rank.is_some_and(|lowest| self.model.rank(act).is_some_and(|rank| rank > lowest)) {
                 continue;
             }
             let Some(state) = self.model.after(&step.state, act) else { continue };
             // If the previous act has an unknown outcome and this act gives the same state without it, skip this order.
-            let makes_no_difference =
-                step.without.as_ref().is_some_and(|without| self.model.after(without, act).as_ref() == Some(&state));
+            let makes_no_difference = step
+                .state_before
+                .as_ref()
+                .is_some_and(|state_before| self.model.after(state_before, act).as_ref() == Some(&state));
             if makes_no_difference {
                 continue;
             }
@@ -164,7 +174,7 @@ impl<'a, M: Model> OrderSearch<'a, M> {
     /// it.
     fn is_new(&mut self, state: &M::State) -> bool {
         let choices = self.seen.entry((self.done.known.clone(), state.clone())).or_default();
-        let is_new = !choices.iter().any(|fewer| fewer.are_among(&self.done.unknown));
+        let is_new = !choices.iter().any(|fewer| fewer.is_subset_of(&self.done.unknown));
         if is_new {
             choices.push(self.done.unknown.clone());
         }
@@ -177,34 +187,44 @@ impl<'a, M: Model> OrderSearch<'a, M> {
         if is_known { &mut self.done.known } else { &mut self.done.unknown }.flip(place);
     }
 
-    /// Extends the path by the step that the act `via` has led to.
-    fn enter(&mut self, state: M::State, via: Option<usize>, without: Option<M::State>) {
-        let (placed, mut first, mut lowest) =
-            self.path.last().map_or((0, 0, 0), |step| (step.placed, step.first, step.lowest));
-        let placed = placed + usize::from(via.is_some() && without.is_none());
-        while self.known.get(first).is_some_and(|place| self.done.known.has(*place)) {
-            first += 1;
+    /// Extends the path by the step that the act `reached_by` has led to.
+    fn enter(&mut self, state: M::State, reached_by: Option<usize>, state_before: Option<M::State>) {
+        let (placed, mut first_missing, mut lowest_missing) =
+            self.path.last().map_or((0, 0, 0), |step| (step.placed, step.first_missing, step.lowest_missing));
+        // Only acts of known outcome count, and those have no `state_before`.
+        let placed = placed + usize::from(reached_by.is_some() && state_before.is_none());
+        while self.known.get(first_missing).is_some_and(|place| self.done.known.has(*place)) {
+            first_missing += 1;
         }
-        while self.ranked.get(lowest).is_some_and(|(_, place)| self.done.known.has(*place)) {
-            lowest += 1;
+        while self.ranked.get(lowest_missing).is_some_and(|(_, place)| self.done.known.has(*place)) {
+            lowest_missing += 1;
         }
-        let mut next = self.candidates(first);
+        let mut next = self.candidates(first_missing);
         // In most cases the act that ended first is the next one.
         next.sort_by_key(|place| std::cmp::Reverse(self.acts[*place].end));
-        self.path.push(SearchStep { state, via, without, placed, first, lowest, next, has_added_unknown: false });
+        self.path.push(SearchStep {
+            state,
+            reached_by,
+            state_before,
+            placed,
+            first_missing,
+            lowest_missing,
+            next,
+            has_added_unknown: false,
+        });
     }
 
     fn leave(&mut self) {
-        if let Some(place) = self.path.pop().and_then(|step| step.via) {
+        if let Some(place) = self.path.pop().and_then(|step| step.reached_by) {
             self.flip(place);
         }
     }
 
     /// Returns the acts of known outcome that may follow: they began before any other missing one had ended.
-    fn candidates(&self, first: usize) -> Vec<usize> {
+    fn candidates(&self, first_missing: usize) -> Vec<usize> {
         let mut first_end = u64::MAX;
         let mut found = Vec::new();
-        for &place in self.known[first..].iter().filter(|place| !self.done.known.has(**place)) {
+        for &place in self.known[first_missing..].iter().filter(|place| !self.done.known.has(**place)) {
             if self.acts[place].begin > first_end {
                 break;
             }
@@ -215,8 +235,8 @@ impl<'a, M: Model> OrderSearch<'a, M> {
     }
 
     /// Returns the acts of unknown outcome that may follow. Of acts with the same effect, it returns only the first.
-    fn unknown_candidates(&self, first: usize) -> Vec<usize> {
-        let first_end = self.acts[self.first_to_end(first)].end.unwrap_or(u64::MAX);
+    fn unknown_candidates(&self, first_missing: usize) -> Vec<usize> {
+        let first_end = self.acts[self.first_to_end(first_missing)].end.unwrap_or(u64::MAX);
         let mut found: Vec<usize> = Vec::new();
         for &place in self.unknown.iter().filter(|place| !self.done.unknown.has(**place)) {
             if self.acts[place].begin > first_end {
@@ -232,21 +252,21 @@ impl<'a, M: Model> OrderSearch<'a, M> {
 
     /// Returns the act that most likely prevents a valid order. That is the act that comes next by its rank, if it
     /// began after another missing act had ended. Otherwise it is the missing act that ends first.
-    fn stuck(&self, first: usize, lowest: usize) -> usize {
-        let candidates = self.candidates(first);
-        let late = self.ranked.get(lowest).map(|(_, place)| *place).filter(|place| !candidates.contains(place));
-        late.unwrap_or_else(|| self.first_to_end(first))
+    fn stuck(&self, first_missing: usize, lowest_missing: usize) -> usize {
+        let candidates = self.candidates(first_missing);
+        let late = self.ranked.get(lowest_missing).map(|(_, place)| *place).filter(|place| !candidates.contains(place));
+        late.unwrap_or_else(|| self.first_to_end(first_missing))
     }
 
     /// Returns the act that ends first among the missing acts of known outcome.
-    fn first_to_end(&self, first: usize) -> usize {
-        let candidates = self.candidates(first).into_iter();
+    fn first_to_end(&self, first_missing: usize) -> usize {
+        let candidates = self.candidates(first_missing).into_iter();
         candidates.min_by_key(|place| self.acts[*place].end).expect("the order lacks something")
     }
 }
 
 impl Bits {
-    fn are_among(&self, other: &Self) -> bool {
+    fn is_subset_of(&self, other: &Self) -> bool {
         self.0.iter().zip(&other.0).all(|(own, other)| own & !other == 0)
     }
 

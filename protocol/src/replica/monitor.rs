@@ -68,7 +68,7 @@ struct LiveGrant {
     fence: Fence,
     session: SessionId,
     /// True if the worker's outcome has been recorded. The grant ends in the same entry.
-    is_judged: bool,
+    has_outcome: bool,
 }
 
 /// One line of the history.
@@ -127,7 +127,7 @@ impl Monitor {
                 if self.masters.len() > MASTERS_MAX {
                     self.masters.pop_first();
                 }
-                let at = self.latest();
+                let at = self.latest_position();
                 return self.note(at, ObservedChange::Master(epoch, node));
             }
         };
@@ -135,7 +135,7 @@ impl Monitor {
             return;
         }
         let evidence = format!("epoch {epoch} has two masters: {first} and {node}");
-        let at = self.latest();
+        let at = self.latest_position();
         self.note(at, ObservedChange::Master(epoch, node));
         self.report(Rule::OneMaster, evidence, effects);
     }
@@ -212,7 +212,7 @@ impl Monitor {
 
     /// Continues after a snapshot with this revision was installed. The monitor has not seen the entries before it.
     pub(super) fn skip_to(&mut self, revision: Revision, effects: &mut Effects) {
-        let at = self.latest();
+        let at = self.latest_position();
         self.note(at, ObservedChange::Installed(revision));
         self.grants.clear();
         if Fence::from(revision) < self.fence {
@@ -231,7 +231,7 @@ impl Monitor {
         if self.ended_tasks.has(task.id) {
             self.report(Rule::OneResult, format!("{attempt} was granted after the end of the task"), effects);
         }
-        let live = LiveGrant { fence: grant.fence, session: grant.session, is_judged: false };
+        let live = LiveGrant { fence: grant.fence, session: grant.session, has_outcome: false };
         let has_room = self.grants.len() < GRANTS_MAX || self.grants.contains_key(&task.id);
         if has_room && let Some(known) = self.grants.insert(task.id, live) {
             let evidence = format!("{attempt} was granted while the grant with fence {} was live", known.fence);
@@ -247,7 +247,7 @@ impl Monitor {
         }
         // The same outcome may be acknowledged again later.
         if let Some(grant) = self.grants.get_mut(&task).filter(|grant| grant.fence == fence) {
-            grant.is_judged = true;
+            grant.has_outcome = true;
             let session = grant.session;
             self.check_session(session, "recorded a result", effects);
         }
@@ -268,7 +268,7 @@ impl Monitor {
     }
 
     fn end_grant(&mut self, task: TaskId) {
-        if let Some(grant) = self.grants.remove(&task).filter(|grant| !grant.is_judged) {
+        if let Some(grant) = self.grants.remove(&task).filter(|grant| !grant.has_outcome) {
             self.taken_back.add(grant.fence);
         }
     }
@@ -288,14 +288,16 @@ impl Monitor {
     }
 
     fn report(&mut self, rule: Rule, evidence: String, effects: &mut Effects) {
-        let is_first = self.histories < HISTORIES_MAX;
-        self.histories += usize::from(is_first);
-        let history = if is_first { self.history.iter().map(ToString::to_string).collect() } else { Vec::new() };
+        let includes_history = self.histories < HISTORIES_MAX;
+        self.histories += usize::from(includes_history);
+        let history =
+            if includes_history { self.history.iter().map(ToString::to_string).collect() } else { Vec::new() };
         effects.publish.push(Event::Violation(Box::new(Violation { rule, evidence, history })));
     }
 
-    /// Returns the place of the latest line in the log, for events that are not in it.
-    fn latest(&self) -> (LogId, ClusterTime) {
+    /// Returns the log entry and the time of the latest line of the history. Events that do not come from the log, such
+    /// as a message of a master, are recorded at that position.
+    fn latest_position(&self) -> (LogId, ClusterTime) {
         self.history.back().map_or_else(Default::default, |line| line.at)
     }
 

@@ -6,6 +6,9 @@
 //! epochs at the milliseconds. A cluster uses its numbers more slowly than that, so its last one is below the first one
 //! of every later cluster.
 //!
+//! The *successor* is the new cluster. If the wall clock is far behind the numbers in the backup, it is of no use, and
+//! the successor jumps ahead of those numbers by a large fixed step, the *leap*.
+//!
 //! Earlier releases began at a tenth of these numbers or less, so their clusters are far below, too. JSON numbers are
 //! exact up to 2^53, which the microseconds reach in the year 2255.
 //!
@@ -51,6 +54,7 @@ impl Numbering {
 
     /// Returns the number that the clock gives, if it is above `last`. Otherwise it returns `last` with a margin, which
     /// grows with the age of the data, so that each successor of one backup is still above the previous one.
+    /// `per_ms` is the count of numbers per millisecond, and `leap` is the base if the clock is far behind `last`.
     fn first(self, last: u64, per_ms: u64, leap: u64) -> u64 {
         let by_clock = self.now_ms * per_ms;
         let least = match last.checked_sub(by_clock) {

@@ -30,7 +30,7 @@ pub(super) struct WallClock {
     date: Option<UnixTime>,
     cron: CronFunction,
     /// The epoch of the last applied entry with a date.
-    dated: Epoch,
+    last_dated_epoch: Epoch,
     /// No list is proposed before this time, because one is in flight.
     busy_until: Nanos,
     /// The time of the next review of schedules whose next date is wrong, and the last schedule that the previous
@@ -54,7 +54,7 @@ impl WallClock {
 impl Default for WallClock {
     fn default() -> Self {
         let (cron, review) = (CronFunction(|_, _, _| None), (Nanos(0), None));
-        Self { date: None, cron, dated: Epoch(0), busy_until: Nanos(0), review, wake_at: Nanos::NEVER }
+        Self { date: None, cron, last_dated_epoch: Epoch(0), busy_until: Nanos(0), review, wake_at: Nanos::NEVER }
     }
 }
 
@@ -122,12 +122,12 @@ impl Replica {
     /// Follows an applied command of an entry from this epoch.
     pub(super) fn note_dates(&mut self, epoch: Epoch, command: &Command, answer: &Answer) {
         match (command, answer) {
-            (Command::Date(_), _) => self.wall_clock.dated = epoch,
-            (Command::Ticks(_), &Answer::Count(stuck)) => {
+            (Command::Date(_), _) => self.wall_clock.last_dated_epoch = epoch,
+            (Command::Ticks(_), &Answer::Count(stuck_count)) => {
                 self.wall_clock.busy_until = Nanos(0);
-                if stuck > 0 && self.mastering.is_some() {
+                if stuck_count > 0 && self.mastering.is_some() {
                     let why = "the cluster is full, or this node cannot compute their next scheduled time";
-                    self.warn(format!("{stuck} schedules submit no task and try again later: {why}"));
+                    self.warn(format!("{stuck_count} schedules submit no task and try again later: {why}"));
                 }
             }
             _ => {}
@@ -138,7 +138,7 @@ impl Replica {
     /// present leader has logged a date, the state's date may be from before an outage. In that case, this node's clock
     /// also counts for the expiry of tokens.
     pub(super) fn tokens(&self, with: Option<&TokenHash>) -> Answer {
-        let is_current = self.wall_clock.dated == self.consensus.epoch() && self.is_master_fresh(self.now);
+        let is_current = self.wall_clock.last_dated_epoch == self.consensus.epoch() && self.is_master_fresh(self.now);
         // The state uses the later of its own date and this one, so the default of zero has no effect.
         self.state.tokens_at(with, self.wall_clock.date.filter(|_| !is_current).unwrap_or_default())
     }

@@ -1,4 +1,8 @@
 //! The policy by which a kind of actor tries a failed message again (H7 in `docs/internals/rules.md`).
+//!
+//! Suppose that a durable actor's handler fails because a database is down. The message stays first in the mailbox, and
+//! is tried again after a pause. A *call* is a message whose sender waits for a reply. A *rejection* is a failure with
+//! which the actor refuses a message on purpose.
 
 use std::time::Duration;
 
@@ -42,7 +46,8 @@ impl ActorRetry {
         Self { retries_calls: false, ..self }
     }
 
-    /// Returns true if this failure is the reply to a call, so that the next turn may follow in the same report.
+    /// Returns true if this failure ends a call: the caller gets it as the reply, and there is no retry. The host may
+    /// then continue with the next message, and report both turns together.
     #[doc(hidden)]
     pub fn is_reply(self, is_call: bool, failure: &ActorFailure) -> bool {
         is_call && !(self.retries_calls && matches!(failure, ActorFailure::Failed(_)))

@@ -1,5 +1,10 @@
 //! Stuck actors: mailboxes that wait for newer code or fail again and again, singletons that do not start, and
 //! sharded actors whose hosts report no progress.
+//!
+//! Suppose that a deployment is rolled back after the new code has stored an actor's state. No host can read that
+//! state, so the actor's messages wait, although no process has failed. `stuck_actors` finds such cases for the list of
+//! problems. The state can see this for durable actors. For singletons and sharded actors, it relies on reports from
+//! their hosts, and stores both sorts of report as a `FailedStart`. A *kind* is an actor type.
 
 use std::time::Duration;
 
@@ -128,6 +133,7 @@ impl Actors {
         }
     }
 
+    /// Returns an actor of this kind whose first message keeps failing. `letters_of` lists the messages of a mailbox.
     fn failing_in(&self, kind: &SetId) -> Option<StuckActor> {
         let actor = self.failing.get_next(&ActorId::durable(kind.name.clone(), "")).filter(|it| it.kind == *kind)?;
         let first = self.notes.id_at(self.letters_of(actor).next()?.0);

@@ -54,6 +54,8 @@ impl Forms {
     ///
     /// Panics if a sample cannot be encoded and decoded.
     pub fn check<T: Serialize + DeserializeOwned>(&mut self, root: &str) {
+        // `root` is the name of the type. Each sample reveals the enums inside it, whose variants go into `missing`
+        // until they have samples, too.
         let mut names: Vec<String> = self.golden.iter().map(|line| name(line).to_owned()).collect();
         names.retain(|name| name.strip_prefix(root).is_some_and(|rest| rest.starts_with("::")));
         names.push(root.to_owned());

@@ -1,5 +1,8 @@
 //! Capacities: the cluster-wide limits at which the state refuses work, and how much of each is used.
 //!
+//! For example, the state refuses a new client session when it has `MAX_SESSIONS`. `State::capacities` lists all such
+//! limits, so that a node can warn an operator before one is reached.
+//!
 //! # Invariants
 //!
 //! * A capacity has the same two numbers as the check that refuses requests. So it is exhausted exactly when that check

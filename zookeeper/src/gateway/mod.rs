@@ -4,6 +4,11 @@
 //! Writes go through the log. A connection executes its requests strictly in order, and puts all writes that wait into
 //! one call, together with the reads between them.
 //!
+//! The gateway is a state machine without I/O. Its driver passes in the received bytes, and carries out the effects. A
+//! *call* is a request of the gateway to the cluster, and *news* are the replica's updates of the copy. The copy may
+//! lag, so each request gets a *ticket* when it arrives, and a read waits for a *proof* that the copy is new enough for
+//! its ticket (see `freshness`).
+//!
 //! # Invariants
 //!
 //! * Replies have the order of the requests. Only the replies to pings may overtake others.
@@ -67,9 +72,10 @@ pub struct Gateway {
     deadlines: BTreeSet<(Nanos, ConnectionId)>,
     /// The memory of all connections, in bytes.
     bytes: usize,
+    /// The calls in flight, by their numbers.
     calls: BTreeMap<u64, CallReason>,
     last_call: u64,
-    /// Sessions for the next renewal.
+    /// The sessions that are due for the next renewal.
     due: BTreeSet<SessionId>,
     /// The earliest time of the next renewal of sessions. It is `NEVER` while a renewal is in flight.
     renew_at: Nanos,
@@ -169,6 +175,7 @@ impl Gateway {
         self.bytes
     }
 
+    /// Handles the connections whose deadlines have passed: closes those that have timed out, and continues the others.
     fn on_time(&mut self) {
         while let Some(&(_, id)) = self.deadlines.first().filter(|(deadline, _)| *deadline <= self.now) {
             self.deadlines.pop_first();
@@ -232,6 +239,7 @@ impl Gateway {
             // does not show that.
             connection.received = connection.received[..].into();
         }
+        // Under the leader's lease, the copy is current for all requests that have arrived.
         if self.now < self.current_until {
             self.freshness.prove_all();
         }

@@ -1,5 +1,9 @@
 //! The session of ractor_cluster that carries one link.
 //!
+//! ractor_cluster is the library that carries our messages between processes. Its *session* is the actor that serves
+//! one connection, and is unrelated to Tenure's sessions. It starts after our own *hello*, in which both sides identify
+//! themselves. A `NodeServer` is the library's actor that normally accepts connections and starts their sessions.
+//!
 //! We start each [`NodeSession`] ourselves, with a registrar of its own, and do not run a `NodeServer`, for three
 //! reasons. Its listener cannot be turned off and would accept connections without a hello. It chooses between sessions
 //! by name, so a half-open session can block its successor. And its single mailbox delays handshakes. The hello has
@@ -230,8 +234,8 @@ impl Actor for Registrar {
     }
 }
 
-/// Creates a session with our own number. ractor_cluster does not export the type of a node name, so one is taken from
-/// a message that contains it.
+/// Creates the session for the link with this generation. ractor_cluster does not export the type of a node name, so a
+/// value of that type is taken from a dummy message that contains one.
 fn node_session(
     generation: u64,
     is_server: bool,

@@ -1,4 +1,8 @@
 //! Reads a backup piece by piece, in whatever portions its bytes arrive.
+//!
+//! A backup begins with magic bytes and the number of its data format. *Pieces* follow, each with its length and its
+//! checksum: a description, the chunks of the state and the parts of the archive's files, and an end with the SHA-256
+//! of all that precedes it.
 
 use bytes::{Bytes, BytesMut};
 use protocol::wire;

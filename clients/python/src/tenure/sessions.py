@@ -1,4 +1,13 @@
-"""Sessions, and the locks and other primitives that they hold."""
+"""Sessions, and the locks and other primitives that they hold.
+
+Suppose that a program takes a lock. A :class:`Session` shows the cluster that the program is alive, and makes a *claim*
+for the lock. When the claim is granted, the program gets a :class:`Guard`. If the renewals of the session stop, the
+cluster ends the session and grants the lock to another program.
+
+The *lease* is the time for which the session is certain to last. This process counts it with its own clock, from the
+moment at which it sent the last successful renewal. A guard either *owns* its session and closes it at the release, or
+shares a session with other guards. A *block* is the ``with`` block of a guard.
+"""
 
 from __future__ import annotations
 
@@ -45,15 +54,18 @@ class Session:
         opened = reply.json()
         #: The id of the session, such as ``s42``.
         self.id: str = opened["session"]
+        #: The end of the lease.
         self._until = reply.sent_at + opened["valid_for_ms"] / 1000
         # The cluster may have shortened the time to live.
-        self._interval = min(millis(ttl), opened["valid_for_ms"]) / 1000 / 4
+        self._renewal_interval = min(millis(ttl), opened["valid_for_ms"]) / 1000 / 4
         # If a slow commit has used up much of the first lease, renew immediately. That is fast: it needs no disk.
-        if now() - reply.sent_at > self._interval:
+        if now() - reply.sent_at > self._renewal_interval:
             with suppress(TenureError):
                 reply = self._http.send("PUT", f"/v1/sessions/{self.id}", repeatable=True)
                 self._until = reply.sent_at + reply.json()["valid_for_ms"] / 1000
+        #: Set when this process has given the session up.
         self._closed = threading.Event()
+        #: Set when the renewals have stopped for any reason, including a loss.
         self._ended = Flag()
         #: The work that the renewing thread starts in other threads. ``None`` only wakes it.
         self._background_calls: SimpleQueue[Callable[[], object] | None] = SimpleQueue()
@@ -78,10 +90,11 @@ class Session:
         return self.valid_for == 0.0
 
     def _is_open(self) -> bool:
-        # A child would not learn that its parent has ended the session.
+        # A forked child would not learn that its parent has ended the session.
         return self._is_own() and not self._closed.is_set()
 
     def _is_own(self) -> bool:
+        """Return true in the process that has opened the session, and false in a forked child."""
         return self._process == process()
 
     def _abandon(self) -> None:
@@ -152,7 +165,7 @@ class Session:
         if self._is_own():
             self._background_calls.put(call)
 
-    def _sleep(self, span: float) -> None:
+    def _sleep_and_start_calls(self, span: float) -> None:
         """Start the background calls that arrive within this time. Returns early if the session is closed."""
         end = time.monotonic() + span
         with suppress(Empty):
@@ -162,15 +175,16 @@ class Session:
                         threading.Thread(target=call, name=f"tenure-{self.id}-background", daemon=True).start()
 
     def _renew(self) -> None:
-        self._sleep(self._interval)
+        """Renew the session until it is closed, its lease runs out, or the cluster refuses a renewal."""
+        self._sleep_and_start_calls(self._renewal_interval)
         while not self._closed.is_set() and (left := self._until - now()) > 0:
-            pause = min(self._interval / 4, RETRY_PAUSE)
+            pause = min(self._renewal_interval / 4, RETRY_PAUSE)
             try:
-                # Time is left for another connection, because a single address may stand for several nodes.
+                # A third of the lease is left for a retry. Even with one address, that may reach another node.
                 reply = self._http.send("PUT", f"/v1/sessions/{self.id}", repeatable=True, timeout=left * 2 / 3)
                 self._until = reply.sent_at + reply.json()["valid_for_ms"] / 1000
                 # The lease counts from the request, so a slow response must not delay the next one.
-                pause = max(reply.sent_at + self._interval - now(), pause)
+                pause = max(reply.sent_at + self._renewal_interval - now(), pause)
             except TenureError as error:
                 if not is_transient(error):
                     self._denial = error.message if error.code in ("unauthorized", "forbidden") else None
@@ -178,7 +192,7 @@ class Session:
                     break
             except Exception:  # A response that is not understood says nothing about the session.
                 pass
-            self._sleep(pause)
+            self._sleep_and_start_calls(pause)
         self._ended.set()
         self._on_end(self)
 
@@ -215,13 +229,16 @@ class Guard:
         kind, _, name = self._right.partition(" ")
         self._title = printable(f"the {kind} `{name}`")
         self._block = PerProcess(_Block)
-        #: Repeats the claim, with a limit for the wait and optional ``fields``. The first limit was ``_wait``.
+        #: Repeats the claim when a released guard is entered again. It takes a timeout and optional ``fields``.
         self._claim_again: Callable[..., Guard] | None = None
+        #: The timeout of the original claim in seconds, or ``None`` to wait forever.
         self._wait: float | None = 0.0
+        #: True if threads that share this guard take turns, instead of raising an error.
         self._is_exclusive = False
         self._hold(http, session, f"{path}/claims/{claim['claim']}", claim)
 
     def _hold(self, http: SessionTransport, session: Session, path: str, claim: Mapping[str, Any]) -> None:
+        """Make this the guard of a granted claim, whose URL path is ``path``."""
         self._http = http
         self._path = path
         self._grant = claim
@@ -236,6 +253,7 @@ class Guard:
         self._begin_block(may_wait=self._is_exclusive)
         try:
             if claim := self._next_claim():
+                # The time spent waiting for other threads counts against the timeout. ``None`` and zero stay the same.
                 self._take_over(claim(self._wait and max(0.0, self._wait - (time.monotonic() - begin))))
         except BaseException:
             self._end_block()
@@ -263,7 +281,7 @@ class Guard:
         block.thread = own
 
     def _wait_for_turn(self, block: _Block) -> None:
-        """Acquire the lock of the block, unless the limit for the wait expires or the client is closed."""
+        """Wait until the other thread has left the block, unless the timeout expires or the client is closed."""
         end, closing = end_of(self._wait), Hangup()
         self._http.hang_up_on_close(closing)
         is_acquired = False
@@ -287,7 +305,7 @@ class Guard:
             block.lock.release()
 
     def _next_claim(self) -> Callable[[float | None], Guard] | None:
-        """Return the claim that must precede a block, or ``None`` if the primitive is still held. Does not block."""
+        """Return the function that acquires the primitive again, or ``None`` if it is still held. Does not wait."""
         if self._is_given_up():
             if not (self._is_reusable and self._claim_again):
                 raise RuntimeError(f"this guard of {self._title} was released, and cannot be used again")
@@ -314,7 +332,9 @@ class Guard:
         return f"the cluster refused to renew its session: {denial}" if denial else LOSS_HINT
 
     def _is_given_up(self) -> bool:
-        # The end of a shared session is a loss, because other code may have caused it.
+        """Return true if the program has released the primitive on purpose, as opposed to having lost it."""
+        # Closing the guard's own session counts as a release. The end of a shared session is a loss, because other code
+        # may have caused it.
         return self._is_released or not (self.session._is_open() if self._owns_session else self.session._is_own())
 
     def _was_held(self) -> bool:
@@ -338,6 +358,7 @@ class Guard:
         return left
 
     def _lease(self) -> float:
+        """Return the same as :attr:`valid_for`, without noting that the program has learned of a loss."""
         return 0.0 if self._ended.is_set() else self.session.valid_for
 
     def check(self) -> None:
@@ -379,11 +400,11 @@ class Guard:
         self._write("PUT", self._path, value, WriteIdentity())
 
     def _settle(self, outcome: bytes) -> None:
-        """End the claim together with its queue item, or with the outcome of its once."""
+        """End the claim. For a queue, this also removes the item. For a ``once``, it records ``outcome``."""
         try:
             self._write("POST", f"{self._path}/settle", outcome, None)
         except Lost as error:
-            # A claim that has ended in a live session was settled by the earlier try.
+            # If the request was retried and the session is alive, the earlier try has settled and ended the claim.
             if not (error.maybe_applied and self._has_live_session()):
                 raise
         finally:

@@ -79,8 +79,8 @@ pub(crate) fn rows() -> usize {
     }
 }
 
-/// Prints `lines` in the place of the last `before` lines of the terminal, and returns the number of printed lines,
-/// which is `before` for the next call. Lines that do not fit are left out.
+/// Redraws a few lines without a `LiveScreen`: prints `lines` in the place of the last `before` lines of the terminal.
+/// Returns the number of printed lines, which is `before` for the next call. Lines that do not fit are left out.
 pub(crate) fn replace(before: usize, lines: &[String]) -> io::Result<usize> {
     // The cursor stands below the last line.
     let lines: Vec<&String> = lines.iter().take(rows().saturating_sub(1)).collect();
@@ -116,7 +116,7 @@ fn parse(mut bytes: &[u8]) -> Vec<KeyPress> {
     while let Some((&first, rest)) = bytes.split_first() {
         let (key, rest) = match (first, rest) {
             (ESCAPE, [b'[' | b'O', rest @ ..]) => {
-                // Parameters come before the last byte of a sequence.
+                // An escape sequence has optional parameters, and ends with the first byte from `@` to `~`.
                 let len = rest.iter().position(|byte| (0x40..=0x7e).contains(byte)).map_or(rest.len(), |last| last + 1);
                 let (sequence, rest) = rest.split_at(len);
                 let key = match sequence {

@@ -154,7 +154,7 @@ impl AskedResources {
     }
 }
 
-/// Returns amounts by name. Refuses two for one name, and those that the cluster would refuse for each task.
+/// Returns resource amounts by name. Refuses two amounts for one resource, and amounts that the cluster would refuse.
 pub(crate) fn checked_amounts(named: &[(String, u64)]) -> Result<BTreeMap<String, u64>, Diagnostic> {
     let amounts = parse::amounts_by_name(named).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     Resources::from_iter(named.iter().cloned()).check().map_err(Error::from)?;
@@ -169,7 +169,7 @@ pub(crate) fn payload_task(payload: &[u8], settings: NewTask) -> NewTask {
     }
 }
 
-/// Returns a date as a node accepts it.
+/// Returns a date as an RFC 3339 timestamp, the form that a node accepts.
 fn date_text(date: UnixTime) -> String {
     let date = i64::try_from(date.0).ok().and_then(|date| Timestamp::from_millisecond(date).ok());
     date.unwrap_or(Timestamp::MAX).to_string()

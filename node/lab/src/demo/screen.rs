@@ -1,4 +1,5 @@
-//! The output of the running demo.
+//! The output of `tenure demo`, which renders the frames of an animation as tasks: a line for each event, and a
+//! progress bar.
 //!
 //! # Invariants
 //!

@@ -73,17 +73,17 @@ impl Drop for NewcomerPermit {
 }
 
 impl ClientConnection {
-    /// Runs the future that serves this connection. Drops it if the first request does not arrive within this time.
-    pub(crate) async fn serve(self, first: Duration, serving: impl Future<Output = ()>) {
+    /// Runs the future that serves this connection. Drops it if the first request does not arrive within `first_max`.
+    pub(crate) async fn serve(self, first_max: Duration, serving: impl Future<Output = ()>) {
         let connection = Arc::new(self);
-        let is_silent = async {
-            if tokio::time::timeout(first, connection.first_request_arrived.cancelled()).await.is_ok() {
+        let overdue = async {
+            if tokio::time::timeout(first_max, connection.first_request_arrived.cancelled()).await.is_ok() {
                 std::future::pending::<()>().await;
             }
         };
         tokio::select! {
             () = CURRENT.scope(connection.clone(), serving) => {}
-            () = is_silent => tracing::trace!(from = %connection.from, "a client has sent no request in time"),
+            () = overdue => tracing::trace!(from = %connection.from, "a client has sent no request in time"),
         }
     }
 }

@@ -26,6 +26,7 @@ use crate::http::HttpState;
 use crate::http::server::entrance::NextLayer;
 
 /// Responds to a browser's preflight request, and adds the CORS headers to responses for the web UI of other nodes.
+/// `is_guarded` is true for a listener that needs no token, and that checks the host and the origin instead.
 pub(crate) async fn share(
     state: &HttpState,
     is_guarded: bool,
@@ -70,6 +71,7 @@ pub(crate) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iter
     let mut members = node.members();
     // The content security policy of the web UI names only the first addresses, and `remember` in `api.js` prefers the
     // same ones.
+    // The order is: nodes that store the log before the others, and living nodes first within each group.
     members.order_by_key(|member| (member.part == Part::Outside, member.presence != Presence::Alive));
     let ours = members.into_iter().filter(move |member| !foreigners.contains_key(&member.node));
     let addresses = ours.filter_map(|member| member.http?.parse::<SocketAddr>().ok());

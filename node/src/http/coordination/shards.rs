@@ -3,8 +3,8 @@
 //!
 //! # Invariants
 //!
-//! * Every change of a member can be repeated. So a session that is not a member gets an empty membership, not an
-//!   error.
+//! * Every change of a member can be repeated. A repeated request to leave finds that the session is not a member, so
+//!   such a session gets an empty membership instead of an error.
 
 use api::coordination::shards::{self, ShardsQuery};
 use api::endpoint::{Name, UnparsedBody};
@@ -86,6 +86,7 @@ async fn change(
 ) -> HandlerResult<ShardMembership> {
     let member = AddressedMember::new(state.client(&headers), path)?;
     state.answer(member.write(action)).await?;
+    // The write has succeeded, so an error of this read must not tell the client that nothing was changed.
     state.answer(member.read(None)).await.map_err(|error| error.maybe_applied(true))
 }
 

@@ -1,6 +1,11 @@
 //! The handler of an attempt that an external worker runs. It stands in for the worker on this node: it offers the
 //! attempt to the worker's polls, and returns when the worker has reported the result.
 //!
+//! The *program* is the process of the external worker. It *polls* this node over HTTP to fetch attempts, and its
+//! *heartbeats* renew its lease and tell it which attempts must stop. The *table* lists this node's external workers
+//! and their attempts. A *share* is a worker without a session of its own, as in cluster version 3. A *brought*
+//! attempt is one that the program began while it was connected to another node.
+//!
 //! # Invariants
 //!
 //! * The handler of a stopped attempt does not return while the program may run it without knowing of the stop, or
@@ -63,6 +68,7 @@ pub(crate) struct RelayTiming {
 /// The handler of one attempt.
 struct Relay {
     workers: Arc<HttpWorkers>,
+    /// The worker to which the attempt is granted. `None` if any share may fetch it.
     owner: Option<Address>,
     timing: Arc<RelayTiming>,
     kind: String,
@@ -77,7 +83,7 @@ struct RemoveRelayOnDrop<'a> {
 }
 
 impl HttpWorkers {
-    /// Returns the handler of an attempt that is granted to this worker, or to the shares of the node.
+    /// Returns the handler of an attempt that is granted to the worker `owner`. With `None`, any share may fetch it.
     pub(crate) fn handler(
         self: &Arc<Self>,
         grant: &Grant,
@@ -97,14 +103,15 @@ impl HttpWorkers {
         stay.is_some_and(|stay| stay.brought.contains_key(&fence))
     }
 
-    /// Notes that the program has an attempt.
+    /// Notes that the program has an attempt, which has already run for the time `ran` at other nodes. If the attempt
+    /// has a time limit, this also tells the worker's state machine that it has begun.
     pub(super) fn begin(&self, relayed: &Relayed, ran: Duration) {
         if relayed.timing.began.set(ran).is_ok() && relayed.owner.is_some() && !relayed.attempt.timeout.is_zero() {
             self.tell(Input::Began { fence: relayed.attempt.cx.fence(), ran });
         }
     }
 
-    /// Adds an attempt until the returned value is dropped.
+    /// Adds an attempt to the table until the returned value is dropped, and wakes the polls that may fetch it.
     fn add(&self, mut relayed: Relayed) -> RemoveRelayOnDrop<'_> {
         let fence = relayed.attempt.cx.fence();
         let mut table = self.table.lock();
@@ -112,6 +119,7 @@ impl HttpWorkers {
         if let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = owner
             && let Some(&ran) = stay.brought.get(&fence)
         {
+            // The program has brought this attempt, so it already runs it and need not fetch it.
             relayed.holder = Some(id.clone());
             self.step(&mut relayed, HandoutInput::Named);
             self.begin(&relayed, ran);
@@ -128,7 +136,8 @@ impl HttpWorkers {
         RemoveRelayOnDrop { workers: self, fence }
     }
 
-    /// Handles an attempt that its worker has not fetched in time.
+    /// Handles an attempt that its worker has not fetched in time. If that worker is not polling, and either it has
+    /// hung up or another worker is polling for this task type, the attempt is handed back to the master.
     fn on_fetch_overdue(&self, owner: Address, fence: Fence) {
         let mut table = self.table.lock();
         let Some(relayed) = table.attempts.get(fence).filter(|relayed| relayed.handout.is_queued()) else { return };
@@ -179,7 +188,7 @@ impl RawHandler for Relay {
             tokio::select! {
                 biased;
                 result = result => result.unwrap_or_else(|_| Err(TaskError::retry("the HTTP worker was lost"))),
-                () = self.follow(cx) => Err(TaskError::retry("the attempt was stopped before it began")),
+                () = self.watch_fetch_and_stop(cx) => Err(TaskError::retry("the attempt was stopped before it began")),
             }
         }
         .boxed()
@@ -187,10 +196,10 @@ impl RawHandler for Relay {
 }
 
 impl Relay {
-    /// Watches the attempt of a worker with a session: may hand it back if it is not fetched in time, and after a stop,
-    /// waits until the program must know of it. Returns only if the attempt is stopped before the program has fetched
-    /// it.
-    async fn follow(&self, cx: &TaskCx) {
+    /// Watches the attempt of a worker with a session: an attempt that is not fetched in time may be handed back.
+    /// After a stop, this sets `is_told` once the program is certain to know of the stop. Returns only if the attempt
+    /// is stopped before the program has fetched it.
+    async fn watch_fetch_and_stop(&self, cx: &TaskCx) {
         let Some(owner) = self.owner else { return std::future::pending().await };
         while !self.timing.began.initialized() && !cx.is_cancelled() {
             tokio::select! {
@@ -209,7 +218,8 @@ impl Relay {
         if !self.timing.began.initialized() {
             return;
         }
-        // Within one lease, the program either reads the order to stop, or stops everything. It may ask for more time.
+        // Within one lease, the program either reads the order to stop, or loses its lease and stops all its attempts.
+        // Each heartbeat that lists the attempt as `stopping` begins this wait again.
         while tokio::time::timeout(lease.unwrap_or_default(), self.timing.still_runs.notified()).await.is_ok() {}
         self.timing.is_told.cancel();
         std::future::pending().await
@@ -227,17 +237,17 @@ impl RelayedAttempt {
     /// before.
     pub(crate) fn log(&self, offset: Option<u64>, bytes: &[u8]) {
         // No code can panic while it holds this lock.
-        let mut known = self.output.lock();
-        let offset = offset.unwrap_or(*known);
+        let mut received_bytes = self.output.lock();
+        let offset = offset.unwrap_or(*received_bytes);
         let log = self.cx.reports().log();
-        if self.is_brought && *known == 0 {
+        if self.is_brought && *received_bytes == 0 {
             log.begin_at(offset);
-        } else if offset > *known {
-            log.skip(offset - *known);
+        } else if offset > *received_bytes {
+            log.skip(offset - *received_bytes);
         }
         // A repeated request may contain bytes that are already in the log.
-        let repeated = usize::try_from(known.saturating_sub(offset)).unwrap_or(usize::MAX);
+        let repeated = usize::try_from(received_bytes.saturating_sub(offset)).unwrap_or(usize::MAX);
         log.write_now(bytes.get(repeated..).unwrap_or_default());
-        *known = (*known).max(offset.saturating_add(bytes.len() as u64));
+        *received_bytes = (*received_bytes).max(offset.saturating_add(bytes.len() as u64));
     }
 }

@@ -1,5 +1,8 @@
 //! The threads that run the application's code on one node: its tasks, its actors, and all that they spawn.
 //!
+//! In a test cluster whose nodes share one process, a signal cannot freeze or kill a single node. This file simulates
+//! both for the application's code. A *worker* here is a worker thread of Tokio.
+//!
 //! Each node has a Tokio runtime of its own. To pause the node, every worker thread gets a task that blocks it.
 //! Application code that is itself blocking a thread cannot be stopped before its next `await`.
 

@@ -1,6 +1,8 @@
 //! The archiver's responses to reads: of tasks, and of whole files for a backup.
 //!
-//! A read that needs a missing or damaged file waits while the archiver asks the other nodes for it.
+//! Suppose that a client asks for the result of an archived task, and this node's copy of its file is missing or
+//! damaged. The read is then *parked*: it waits while the archiver fetches the file from another node. The *catalog* is
+//! the replicated list of the archive's bundles, and `copies` are the files on this node's disk.
 
 use std::time::Duration;
 
@@ -58,6 +60,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         for name in read.catalog().bundles_from(first).filter(|bundle| bundle.is_stored()).filter_map(Bundle::file) {
             let offset = if name.bundle == first { offset } else { 0 };
             let part = match self.copies.part(name, offset) {
+                // A file is begun only if all its tasks are readable. Once it is begun, its further parts follow.
                 Ok(part) if offset > 0 || self.copies.best(name).is_some_and(|copy| copy.unreadable == 0) => {
                     return Ok(Some(part));
                 }
@@ -67,6 +70,7 @@ impl<S: ArchiveDisk> Archiver<S> {
                     FilePart { name, offset: 0, bytes: Bytes::new(), is_last: true }
                 }
             };
+            // The file is missing or damaged here. The backup skips it, takes what is left of it, or waits for a fetch.
             let marks_losses = read.version() >= Version::V11 && !is_on(Bug::OmitsLostFiles);
             if self.is_removed(name) || (!marks_losses && self.is_lost(name)) {
                 continue;
@@ -93,7 +97,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     /// Returns true if no voter has an intact copy. Only a fetch that has just failed proves that, because an operator
-    /// may have put the file back since an older one.
+    /// may have put the file back since an earlier failure.
     fn is_lost(&self, name: FileName) -> bool {
         let is_proven = self.fetcher.lost_since(name).is_some() || is_on(Bug::TakesSilenceForLoss);
         is_proven && self.fetcher.has_just_failed(self.now, name)
@@ -101,6 +105,7 @@ impl<S: ArchiveDisk> Archiver<S> {
 }
 
 impl<S: ArchiveDisk> BundleFiles for Archiver<S> {
+    /// Returns the stored data of a task. The list is empty if its bundle was removed, and `None` if its file is lost.
     fn frames(&mut self, file: FileName, task: TaskId) -> Result<Option<Vec<Bytes>>, Unavailable> {
         match self.copies.frames(file, task) {
             Ok(frames) => return Ok(Some(frames)),

@@ -1,5 +1,10 @@
 //! The search for the ready tasks that a placement considers.
 //!
+//! A *placement* is one pass in which the master assigns waiting tasks to workers. A task is *ready* if it may start
+//! immediately. Ready tasks are in two sets of queues, and the functions here search both: `fresh` has the tasks that
+//! wait for their first attempt, and `ready` has those that have had one, by *task class* (tasks that are placed
+//! alike). `taken` lists the fresh tasks that must not be placed at the moment.
+//!
 //! A placement must not visit every queue, because there may be very many. The queues are sorted by their requirements,
 //! which begin with the task type and the first label. This pair is called a *beginning*, and a worker's offer
 //! determines the beginnings that it can serve.
@@ -25,8 +30,8 @@ impl LiveTasks {
             self.fresh.for_workers(offers.clone(), tenant).into_iter().map(|(requirements, queue)| {
                 (TaskClassRef::plain(requirements), ReadyTasks::Fresh(queue, &self.taken))
             });
-        let others = self.ready_again(offers, tenant).into_iter();
-        fresh.chain(others.map(|(class, ranks)| (class.to_ref(), ReadyTasks::Returned(ranks))))
+        let retried = self.ready_again(offers, tenant).into_iter();
+        fresh.chain(retried.map(|(class, ranks)| (class.to_ref(), ReadyTasks::Returned(ranks))))
     }
 
     /// Returns true if a hook may be ready.
@@ -40,8 +45,8 @@ impl LiveTasks {
             .fresh
             .hooks()
             .map(|(requirements, queue)| (TaskClassRef::plain(requirements), ReadyTasks::Fresh(queue, &self.taken)));
-        let others = self.hooks.iter().map(|class| (class.to_ref(), ReadyTasks::Returned(&self.ready[class])));
-        let visited = fresh.take(Requirements::VISITED_MAX).chain(others.take(Requirements::VISITED_MAX));
+        let retried = self.hooks.iter().map(|class| (class.to_ref(), ReadyTasks::Returned(&self.ready[class])));
+        let visited = fresh.take(Requirements::VISITED_MAX).chain(retried.take(Requirements::VISITED_MAX));
         visited.filter(|(class, _)| !class.is_isolated && !self.pauses().is_paused(&class.requirements.kind))
     }
 
@@ -67,15 +72,15 @@ impl LiveTasks {
         tenant: &str,
     ) -> Vec<(&'a TaskClass, &'a BTreeSet<TaskRank>)> {
         if self.ready.len() <= Requirements::VISITED_MAX {
-            let others = self.ready.iter().take_while(|(class, _)| !class.is_isolated);
-            return others.filter(|(class, _)| !self.is_paused(class)).collect();
+            let retried = self.ready.iter().take_while(|(class, _)| !class.is_isolated);
+            return retried.filter(|(class, _)| !self.is_paused(class)).collect();
         }
         let beginnings =
             Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses().is_paused(kind));
         let classes = move |requirements: Requirements| {
             let begin = TaskClass::plain(requirements);
-            let others = self.ready.range(begin..).take_while(|(class, _)| !class.is_isolated);
-            others
+            let retried = self.ready.range(begin..).take_while(|(class, _)| !class.is_isolated);
+            retried
                 .map(|entry| (&entry.0.requirements, entry))
                 .filter(move |(requirements, _)| self.fresh.may_start(requirements))
         };

@@ -70,8 +70,8 @@ impl FrozenStates {
         self.asked.push((waiter, number));
     }
 
-    /// Returns a chunk. If this replica does not hold the state, another one may, so the error makes the client try
-    /// another node.
+    /// Returns chunk number `place`. If this replica does not hold the state, another one may, so the error makes the
+    /// client try another node.
     pub(in crate::replica) fn read(&mut self, now: Nanos, of: FrozenId, place: u32) -> Result<Answer, Denied> {
         let held = self.held.get_mut(&of.number).filter(|held| held.view.id == of).ok_or(Denied::NotMaster)?;
         held.until = now + FROZEN_STATE_TIMEOUT;

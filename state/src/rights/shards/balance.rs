@@ -4,8 +4,8 @@
 //! A shard moves in two steps. First its grant is revoked, which tells the holder to stop. When the holder has released
 //! the shard, or its session has ended, the next member gets it.
 //!
-//! A member's *share* is the number of shards that it should hold. Members are *eligible* for shards if they are not
-//! draining and run the newest version of the code among those.
+//! A member's *share* is the number of shards that it should hold. Draining members get no shards. Of the others, only
+//! those with the newest version of the application's code are *eligible* for shards.
 //!
 //! # Invariants
 //!
@@ -33,7 +33,7 @@ impl ShardSet {
         }
         let mut free = self.free();
         for (member, share) in self.members.iter_mut().zip(shares) {
-            for shard in free.by_ref().take(share - member.kept()) {
+            for shard in free.by_ref().take(share - member.unrevoked_count()) {
                 member.holding.revision = step.grant();
                 let fence = member.holding.revision.into();
                 member.holding.grants.push(ShardGrant { shard, fence, is_revoked: false });
@@ -41,16 +41,17 @@ impl ShardSet {
         }
     }
 
-    /// Returns the number of shards that each member should hold.
+    /// Returns the number of shards that each member should hold, in the order of `members`.
     fn shares(&self) -> Vec<usize> {
         let staying = || self.members.iter().enumerate().filter(|(_, member)| !member.is_draining);
         let newest = staying().map(|(_, member)| member.version).max();
         let mut eligible: Vec<_> = staying().filter(|(_, member)| Some(member.version) == newest).collect();
-        eligible.order_by_key(|(_, member)| Reverse(member.kept()));
+        eligible.order_by_key(|(_, member)| Reverse(member.unrevoked_count()));
         if is_on(Bug::MovesShardsInVain) {
             eligible.reverse();
         }
         let (count, mut shares) = (self.count as usize, vec![0; self.members.len()]);
+        // If the shards do not divide evenly, the members that hold the most already get one more each.
         for (rank, (index, _)) in eligible.iter().enumerate() {
             shares[*index] = count / eligible.len() + usize::from(rank < count % eligible.len());
         }
@@ -75,7 +76,7 @@ impl ShardSet {
 
 impl ShardMember {
     /// Returns the number of its grants that are not revoked.
-    fn kept(&self) -> usize {
+    fn unrevoked_count(&self) -> usize {
         self.holding.grants.iter().filter(|grant| !grant.is_revoked).count()
     }
 }

@@ -163,12 +163,13 @@ impl InDoubtMarks {
 impl Tasks {
     /// Returns the marks that a new cluster gets if it is restored or recovered from this state.
     pub(crate) fn in_doubt_marks_of_successor(&self) -> impl Iterator<Item = (TaskId, InDoubtMark)> {
-        let undone = self.undo.owners_of(Delivery::AtMostOnce).chain(self.workflows.owners_of(Delivery::AtMostOnce));
-        let undone = undone.map(|id| (id, InDoubtMark::Undo));
+        let undo_marks =
+            self.undo.owners_of(Delivery::AtMostOnce).chain(self.workflows.owners_of(Delivery::AtMostOnce));
+        let undo_marks = undo_marks.map(|id| (id, InDoubtMark::Undo));
         self.records
             .iter()
             .filter_map(|(&id, stored)| Some((id, self.in_doubt_mark_of_successor(id, stored)?)))
-            .chain(undone)
+            .chain(undo_marks)
     }
 
     fn in_doubt_mark_of_successor(&self, id: TaskId, stored: &StoredTask) -> Option<InDoubtMark> {

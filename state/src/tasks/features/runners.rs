@@ -119,10 +119,10 @@ impl Tasks {
     /// Adds an entry from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::tasks) fn restore_runner(&mut self, attempt: Attempt, runner: Runner) -> bool {
         let is_new = !self.runners.attempts.contains_key(&(attempt.task, attempt.number));
-        let is_sound = is_new && self.stage(attempt.task).is_some() && runner.name.len() <= MAX_KIND;
-        if is_sound {
+        let is_valid = is_new && self.stage(attempt.task).is_some() && runner.name.len() <= MAX_KIND;
+        if is_valid {
             self.runners.set(attempt, runner);
         }
-        is_sound
+        is_valid
     }
 }

@@ -1,4 +1,12 @@
 //! Purges: an operator's requests to cancel or remove many tasks. Each command handles a limited number.
+//!
+//! | function | applies to | effect |
+//! |---|---|---|
+//! | `purge` | waiting tasks that match a filter | cancels them, and lets their records expire soon |
+//! | `remove_ended` | done or cancelled tasks that match a filter | removes their records |
+//! | `forget` | dead tasks, by id | removes their records |
+//!
+//! If the first two stop early, their answer has the id `next`. The client continues with that id as `after`.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -38,10 +46,10 @@ impl Tasks {
             return Ok(Answer::Purged { count: 0, next: None });
         }
         let visited = self.records.range((Bound::Excluded(purge.after), end)).take(PURGED_MAX);
-        let (mut selected, mut last, mut count) = (Vec::new(), None, 0);
+        let (mut selected, mut last_visited, mut visited_count) = (Vec::new(), None, 0);
         for (&id, stored) in visited {
-            last = Some(id);
-            count += 1;
+            last_visited = Some(id);
+            visited_count += 1;
             let stage = stored.stage();
             let is_waiting = stage == TaskStage::Pending && !self.in_doubt.is_held(id);
             if is_waiting || (stage == TaskStage::Assigned && is_on(Bug::PurgesAssigned)) {
@@ -58,13 +66,13 @@ impl Tasks {
         }
         let reason = kept_text(&purge.reason);
         let (dependencies_before, mut purged, mut next) =
-            (self.plans.count_needs(), 0, last.filter(|_| count == PURGED_MAX));
-        let mut previous = None;
+            (self.plans.count_needs(), 0, last_visited.filter(|_| visited_count == PURGED_MAX));
+        let mut last_purged = None;
         for id in selected {
             // Ending a task removes its dependencies. After too many of them, the rest is left to the next request,
             // which continues after `next`.
             if self.plans.has_removed_many(dependencies_before) {
-                next = previous;
+                next = last_purged;
                 break;
             }
             let record = self.records.open(id, None)?;
@@ -77,7 +85,7 @@ impl Tasks {
                 Ender::Cluster(ProcessStatus::Over),
                 step,
             );
-            previous = Some(id);
+            last_purged = Some(id);
             purged += 1;
         }
         Ok(Answer::Purged { count: purged, next })

@@ -64,6 +64,7 @@ impl Queues {
     /// Adds a task to the queue of its state.
     pub(super) fn enter(&mut self, task: &Record) {
         let id = task.id();
+        // `end` is the time at which the record of a finished task expires. The other tasks have none.
         match (task.grant(), task.end()) {
             (Some(grant), _) => {
                 // `entry` searches the map several times, so only a new session uses it.
@@ -99,6 +100,7 @@ impl Queues {
             // The task had an attempt before. If it was just granted, `attempts` already includes that new attempt.
             self.returned.remove(&id);
         } else if !self.waiting.remove(task) {
+            // The task was in no queue, so it was held back.
             self.waiting.remove_held_back(task);
         }
     }

@@ -1,5 +1,8 @@
 //! The tasks that wait for their first attempt, by what they need from a worker.
 //!
+//! There is one queue for each distinct `Requirements`: the task type, the labels, the resources and so on. So one
+//! check tells if a worker can run all tasks of a queue.
+//!
 //! The master places tasks from a copy of these queues. The copy shares its memory with the original, so it costs
 //! nothing, and a new master can begin immediately, however many tasks wait.
 //!
@@ -70,11 +73,13 @@ impl WaitingTasks {
     /// Adds a task.
     pub(super) fn insert(&mut self, task: &Record) {
         let (requirements, place) = (task.requirements(), task.place());
+        // The memory of a queue counts once, whether its tasks are queued, held back, or both.
         let bytes = if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
         if requirements.depth == Depth::HOOK {
             self.hooks.insert(Arc::new(requirements.clone()));
         }
         let has_resources = !requirements.resources.is_empty();
+        // `has_share` is true for tasks with a submitter or a tenant.
         let (has_tenant, limit) = (requirements.has_share(), requirements.time_limit(task.spec()));
         let queue = match self.queues.get_mut(&requirements) {
             Some(queue) => queue,
@@ -279,7 +284,7 @@ impl WaitingTasks {
         self.version
     }
 
-    /// Returns true if children are deeper than their parents.
+    /// Returns true if the cluster version records the nesting depth of tasks, so a child is deeper than its parent.
     #[must_use]
     pub fn has_depths(&self) -> bool {
         self.version >= Version::V8

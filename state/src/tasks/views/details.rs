@@ -1,4 +1,8 @@
 //! A task as a whole: its definition and everything that the state knows about it, at one revision.
+//!
+//! The facts about a task are spread over the tables of many features, such as plans, limits, jobs and workflows.
+//! `details_of` collects them, for example for `tenure task get`. In `numbered!`, each optional field has its number in
+//! the encoding, and the cluster version that introduced it.
 
 use std::collections::BTreeSet;
 
@@ -130,7 +134,8 @@ pub enum TaskPart {
 }
 
 impl Tasks {
-    /// Returns the first of these tasks, as many as fit into one answer.
+    /// Returns the details of these tasks, in order, for as many as fit into one answer. A task without a record is
+    /// `None`.
     pub fn details(&self, tasks: &[TaskId], part: TaskPart, now: ClusterTime) -> Vec<Option<TaskDetails>> {
         // A single task always fits, and measuring it would encode it.
         if let [task] = *tasks {

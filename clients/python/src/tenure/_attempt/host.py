@@ -1,6 +1,8 @@
 """The services that an attempt gets from the code that runs it.
 
 In this package, the *host* of an attempt is that code: a worker, a test without a cluster, or a direct call.
+Suppose that a task's function stores a checkpoint. Its ``Attempt`` calls :meth:`Host.save`, which a worker implements
+with a request to the cluster. In a direct call of the function, the host is ``NO_HOST``, which does nothing.
 """
 
 from __future__ import annotations
@@ -61,7 +63,7 @@ class Host:
 
 @dataclass
 class Callbacks(Host):
-    """The functions that an application has given to the constructor of an attempt."""
+    """The host of an ``Attempt`` that an application has created itself. It calls the constructor's callbacks."""
 
     on_save: Callable[[bytes], None] | None
     on_undo: Callable[..., None] | None

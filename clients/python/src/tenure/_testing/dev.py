@@ -37,6 +37,7 @@ def running(nodes: int, directory: Path, environment: Mapping[str, str], program
     if not program:
         # A program may share files with its test through the temporary directory.
         own["TMPDIR"] = str(directory)
+    # The second set of flags is the fallback for an older binary.
     for flags in (["--control", *program], []):
         with closing(Dev([*command, *flags], directory / "log", own)) as dev:
             if dev.wait_until_ready():
@@ -62,13 +63,14 @@ class Dev:
             pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
             self._tied = Tied(command, signal.SIGTERM, stderr=file, env=environment, **pipes)
         self._lines = Lines(self._tied.process.stdout)
-        self._ordering = threading.Lock()
+        self._order_lock = threading.Lock()
         #: The number of orders without a confirmation. Ctrl-C or the timeout of a test can interrupt the wait for one.
         self._unconfirmed = 0
 
     def wait_until_ready(self) -> bool:
         """Wait until the nodes are ready. Returns false if the binary does not know ``--control``."""
         text, deadline = b"", time.monotonic() + 2 * TIMEOUT
+        # Once the nodes are ready, they are described in one indented JSON object, which ends with an unindented brace.
         while not text.endswith(b"\n}\n") and (line := self._lines.next(deadline)):
             text += line
         started = json.loads(text) if text.endswith(b"\n}\n") else {}
@@ -93,7 +95,7 @@ class Dev:
     def order(self, order: str, on_event: Callable[[str], None] = lambda event: None) -> dict[str, Any]:
         """Send an order, such as ``kill n1``, wait until it has been carried out, and return the reply."""
         assert self._tied.process.stdin is not None
-        with self._ordering:
+        with self._order_lock:
             try:
                 self._tied.process.stdin.write(f"{order}\n".encode())
             except (OSError, ValueError):

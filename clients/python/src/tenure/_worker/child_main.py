@@ -1,5 +1,8 @@
 """The program of a child process, in which a worker's supervisor runs the functions of tasks.
 
+The *supervisor* is the worker's main process, which talks to the cluster and holds the worker's lease. It starts the
+children, and exchanges messages with each over a socket, the *channel*.
+
 The child receives its ``Setup``, imports the application, and then runs attempts until it is told to exit.
 
 A child for attempts with resources has a *mark*: a number that the programs which it starts inherit (see
@@ -46,7 +49,7 @@ from .work import Work, raise_stopped
 
 
 def main(descriptor: int) -> None:
-    """Import the modules of the worker, and run their functions."""
+    """Import the modules of the worker, and run their functions. ``descriptor`` is the socket to the supervisor."""
     os.set_inheritable(descriptor, False)
     channel = Channel(socket.socket(fileno=descriptor))
     signals.leave_to_supervisor()
@@ -55,7 +58,7 @@ def main(descriptor: int) -> None:
         pass
     if first is None:
         return
-    setup, *orders = first
+    setup, *early_messages = first
     assert isinstance(setup, Setup)
     if setup.is_alone:
         # Print tracebacks at a crash. With several slots, other functions would keep running during that output.
@@ -63,9 +66,9 @@ def main(descriptor: int) -> None:
     sys.path[:], sys.argv[:] = setup.path, setup.argv
     imports = Imports(setup.modules)
     try:
-        named = modules.load(setup.modules)
+        loaded = modules.load(setup.modules)
         channel.send(Sources(imports.new_files()))
-        _ProcessRunner(channel, named, orders, setup, imports).run()
+        _ProcessRunner(channel, loaded, early_messages, setup, imports).run()
     except BaseException as error:
         reason = str(error) if isinstance(error, modules.Unusable) else traceback.format_exc()
         channel.send(Sources(imports.files_after(error)), Broken(reason))
@@ -77,14 +80,14 @@ class _ProcessRunner(Runner):
     owns_process = True
 
     def __init__(
-        self, channel: Channel, named: list[ModuleType], orders: list[Message], setup: Setup, imports: Imports
+        self, channel: Channel, loaded: list[ModuleType], early_messages: list[Message], setup: Setup, imports: Imports
     ) -> None:
         super().__init__(channel, {}, setup.async_max, setup.children)
-        self._named = named
+        self._modules = loaded
         self._setup = setup
         self._imports = imports
         #: The messages that have come with the setup.
-        self._orders = orders
+        self._early_messages = early_messages
         self._has_gpus = False
         self._selector = selectors.DefaultSelector()
         self._selector.register(channel.socket, selectors.EVENT_READ)
@@ -92,7 +95,7 @@ class _ProcessRunner(Runner):
     def prepared(self) -> None:
         kinds, takes_all = self._setup.kinds, self._setup.takes_all
         # Tasks are looked up only after the start hooks, because a hook may import further ones.
-        self._functions = modules.find(self._named, kinds, takes_all=takes_all, note=self._notes.append)
+        self._functions = modules.find(self._modules, kinds, takes_all=takes_all, note=self._notes.append)
         if self._setup.checks_schedules:
             self._notes += schedules.notes()
         capture.add_logging()
@@ -102,9 +105,9 @@ class _ProcessRunner(Runner):
             signal.signal(signal.SIGUSR1, self._on_interrupt)
 
     def receive(self) -> list[Message] | None:
-        if self._orders:
-            orders, self._orders = self._orders, []
-            return orders
+        if self._early_messages:
+            early_messages, self._early_messages = self._early_messages, []
+            return early_messages
         # Enforce the lease here, too: a frozen supervisor stops no function, and other workers start the same tasks
         # when the lease has ended.
         while self.jobs and not self._selector.select(min(LEASE_CHECK_INTERVAL, self._kill_deadline() - now())):
@@ -118,7 +121,10 @@ class _ProcessRunner(Runner):
         return messages
 
     def _kill_deadline(self) -> float:
-        """Return the end of the lease. After that, return the earliest deadline of the attempts that survive it."""
+        """Return the time at which this process must kill itself, unless the lease is renewed.
+
+        That is the end of the lease. Once it has passed, the shortest ``survive_outage`` of the attempts is added.
+        """
         if now() < (until := self._uplink.lease.until):
             return until
         return until + min((job.start.survives for job in self.jobs.copy().values()), default=float("inf"))
@@ -168,11 +174,14 @@ class _ProcessRunner(Runner):
         os.kill(os.getpid(), signal.SIGKILL)
 
     def _interrupt(self, job: Job) -> None:
-        """Interrupt a function and its work. If that hits other code, the supervisor ends the process."""
+        """Interrupt a function, and the threads, coroutines and programs that it has started (its *work*).
+
+        If that hits other code, the supervisor ends the process.
+        """
         work = Work.of(job.attempt)
         started = work.programs()  # Those that the function starts to clean up may finish.
         has_handler = signal.getsignal(signal.SIGUSR1) == self._on_interrupt
-        with self.channel.sending:  # No message may be cut.
+        with self.channel.sending:  # An interrupt must not hit a thread in the middle of sending a message.
             work.interrupt()
             if (thread := job.thread) is not None:
                 if has_handler and thread == threading.main_thread().ident:

@@ -3,6 +3,10 @@
 The supervisor is the part of a worker that talks to the cluster, and the child is one of its processes or threads. One
 thread of the child receives the supervisor's messages. It turns each ``Start`` into a ``Job``, and passes that to a
 thread or to the event loop. An ``async`` function that waits may *lend* its slot, so that another task can start.
+
+A *job* here is one attempt in this child, and is unrelated to the jobs of the cluster. It is identified by its fencing
+token, the ``fence``. Its *work* is what its function has started: threads, coroutines and programs. A *hook* is a
+callback of the application, for example for the start of the process.
 """
 
 from __future__ import annotations
@@ -93,9 +97,11 @@ class Runner:
         self, channel: Channel, functions: Mapping[str, TaskFunction[Any, Any]], async_max: int = 0, children: int = 1
     ) -> None:
         self.channel = channel
+        #: The attempts whose end has not been reported yet, by their fences.
         self.jobs: dict[int, Job] = {}
         self._functions = functions
         self._uplink = _Uplink(channel)
+        #: Warnings for the supervisor, which are sent with ``Ready``.
         self._notes: list[str] = []
         #: The context variables after the imports and the hooks.
         self._context = Context()
@@ -104,16 +110,17 @@ class Runner:
         #: The ``async`` functions that wait. True for the first ``async_max``, which have lent their slots.
         self._awaiting: dict[Job, bool] = {}
         self._async_max = async_max
-        self._children = children
+        #: The number of children of this worker. They divide Django's connections among themselves.
+        self._child_count = children
         #: The module that manages the connections of Django, if the application uses them.
         self._django: ModuleType | None = None
         #: The threads that call the hooks for aborted tasks.
         self._abort_threads: list[threading.Thread] = []
         #: The queues of the threads without a job. The last one gets the next job.
-        self._idle: list[SimpleQueue[Job | None]] = []
+        self._idle_queues: list[SimpleQueue[Job | None]] = []
         #: The queue of the thread that calls :meth:`run`.
-        self._first: SimpleQueue[Job | None] = SimpleQueue()
-        self._is_first_idle = True
+        self._main_queue: SimpleQueue[Job | None] = SimpleQueue()
+        self._is_main_idle = True
         self._is_ending = False
 
     def run(self) -> None:
@@ -128,7 +135,7 @@ class Runner:
                 RUNNERS[self] = self.owns_process
                 threading.Thread(target=self._listen, name="tenure-orders", daemon=True).start()
                 self.channel.send(self._ready())
-                self._work(self._first)
+                self._serve_queue(self._main_queue)
                 for thread in self._abort_threads:
                     thread.join()
                 self._call_stop_hooks()
@@ -194,7 +201,7 @@ class Runner:
         if "django.db" in sys.modules:
             self._django = importlib.import_module("tenure.django._connections")
             if (bound := self._django.awaiting_max()) is not None:
-                self._async_max = min(self._async_max, bound // self._children)
+                self._async_max = min(self._async_max, bound // self._child_count)
 
     def _ready(self) -> Ready:
         settings = {name: value for name, value in os.environ.items() if name.startswith("TENURE_")}
@@ -222,10 +229,11 @@ class Runner:
         finally:
             self._is_ending = True
             self._uplink.end_requests()
-            for queue in (self._first, *self._idle):
+            for queue in (self._main_queue, *self._idle_queues):
                 queue.put(None)
 
     def _start(self, start: Start) -> None:
+        """Start an attempt in the event loop if it is ``async``, or else in an idle thread or a new one."""
         job = self.jobs[start.fence] = Job(start, self._attempt(start), self._functions.get(start.kind))
         # An earlier task may have imported a library that replaces threads with greenlets.
         if reason := green.obstacle():
@@ -233,28 +241,28 @@ class Runner:
             self._finish(Failed(start.fence, reason))
         elif start.gpu_ids and (holders := self._holders_of_gpus(job)):
             threading.Thread(
-                target=self._work_after, args=(holders, job), name="tenure-task", daemon=threads.DAEMON
+                target=self._call_when_gpus_are_free, args=(holders, job), name="tenure-task", daemon=threads.DAEMON
             ).start()
         elif job.function is not None and job.function._is_async:
             self._event_loop().call_soon_threadsafe(self._start_async, job, context=copy_for_attempt(self._context))
-        elif self._is_first_idle:
-            self._is_first_idle = False
-            self._first.put(job)
-        elif self._idle:
-            self._idle.pop().put(job)
+        elif self._is_main_idle:
+            self._is_main_idle = False
+            self._main_queue.put(job)
+        elif self._idle_queues:
+            self._idle_queues.pop().put(job)
         else:
             queue: SimpleQueue[Job | None] = SimpleQueue()
             queue.put(job)
-            threading.Thread(target=self._work, args=(queue,), name="tenure-task", daemon=threads.DAEMON).start()
+            threading.Thread(target=self._serve_queue, args=(queue,), name="tenure-task", daemon=threads.DAEMON).start()
 
-    def _work(self, queue: SimpleQueue[Job | None]) -> None:
+    def _serve_queue(self, queue: SimpleQueue[Job | None]) -> None:
         while not self._is_ending and (job := queue.get()) is not None:
             outcome = self._call(job)
             # The next attempt may come as soon as the supervisor knows of this end.
-            if queue is self._first:
-                self._is_first_idle = True
+            if queue is self._main_queue:
+                self._is_main_idle = True
             else:
-                self._idle.append(queue)
+                self._idle_queues.append(queue)
             self._finish(outcome)
 
     def _call(self, job: Job) -> Outcome:
@@ -265,7 +273,7 @@ class Runner:
         own, jobs = set(job.start.gpu_ids), self.jobs.copy()
         return {fence for fence, other in jobs.items() if other is not job and own.intersection(other.start.gpu_ids)}
 
-    def _work_after(self, holders: set[int], job: Job) -> None:
+    def _call_when_gpus_are_free(self, holders: set[int], job: Job) -> None:
         job.attempt.log("waits for its GPUs, which the function of a stopped attempt still holds")
         while not job.attempt.stopped.wait(WORK_PAUSE):
             if not any(fence in self.jobs for fence in holders):
@@ -276,7 +284,7 @@ class Runner:
     def _start_async(self, job: Job) -> None:
         running = job.spawn(job.call_async(), partial(self._finish_async, job))
         if self._async_max:
-            # This comes after its first step, so a function that never waits keeps its slot.
+            # This runs after the coroutine has reached its first real wait, so a function without one keeps its slot.
             running.get_loop().call_soon(self._note_wait, job, running)
 
     def _note_wait(self, job: Job, running: asyncio.Future[Outcome]) -> None:
@@ -291,19 +299,20 @@ class Runner:
                 self.channel.send(Suspended(job.start.fence))
 
     def _finish_async(self, job: Job, running: asyncio.Future[Outcome]) -> None:
-        # A coroutine that is cancelled before its first step has no outcome.
+        # A coroutine that is cancelled before it has begun has no outcome.
         self._finish(job.failed(Stopped()) if running.cancelled() else running.result())
         if self._awaiting.pop(job, False):
             self._lend_awaiting()
 
     def _finish(self, outcome: Outcome) -> None:
+        """Report the outcome of a function, but first wait for its work if the attempt was stopped or has timed out."""
         job = self.jobs[outcome.fence]
         attempt, ending = job.attempt, job.state.ending
         # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
-        may_run_on = (
+        may_still_run = (
             job.state.steps.are_active or ending.is_overdue() or isinstance(ending.error, asyncio.CancelledError)
         )
-        if attempt.stopped.is_set() or may_run_on:
+        if attempt.stopped.is_set() or may_still_run:
             threading.Thread(target=self._await_work, args=(job, outcome), name="tenure-stop", daemon=True).start()
         else:
             self._report(outcome)
@@ -313,6 +322,7 @@ class Runner:
         attempt, steps, work = job.attempt, job.state.steps, Work.of(job.attempt)
         end = float("inf") if attempt.resources else now() + WORK_TIMEOUT
         while (steps.are_active or not work.has_ended()) and not self._is_ending:
+            # For a stopped attempt in its own process, there is no timeout, because the supervisor ends the process.
             if now() >= end and not (self.owns_process and attempt.stopped.is_set()):
                 break
             if job.may_abandon_steps and steps.running and work.abandon_calls():
@@ -331,6 +341,7 @@ class Runner:
         self.end(outcome)
 
     def _tell_aborted(self, aborted: Aborted) -> None:
+        """Call the hooks for a task that a stop, a crash or a refused result has ended permanently."""
         attempt = self._attempt(Start(*aborted.start), is_aborted=True)
         state_of(attempt).has_ended = True
         attempt.stop()

@@ -1,4 +1,8 @@
-"""Declared schedules: the command that deploys them, and a worker's warning if the deployed ones differ."""
+"""Declared schedules: the command that deploys them, and a worker's warning if the deployed ones differ.
+
+An application *declares* its schedules in code, in a ``tenure.ScheduleSet``. To *deploy* them is to make the cluster's
+schedules match. A worker never does that itself, because its code may be older than the deployed schedules.
+"""
 
 from __future__ import annotations
 

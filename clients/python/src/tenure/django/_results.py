@@ -1,7 +1,10 @@
 """Django's ``TaskResult``, and its form in the cluster.
 
-The input from ``enqueue`` is an :class:`Envelope`. The output repeats it beside the return value, because the cluster
-drops the input of a task that is done.
+Django's ``TaskResult`` shows a call's arguments, its attempts and its return value. This module builds it from a
+``view``, the JSON description of a task in the cluster. A parameter ``task`` is Django's ``Task``: a declared function.
+
+``enqueue`` submits the arguments in an :class:`Envelope`, together with Django's facts about the call. The task's
+output repeats the envelope beside the return value, because the cluster drops the input of a task that is done.
 """
 
 from __future__ import annotations
@@ -59,7 +62,7 @@ def envelope_of(task: Any, id: str, args: Any, kwargs: Any) -> Envelope:
 
 
 def envelope_in(args: Sequence[Any]) -> Envelope | None:
-    """Return the envelope in the arguments of an input, or ``None`` if they are bare."""
+    """Return the envelope in the arguments of an input, or ``None`` if they are plain arguments without one."""
     is_envelope = len(args) == 1 and isinstance(args[0], dict) and args[0].keys() >= Envelope.__required_keys__
     return cast(Envelope, args[0]) if is_envelope else None
 
@@ -101,11 +104,11 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
     """Return the result for the status of a task in the cluster."""
     interface, result = interface_of(task), new_result(task, envelope)
     states = {"pending": interface.Status.READY, "assigned": interface.Status.RUNNING, "done": interface.SUCCESSFUL}
-    skipped = {event["attempt"] for event in view["history"] if event.get("cause") == "handed-back"}
-    starts = [event for event in view["history"] if event["event"] == "assigned" and event["attempt"] not in skipped]
+    not_begun = {event["attempt"] for event in view["history"] if event.get("cause") == "handed-back"}
+    starts = [event for event in view["history"] if event["event"] == "assigned" and event["attempt"] not in not_begun]
     workers = [event.get("worker_name") or "" for event in _without_waits(starts, view)]
     # A long history lacks its oldest events. In a task with steps, those events may belong to waits.
-    unknown = 0 if view.get("step_count") else view["attempts"] - len(skipped) - len(starts)
+    unlisted_attempts = 0 if view.get("step_count") else view["attempts"] - len(not_begun) - len(starts)
     update(
         result,
         status=states.get(view["state"], interface.Status.FAILED),
@@ -113,7 +116,7 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
         last_attempted_at=_date(starts[-1].get("date")) if starts else None,
         finished_at=_date(view.get("ended_at")),
         # Django counts the attempts by this list.
-        worker_ids=[""] * unknown + workers,
+        worker_ids=[""] * unlisted_attempts + workers,
         errors=_errors(interface, view),
         _return_value=return_value(task, split_output(result_of(view))[1]) if view["state"] == "done" else None,
     )
@@ -131,7 +134,7 @@ def _parameters_of(function: Any, takes_context: bool) -> Parameters:
 
 
 def return_value(task: Any, value: Any) -> Any:
-    """Return a decoded value as the task annotates it. An invalid one stays, because Django needs the result."""
+    """Convert a value to the function's return annotation. A value that does not fit is returned with a warning."""
     try:
         return parameters_of(task).result.received(value, [])
     except ValueError as error:

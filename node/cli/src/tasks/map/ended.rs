@@ -1,4 +1,7 @@
-//! A line whose task has ended, with its output.
+//! An input line of `tenure map` whose task has ended, with its output.
+//!
+//! `tenure map` submits one task for each line. `EndedLine` extracts from the finished task all that is needed to print
+//! the line's output, to explain a failure, and to decide if the line must run again.
 
 use api::compat::failure_of_command;
 use api::diagnostic::Diagnostic;

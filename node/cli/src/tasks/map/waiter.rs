@@ -1,4 +1,10 @@
-//! The part of a run that waits for tasks, and submits a line again if the cluster has dropped its work.
+//! The part of `tenure map` that waits for tasks, and submits a line again if the cluster has dropped its work.
+//!
+//! A *run* is one invocation of `tenure map`, which submits one task for each *line* of its input. A line can get a new
+//! task for two reasons. The cluster may have dropped its work (see `result_of`). Or the task has succeeded, but the
+//! file with its output was lost together with its node. To *remake* the output is to run the line again.
+//!
+//! `submitter.open` holds the tasks that the run must cancel if it stops early.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,5 +1,12 @@
 //! Fetches the complete outputs of commands. A large output is a file on a node, and is read piece by piece.
 //!
+//! Commands such as `tenure run` and `tenure map` use this to print what a task's command has printed. A *stream* is
+//! its stdout, its stderr, or the archive of its returned files. A short stream is *inline* in the task's result. For a
+//! longer one, the result names the file, and the contacted node relays each piece from the node that has it.
+//!
+//! If that node is lost, the caller may run the command again. `CopiedPrefix` then holds the length and the hash of the
+//! part that was already printed, so the new output continues after that part, provided that it begins the same.
+//!
 //! # Invariants
 //!
 //! * Each piece is a request of its own. So any node can send the next one, and a slow reader holds no connection.
@@ -197,7 +204,8 @@ impl OutputFetcher {
         Ok(file.is_none_or(|file| file.matches(&read.hash)))
     }
 
-    /// Fetches one piece of a file. Gives its node time to restart, once for all of its files.
+    /// Fetches one piece of a file. If the file's node is absent, it gets some time to restart. All files of that node
+    /// share this one wait.
     async fn piece(&self, file: &OutputFile, request: Request) -> Result<Bytes, OutputError> {
         let (mut cluster, mut tries) = (self.cluster.borrow().clone(), 0);
         loop {
@@ -208,7 +216,7 @@ impl OutputFetcher {
                     self.cluster.replace(cluster);
                     return Ok(reply.body);
                 }
-                Err(error) if error.code == Code::NotFound && self.may_return(&cluster, file, &error).await => {}
+                Err(error) if error.code == Code::NotFound && self.is_worth_waiting(&cluster, file, &error).await => {}
                 Err(error) => return Err(OutputError::of_request(error)),
             }
             tokio::time::sleep(PAUSE).await;
@@ -220,7 +228,7 @@ impl OutputFetcher {
     }
 
     /// Notes that a file cannot be read. Returns true if it is still worth waiting for its node.
-    async fn may_return(&self, cluster: &Cluster, file: &OutputFile, why: &Diagnostic) -> bool {
+    async fn is_worth_waiting(&self, cluster: &Cluster, file: &OutputFile, why: &Diagnostic) -> bool {
         if let Some(since) = self.absent.borrow().since(&file.node) {
             return since.elapsed() < ABSENCE_MAX;
         }

@@ -224,6 +224,7 @@ impl AddScheduleArgs {
         let task = match kind {
             Some(kind) => NewTask { kind, payload_text: payload, ..settings },
             None => {
+                // `order` is the payload of an `exec` task: the program, its arguments and its directory.
                 let order = command_options.order(command, known.places)?;
                 command_task(&files.add_to(command_options.complete(order, &settings, known)), &settings)
             }

@@ -2,8 +2,8 @@
 //!
 //! The process registers as an external worker, and starts the program once per attempt. If its node is lost, it
 //! continues at another node. If it loses its lease, it stops its attempts, which run again elsewhere, and registers
-//! anew. Attempts that survive outages keep running for their configured time, while the process tries to resume its
-//! registration.
+//! anew. Attempts with `--survive-outage` keep running for their configured time, while the process tries to resume its
+//! registration. It gets attempts through *polls*, long HTTP requests, and sends a *report* with the outcome of each.
 //!
 //! An attempt whose program waits for other tasks is a *parent*. It takes no slot while it waits, and a worker that is
 //! exiting still accepts child tasks, so that its parents can finish.
@@ -126,34 +126,35 @@ impl ExecWorker {
     /// register anew.
     async fn serve(&mut self, slots: usize, interrupts: &mut Interrupts) -> Option<Exit> {
         let (link, running) = (self.link.clone(), self.running.clone());
+        // This future renews the lease, so `lease.is_terminated()` means that the lease is lost.
         let mut lease = pin!(link.keep_lease(&running).fuse());
         // A poll is never cancelled for another event, because a response with attempts may be in flight.
         let mut polling = pin!(Fuse::terminated());
-        // `is_ending`: a signal has asked this process to exit. `is_leaving`: this registration ends, and the process
-        // registers anew unless it is also ending.
-        let (mut is_ending, mut is_leaving, mut has_told_of_parents) = (false, false, false);
+        // `is_exiting`: a signal has asked this process to exit. `is_unregistering`: this registration ends, and the
+        // process registers anew unless it is also exiting.
+        let (mut is_exiting, mut is_unregistering, mut has_told_of_parents) = (false, false, false);
         let (mut pause, mut failing_since) = (Duration::ZERO, None);
         loop {
-            let is_taking = !is_ending && !is_leaving && !lease.is_terminated();
-            if self.attempts.is_empty() && !is_taking {
+            let takes_tasks = !is_exiting && !is_unregistering && !lease.is_terminated();
+            if self.attempts.is_empty() && !takes_tasks {
                 break;
             }
             let parents = running.waiting().len();
-            let needs_children = is_ending && parents > 0 && !is_leaving && !lease.is_terminated();
+            let needs_children = is_exiting && parents > 0 && !is_unregistering && !lease.is_terminated();
             if needs_children && !std::mem::replace(&mut has_told_of_parents, true) {
                 link.output.note(if link.knows_parents() { TAKES_CHILDREN } else { TAKES_NO_CHILDREN });
             }
-            if (is_taking || needs_children) && self.attempts.len() < slots + parents && polling.is_terminated() {
+            if (takes_tasks || needs_children) && self.attempts.len() < slots + parents && polling.is_terminated() {
                 polling.set(poll(&link, &running, (slots, self.responses), std::mem::take(&mut pause)).fuse());
             }
             tokio::select! {
                 exit = interrupts.next() => {
-                    if is_ending {
+                    if is_exiting {
                         self.stop_attempts().await;
                         self.leave().await;
                         return Some(exit);
                     }
-                    is_ending = true;
+                    is_exiting = true;
                     interrupts.skip_repeats().await;
                     link.output.note("exiting when the running tasks have finished; a second signal stops them");
                     link.drain().await;
@@ -168,20 +169,21 @@ impl ExecWorker {
                     running.stop_all();
                 }
                 Some(_) = self.attempts.join_next(), if !self.attempts.is_empty() => {}
+                // An attempt has begun to wait for other tasks, so its slot is free for another poll.
                 () = running.lent() => {}
                 polled = &mut polling, if !lease.is_terminated() => match polled {
                     Ok(polled) => {
                         failing_since = None;
                         pause = if polled.is_leaving { PAUSE } else { Duration::ZERO };
-                        is_leaving |= self.accept(polled).await;
+                        is_unregistering |= self.accept(polled).await;
                     }
-                    Err(error) if error.code == Code::NotFound => is_leaving = true,
+                    Err(error) if error.code == Code::NotFound => is_unregistering = true,
                     Err(error) => {
                         pause = PAUSE;
-                        // The lease has lasted for all this time, so the heartbeats get through.
+                        // If polls have failed for a whole TTL and the lease still holds, only heartbeats get through.
                         if failing_since.get_or_insert_with(Instant::now).elapsed() >= link.ttl {
                             failing_since = None;
-                            is_leaving |= self.hand_back_unreceived(&error);
+                            is_unregistering |= self.hand_back_unreceived(&error);
                         }
                     }
                 },
@@ -190,7 +192,7 @@ impl ExecWorker {
         if !lease.is_terminated() {
             self.leave().await;
         }
-        is_ending.then_some(Exit::OK)
+        is_exiting.then_some(Exit::OK)
     }
 
     /// Starts the attempts of a response. Returns true if this process should end its registration.
@@ -201,7 +203,8 @@ impl ExecWorker {
             is_stuck |= !self.start(task);
         }
         if is_stuck {
-            // No report gets through. The node takes the attempt back when this registration ends.
+            // The node has sent a finished attempt again, so its report was lost. The node takes that attempt back when
+            // this registration ends.
             self.link.drain().await;
         }
         is_stuck || (polled.is_leaving && !self.link.can_move())
@@ -263,7 +266,7 @@ impl ExecWorker {
     }
 }
 
-/// Asks for attempts after a pause.
+/// Asks for attempts after a pause. `key` is the idempotency key of the poll.
 async fn poll(
     link: &WorkerLink,
     running: &RunningAttempts,

@@ -1,4 +1,5 @@
-//! A cluster of three voters without slots, and any number of ephemeral workers.
+//! The cluster of the fleet benchmark, which measures large clusters on one machine. It has three voters without slots,
+//! and any number of ephemeral workers. Each node is a process.
 
 use std::collections::BTreeMap;
 use std::path::Path;

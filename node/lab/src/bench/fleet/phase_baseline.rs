@@ -1,5 +1,8 @@
-//! Counts the harm that each phase of the part `faults` does: healthy nodes that are wrongly declared dead, and
-//! unnecessary elections.
+//! Counts the side effects of a fault: healthy nodes that are wrongly declared dead, and unnecessary elections.
+//!
+//! The part `faults` of the fleet benchmark injects one fault after another, such as killing some workers. Each fault
+//! is a *phase*. A node is *healthy* if the benchmark has not frozen, killed or stopped it, and is identified by the
+//! index of its process. A *log* here is a node's text output.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
@@ -17,7 +20,7 @@ pub(super) struct PhaseBaseline {
     epoch: u64,
     /// The last known session of each node.
     sessions: BTreeMap<usize, NodeView>,
-    /// The position in the log of each node.
+    /// The number of bytes of each node's log that have been read.
     read_bytes: BTreeMap<usize, u64>,
     /// The ids of the nodes that a healthy node has reported as dead.
     reported: BTreeSet<String>,
@@ -83,6 +86,7 @@ fn read_lines(path: &Path, position: &mut u64) -> io::Result<String> {
 /// Returns the id of the node whose death a line of a log reports.
 fn dead_node(line: &str) -> Option<&str> {
     let (_, fields) = line.split_once("does not answer any more")?;
+    // A node id has 16 hexadecimal digits.
     fields.split(|letter: char| !letter.is_ascii_hexdigit()).find(|word| word.len() == 16)
 }
 

@@ -74,6 +74,7 @@ async fn busiest_cpu(nodes: &Processes, length: Duration) -> f64 {
     tokio::time::sleep(length).await;
     let seconds = begin.elapsed().as_secs_f64();
     let used = before.iter().map(|&(pid, before)| ProcessUsage::of(pid).since(before).cpu_us);
+    // One percent of a CPU is 10,000 microseconds per second.
     used.fold(f64::NAN, f64::max) / seconds / 1e4
 }
 

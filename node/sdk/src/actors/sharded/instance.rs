@@ -1,5 +1,9 @@
 //! One instance of a sharded actor: its start, its messages and its end, without the types of the application.
 //!
+//! Suppose that the first message for the key `cart-7` reaches the node that holds its shard. The host (`hosting.rs`)
+//! starts a ractor actor for that key, an *instance*, and hands it one message at a time. `ShardedInstance` is the
+//! host's handle for it. The instance has *taken* a message if the actor may have seen it.
+//!
 //! The *depth* of a message is the number of handlers that wait for it in a chain of nested calls. A *marker* is an
 //! entry in the actor's mailbox that tells when all earlier messages are handled (see `message_in_flight`).
 
@@ -22,7 +26,7 @@ use crate::actors::plain::life::ActorLifecycle;
 use crate::actors::plain::message_in_flight::{self, MailboxMarker, MessageInFlight, Unmarked};
 use crate::actors::plain::{ActorCx, envelope, family};
 
-/// The code of the application, without its types. So the host is compiled once, in this crate.
+/// The application's actor type behind a trait object. The host is thus not generic, and is compiled only once.
 pub(super) trait ErasedActor: Send + Sync {
     /// Spawns an actor. Returns it with a future for its end.
     fn spawn(
@@ -32,7 +36,7 @@ pub(super) trait ErasedActor: Send + Sync {
         life: Arc<ActorLifecycle>,
     ) -> Result<(ActorCell, BoxFuture<'static, ()>), String>;
 
-    /// Decodes a message and hands it over.
+    /// Decodes a message and puts it into the actor's mailbox. `port` receives the reply if the message is a call.
     fn pass(
         &self,
         to: &ShardedInstance,
@@ -89,7 +93,8 @@ impl<A: Actor> ErasedActor for Make<A> {
 }
 
 impl ShardedInstance {
-    /// Starts an instance for a batch of this depth. Returns it with a future for its end.
+    /// Starts an instance, and returns it with a future for its end. `depth` is the depth of the batch of messages
+    /// that has caused the start, and `member` is this node's session among the hosts of the actor type.
     pub(super) fn start(
         code: &dyn ErasedActor,
         member: &HostSession,
@@ -128,8 +133,8 @@ impl ShardedInstance {
         self.actor.get_id()
     }
 
-    /// Gives the instance a message. Returns a future for the moment at which [`Self::take_outcome`] has its outcome,
-    /// and one for the reply if it is a call.
+    /// Gives the instance a message, and returns two futures. The first completes when [`Self::take_outcome`] can
+    /// return the message's outcome. The second exists only for a call, and yields the reply.
     pub(super) fn pass(
         &mut self,
         code: &dyn ErasedActor,
@@ -182,6 +187,7 @@ impl ShardedInstance {
     /// Returns a future for the end of the callback that the instance is running, if there is one.
     pub(super) fn present_callback(&self) -> Option<impl Future<Output = ()> + use<>> {
         let life = self.life.is_in_callback().then(|| self.life.clone())?;
+        // `failure` waits for a lock that each callback holds while it runs.
         Some(async move { drop(life.failure().await) })
     }
 

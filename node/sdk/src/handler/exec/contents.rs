@@ -1,5 +1,9 @@
 //! The contents of a command's private directory: the files that it receives, and those that it returns.
 //!
+//! Suppose that a user runs a command with `--send src --return out`. The worker unpacks `src` into an empty directory,
+//! and records the state of the files. When the command has ended, it compares that state to list the new and changed
+//! files below `out`. An *archive* here is a tar file.
+//!
 //! # Invariants
 //!
 //! * A sent file that the command has not changed is not returned, because it could replace a newer version on the
@@ -47,7 +51,7 @@ struct SentFile {
     sha256: [u8; 32],
 }
 
-/// The mode of a file, its length, and the time of its last write.
+/// The mode of a file, its length, and the time of its last write, in seconds and nanoseconds.
 type ContentStamp = (u32, u64, [i64; 2]);
 
 /// The inode of a file, and the time of its last change, which no program can set.

@@ -1,5 +1,9 @@
 //! The sampling of a running command's CPU time and memory, and the enforcement of its memory limit.
 //!
+//! Suppose that a task runs a command with `--memory 1GiB`. While it runs, the node *samples* its processes in `/proc`
+//! at intervals, and `watch` returns when they exceed the limit, so that the caller can kill them. The *leader* is the
+//! command's first process, which leads its Unix session. A *mark* is a number that all its descendants inherit.
+//!
 //! # Invariants
 //!
 //! * A command is killed only for its own memory pages. Pages that its processes share are counted once.
@@ -35,7 +39,7 @@ pub(super) struct PeakUsage {
 }
 
 impl PeakUsage {
-    /// Creates the meter for a task that requested these resources.
+    /// Begins the measurement for a task that requested these resources.
     pub(super) fn new(requested: &Resources) -> Self {
         let limit = (requested.memory > 0).then_some(requested.memory);
         Self { limit, cpu_time: None, peak_memory: 0, begun: SystemTime::now(), has_hidden: false }
@@ -80,7 +84,7 @@ impl PeakUsage {
         Usage { cpu_time, peak_memory: (self.peak_memory > 0).then_some(self.peak_memory), exceeded_limit }
     }
 
-    /// Returns the meter after one more sample. This may block.
+    /// Returns the highest values after one more sample. This may block.
     fn sampled(mut self, leader: Pid, mark: Option<ProcessMark>) -> Self {
         // The first sample also makes sure that the kernel kills the command before the node when memory runs out.
         if self.cpu_time.is_none() {
@@ -94,8 +98,8 @@ impl PeakUsage {
         if sample.memory_of_largest <= limit {
             self.peak_memory = self.peak_memory.max(sample.memory_of_largest);
         }
-        // `memory_max` is an upper bound, which counts shared pages repeatedly. The exact amount is expensive. It
-        // matters only if it may exceed the limit, or be clearly above the peak.
+        // `memory_max` is an upper bound, which counts shared pages repeatedly. The exact amount is expensive to
+        // measure, so that is done only if it may exceed the limit, or be more than about 3% above the peak.
         let threshold = (self.peak_memory + self.peak_memory / 32 + PEAK_TOLERANCE).min(limit);
         if sample.memory_max > threshold {
             let own = system().own_memory(&sample.processes, self.begun);

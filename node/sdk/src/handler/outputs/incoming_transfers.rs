@@ -1,5 +1,8 @@
 //! The files that other nodes are sending to this node, and the throttling of their writes.
 //!
+//! Suppose that another node copies a large output to this one. The file arrives in parts, which are appended to a
+//! temporary file, the *draft*. After the last part, its length and hash are checked.
+//!
 //! The replicated log is on the same disk, and each of its commits waits behind all data that the kernel is writing.
 //! Incoming files are therefore synced every [`SYNC_EVERY`] bytes, so that little data waits in memory. A pause follows
 //! each sync, so that the log has the disk for at least half of the time.

@@ -1,6 +1,9 @@
 //! The files that a command has received, as a returned archive lists them. With this list, any client can tell which
 //! of its files have changed since they were sent, without comparing clocks.
 //!
+//! Suppose that a user sends `src` with a long command, and edits `src/main.c` while it runs. When the client fetches
+//! the returned files, it can tell that they were made from an older source. A *tree* is one sent file or directory.
+//!
 //! The list is JSON after the end of the archive, where tar and the clients of release 0.10.0 do not read.
 
 use std::io::{self, ErrorKind, Read};
@@ -34,7 +37,8 @@ pub struct ChangedFile {
     pub is_added: bool,
 }
 
-/// The state of a file. The upper half is a hash of its path, and the lower half also covers its length and its time.
+/// The state of a file. The upper 32 bits are a hash of its path. The lower 32 bits are a hash of its path, its length
+/// and its modification time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Stamp(u64);
 

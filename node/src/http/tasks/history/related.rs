@@ -1,6 +1,9 @@
 //! The search for the tasks that an erasure also removes: all tasks with an idempotency key (its *runs*), and the tasks
 //! that derive from the *named* tasks, which the request asks to erase.
 //!
+//! Suppose that an operator erases a workflow because its input has personal data. Its child tasks and hooks may have
+//! copies of that data, so they must be found, too.
+//!
 //! A task derives from its **source** if it is a child, a hook, an undo task or a replay of that task. The task history
 //! knows the sources of finished tasks. The task records in the replicated state are searched for unfinished tasks, and
 //! for finished ones if the history has *gaps*: periods for which it lacks entries.

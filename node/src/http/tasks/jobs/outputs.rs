@@ -46,26 +46,27 @@ pub(super) async fn count(state: HttpState, headers: HeaderMap, name: Name, (): 
     Ok(sum)
 }
 
-/// Adds whole pages to `sum`, until it has seen `ended` finished members.
+/// Reads the job's tasks (its members) page by page, and adds their files to `sum`. Stops when it has seen
+/// `ended` finished members, because only finished members have files.
 async fn count_pages(job: &NamedJob, mut ended: u64, sum: &mut JobOutputs) -> HandlerResult<()> {
     let mut next = Some(1);
     while let Some(from) = next.filter(|_| ended > 0) {
         let page =
             job.answer(job.calls.members(MemberRange::new(from, PAGE, MemberFilter::All), Duration::ZERO)).await?;
-        let (mut delivered, mut needed) = (Vec::new(), Vec::new());
+        let (mut delivered, mut undelivered) = (Vec::new(), Vec::new());
         for member in &page.members {
-            let files = if member.is_delivered { &mut delivered } else { &mut needed };
+            let files = if member.is_delivered { &mut delivered } else { &mut undelivered };
             files.extend(files_of(member));
             ended = ended.saturating_sub(u64::from(member.task.state.is_final()));
         }
         if let Some(files) = job.state.node.files() {
-            let copies = files.copies(&needed).await;
+            let copies = files.copies(&undelivered).await;
             let count = |wanted: Copies| copies.iter().filter(|found| **found == wanted).count() as u64;
             sum.missing += count(Copies::Missing);
             sum.unknown += count(Copies::Unknown);
             sum.one_copy += count(Copies::One);
         }
-        sum.files += (delivered.len() + needed.len()) as u64;
+        sum.files += (delivered.len() + undelivered.len()) as u64;
         sum.delivered += delivered.len() as u64;
         sum.examined += page.members.len() as u64;
         next = page.next;

@@ -5,6 +5,9 @@
 //! idempotency keys. But the workflow's undo tasks and its at-most-once children are held for an operator.
 //!
 //! A task without steps is treated in the same way, because it may be a workflow that had not begun yet.
+//!
+//! These tasks are not marked one by one. A single `AllSteps` mark on the newest task id covers all tasks up to that
+//! id, and their descendants. A later replay of such a task has a greater id, so it gets a `Steps` mark of its own.
 
 use std::collections::BTreeMap;
 

@@ -4,6 +4,10 @@
 //! operator can replace that value, run the step again, change the input, restart the task or give it a result.
 //!
 //! A paused task has no attempt, so no handler sees its steps or its input change. A refused remedy changes nothing.
+//!
+//! *Step* has two senses here. A `Step` is the context of the command that is being applied: its time, its revision and
+//! its changes. `StoredStep` and `TargetStep` concern a step of the workflow. A *round* is the part of a workflow
+//! between two restarts. A *race* is a wait for the first of several events.
 
 use bytes::Bytes;
 
@@ -64,6 +68,7 @@ impl State {
 impl Tasks {
     /// Lets a paused task run immediately, or as soon as its last attempt is undone.
     pub(super) fn end_pause(&mut self, id: TaskId, step: &mut Step<'_>) {
+        // The "standing" is the record which says that the task is paused.
         self.workflows.take_standing(id);
         let not_before = self.records[&id].record().not_before();
         // `NEVER` means that the task still waits, here for the undo tasks of its last attempt.
@@ -74,6 +79,7 @@ impl Tasks {
         }
     }
 
+    /// Replaces the outcome of a step with a value. The step must run code, or be a wait that has received its signal.
     fn set_value(&mut self, target: TargetStep<'_>, value: &Bytes, now: ClusterTime) -> Result<(), Refused> {
         let stored = match self.workflows.step(target.task, target.name) {
             Some(wait) if self.workflows.has_signal(target.task, &wait.record) => StoredStep::clone(wait),
@@ -125,6 +131,7 @@ impl Workflows {
         record.end(StepOutcome::Value(value.clone()), now);
         self.admit_step(TargetStep { name: &record.name, ..target }, record)?;
         if let Some(signal) = self.signal_taken_by(task, record) {
+            // The value is stored twice: in the race, and in the signal's step.
             self.check_values(task, 2 * growth)?;
             self.edit(task, &signal, |signal| signal.record.end(StepOutcome::Value(value.clone()), now));
         }

@@ -68,6 +68,7 @@ impl Workflows {
 
     /// Returns true if an earlier attempt may have used the value of a wait to continue with another step.
     fn was_used_earlier(&self, task: TaskId, wait: &StepRecord, attempt: u32) -> bool {
+        // A step follows the wait if it began after the signal was available. At equal times, their order decides.
         let readable_at = (wait.began.max(wait.ended), wait.position());
         let follows = |step: &StepRecord| step.attempt < attempt && (step.began, step.position()) > readable_at;
         // If the previous attempt could not read the signal either, the check has been made already.

@@ -3,8 +3,8 @@
 //! For example, a task holds the only permit of a limit, and waits for a child that needs the same permit.
 //!
 //! The search builds a wait-for graph. It begins at the attempts that wait for a task, because dependencies and the
-//! lines of limits alone form no cycle. It removes each vertex that can make progress, and then the vertices that
-//! waited only for those. Every vertex that is left leads to a cycle.
+//! lines of limits (the queues of tasks that wait for a permit) alone form no cycle. It removes each vertex that can
+//! make progress, and then the vertices that waited only for those. Every vertex that is left leads to a cycle.
 //!
 //! # Invariants
 //!
@@ -67,15 +67,18 @@ pub(in crate::tasks) enum Vertex<'a> {
     /// A limit that reserves one permit for this task. The tasks behind that task in the line wait for this vertex, for
     /// which the reserved permit counts as taken.
     Claimed(&'a str, TaskId),
+    /// A `one_per` key, which only one task can have at a time.
     Key(&'a str),
+    /// The limit of a job on the number of its running tasks.
     Job(JobId),
 }
 
 /// The vertices for which one vertex waits.
 struct Edges<'a> {
     to: Vec<Vertex<'a>>,
-    /// The number of them that may make progress without unblocking this vertex.
-    spare: usize,
+    /// The number of them that may make progress without unblocking this vertex. For example, it is 1 for a limit that
+    /// was lowered to two permits while three waiting tasks hold one each.
+    surplus: usize,
 }
 
 /// The vertices that may be stuck.
@@ -113,18 +116,18 @@ impl Tasks {
         Some((task, self.kind_of(task).filter(|kind| kind.starts_with(prefix))?))
     }
 
-    /// Returns the reduced graph of the waiting attempts, and of the vertices in `open`.
-    fn stuck_graph<'a>(&'a self, mut open: Vec<Vertex<'a>>) -> Graph<'a> {
+    /// Returns the reduced graph of the waiting attempts, and of the vertices in `to_visit`.
+    fn stuck_graph<'a>(&'a self, mut to_visit: Vec<Vertex<'a>>) -> Graph<'a> {
         // For each limit and job, the running tasks that occupy it and wait for another task. The other running tasks
         // finish eventually, so they cause no deadlock.
         let mut holders = BTreeMap::<Vertex<'_>, Vec<Vertex<'_>>>::new();
         for task in self.reports.waiters().take(EDGES_MAX) {
             let held = self.permits.names_of(task).map(Vertex::Limit).chain(self.jobs.of(task).map(Vertex::Job));
             held.for_each(|held| holders.entry(held).or_default().push(Vertex::Task(task)));
-            open.push(Vertex::Task(task));
+            to_visit.push(Vertex::Task(task));
         }
         let (mut graph, mut seen, mut followed) = (Graph::default(), BTreeSet::new(), 0);
-        while let Some(vertex) = open.pop().filter(|_| !graph.is_cut) {
+        while let Some(vertex) = to_visit.pop().filter(|_| !graph.is_cut) {
             if !seen.insert(vertex) {
                 continue;
             }
@@ -142,10 +145,10 @@ impl Tasks {
                 Vertex::Claimed(name, task) => held_by(Vertex::Limit(name), Some(task), concurrency_of(name)),
                 Vertex::Job(job) => held_by(vertex, None, self.jobs.max_running(job)),
             };
-            if let Some(spare) = to.len().checked_sub(needed) {
+            if let Some(surplus) = to.len().checked_sub(needed) {
                 followed += to.len();
-                open.extend(&to);
-                graph.edges.insert(vertex, Edges { to, spare });
+                to_visit.extend(&to);
+                graph.edges.insert(vertex, Edges { to, surplus });
                 graph.is_cut = followed >= EDGES_MAX;
             }
         }
@@ -198,11 +201,11 @@ impl<'a> Graph<'a> {
         while let Some(vertex) = free.pop() {
             for waiter in waiters.remove(&vertex).unwrap_or_default() {
                 match self.edges.get_mut(&waiter) {
-                    Some(Edges { spare: 0, .. }) => {
+                    Some(Edges { surplus: 0, .. }) => {
                         self.edges.remove(&waiter);
                         free.push(waiter);
                     }
-                    Some(edges) => edges.spare -= 1,
+                    Some(edges) => edges.surplus -= 1,
                     None => {}
                 }
             }

@@ -1,4 +1,7 @@
 //! Displays jobs: the list of all jobs, the description of one job, and a job's progress in a single line.
+//!
+//! `tenure job ls` calls `list`, and `tenure job get` calls `get`. A job from `tenure map` has one task for each line
+//! of its input, so the messages also call a job's tasks its *lines*.
 
 use std::time::Duration;
 
@@ -83,7 +86,7 @@ async fn waiting_task(job: &Job, cluster: &Cluster) -> Option<ExplainedTask> {
     for from in [first.number, Some(job.total)] {
         let query = JobTasksQuery { id: Some(job.id), from, brief: true, ..JobTasksQuery::default() };
         let page: JobTasks = cluster.call(jobs::TASKS, &job.name, &query).await.ok()?;
-        // One that has had an attempt comes first, because it has an error to show.
+        // A task that has had an attempt is preferred, because it has an error to show.
         let chosen = page.tasks.iter().filter(|it| it.state == TaskState::Pending).min_by_key(|it| it.attempts == 0);
         if let Some(chosen) = chosen {
             return explain_if_waiting(&chosen.id, cluster).await;
@@ -198,6 +201,7 @@ pub(super) fn settings(job: &Job) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
+/// Prints everything that `tenure job get` shows to people. `first` is the command of the job's first task.
 fn describe(
     job: &Job,
     first: &ExecPayload,
