@@ -143,6 +143,16 @@ class StoredErrors(unittest.TestCase):
         if sys.version_info >= (3, 11):
             assert self.stored(ExceptionGroup("all", [Short(5)])).__cause__.exceptions == (Short(5),)  # noqa: F821
 
+    @unittest.skipIf(sys.version_info < (3, 11), "needs ExceptionGroup")
+    def test_the_failure_of_a_group_has_the_class_that_its_members_share(self) -> None:
+        def stored(*members: Exception) -> Any:
+            return self.stored(ExceptionGroup("all", members))  # noqa: F821
+
+        failure = stored(ExceptionGroup("inner", [FileNotFoundError(2, "gone")]))  # noqa: F821
+        assert isinstance(failure, FileNotFoundError) and isinstance(failure, tenure.StepFailed) and failure.errno == 2
+        failure = stored(KeyError("a"), IndexError(1))
+        assert isinstance(failure, LookupError) and not isinstance(failure, KeyError)
+
     def test_a_large_or_circular_error_keeps_its_class_and_no_token(self) -> None:
         error = KeyError("tenure-token-" + "A" * 32, *["я" * 4000] * 9)
         error.__cause__ = error

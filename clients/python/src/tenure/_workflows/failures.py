@@ -11,7 +11,7 @@ from contextlib import suppress
 from functools import lru_cache
 from typing import Any
 
-from .._calls.retries import message_of
+from .._calls.retries import members_of, message_of
 from .._forms.exceptions import Detached, attributes_of, dump_error, instance_of, load_error
 from ..steps.errors import StepFailed
 from .records import Record, reading
@@ -40,12 +40,17 @@ def failure_of(record: Record, raised: BaseException | None = None) -> StepFaile
 
 
 def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> StepFailed:
-    """Return a failure that also has the class and the attributes of its cause, or else its nearest usable base."""
+    """Return a failure that also has the class and the attributes of its cause, or else its nearest usable base.
+
+    For a group, such as the error of a ``TaskGroup``, that is the nearest class which all its members have.
+    """
+    cause, *others = members_of(cause)
     defaults = {name: value for name, value in vars(plain).items() if not hasattr(type(cause), name)}
     # Code that catches `StepFailed` relies on these attributes, so they override the attributes of the cause.
     own = {"message": plain.message, "step": plain.step, "_stored_text": plain.message, "_record": record}
     for cls in type(cause).__mro__:
-        if Exception in cls.__mro__ and not any(base.__name__ in _UNMIXED for base in cls.__mro__):
+        is_usable = Exception in cls.__mro__ and not any(base.__name__ in _UNMIXED for base in cls.__mro__)
+        if is_usable and all(isinstance(it, cls) for it in others):
             with suppress(Exception):  # A class may refuse subclasses.
                 mixed: StepFailed = instance_of(_mixed(cls), cause.args, {**defaults, **attributes_of(cause), **own})
                 return mixed
@@ -71,5 +76,5 @@ def _mixed(cls: type) -> type:
     return type(StepFailed.__name__, (_Mixed, *bases), {"__module__": StepFailed.__module__})
 
 
-#: The classes that the interpreter treats specially. A failure with one of them could end a loop, or be split.
-_UNMIXED = ("StopIteration", "StopAsyncIteration", "BaseExceptionGroup")
+#: The classes that the interpreter treats specially. A failure with one of them could end a loop.
+_UNMIXED = ("StopIteration", "StopAsyncIteration")

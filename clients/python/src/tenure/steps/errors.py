@@ -17,7 +17,8 @@ class StepFailed(Fatal):
 
     It is also an instance of the exception class that the code raised, and ``__cause__`` is a copy of the original
     exception. Every attempt must see the same exception, so attributes that cannot be serialized as JSON are missing
-    even in the first attempt.
+    even in the first attempt. If the code raised a group of exceptions, as a ``TaskGroup`` does, the class is the
+    nearest one that all its members share, and ``__cause__`` is the group.
     """
 
     def __init__(self, message: str, *, step: str) -> None:
