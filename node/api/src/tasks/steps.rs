@@ -217,6 +217,9 @@ pub struct Step {
     /// attempt that does not reach the step should withdraw it. Included only in a list of steps.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_unreceived: bool,
+    /// True if the step was stored with `is_patch`: its value only decides which version of the code the task runs.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_patch: bool,
 }
 
 words! {
@@ -513,6 +516,7 @@ impl Step {
             kept_in_children: record.kept_in_children.clone(),
             can_withdraw: record.can_withdraw,
             is_unreceived: record.is_unreceived,
+            is_patch: record.is_patch,
             ..Self::default()
         };
         match &record.outcome {
