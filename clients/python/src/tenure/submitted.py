@@ -146,7 +146,7 @@ class Task(Generic[R_co]):
         """Send the value that :meth:`tenure.Attempt.signal` returns. The task does not have to be waiting yet.
 
         Sending the same value again is harmless. Raises :class:`Conflict` if the signal already has a different value,
-        or has timed out.
+        or has timed out. If the task has finished, the error has the code ``ended``.
         """
         path = f"/v1/tasks/{escape(self.id)}/signals/{escape(name)}"
         self._http.send("POST", path, {"value": with_sorted_sets(dumps(value))}, repeatable=True)

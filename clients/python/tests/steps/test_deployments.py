@@ -39,7 +39,8 @@ def check(seed: int, pause: str | None) -> None:
     if pause is None:
         assert world.received == {*MESSAGES} and len(world.payments) == 1, (seed, world)
     else:
-        assert seed % len(WAYS) >= 2 and ("another winner" in pause or "takes the place" in pause), (seed, pause, world)
+        is_expected = "another winner" in pause or "whose signal the task has received" in pause
+        assert seed % len(WAYS) >= 2 and is_expected, (seed, pause, world)
 
 
 class WithoutCluster(unittest.TestCase):

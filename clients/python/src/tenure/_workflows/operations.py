@@ -36,10 +36,10 @@ from ..steps._coroutines import Notifier, in_thread, pass_turns
 from ..steps._mistakes import SLIPS, warn
 from ..steps.errors import StepAborted, StepFailed, Suspended
 from .deployments import Deployments
+from .dropped_signals import Progress
 from .event_loop import is_cancelled_at_rest, is_racing
 from .reactions import Reaction, Runner
 from .records import Record, Records, Store, check_name
-from .renamed_waits import Progress
 from .sequencer import Sequencer
 from .setbacks import Setbacks
 
@@ -110,6 +110,11 @@ class Operations:
         """Return the asyncio tasks that are in an operation."""
         with self._lock:
             return {operation.task for operation in (*self.active, *self.parked) if operation.task}
+
+    def open_names(self) -> list[str]:
+        """Return the names of the open operations."""
+        with self._lock:
+            return [operation.name for operation in (*self.active, *self.parked)]
 
     def move(self, operation: Operation, *, is_active: bool = False, awaits: str | None = None) -> None:
         """Make an operation active, park it, or else remove it."""

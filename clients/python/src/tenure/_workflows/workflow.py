@@ -44,11 +44,10 @@ from ..tasks import Call
 from .abandoned import AbandonedWaits
 from .children import Children
 from .code import CodeRun, check_code, is_wrong_call
-from .dropped_signals import check_end, dropped_wait
+from .dropped_signals import DroppedSignals
 from .failures import failure_of
 from .operations import Operation, Operations
 from .records import ANNOTATION, Record, Records, Store, as_type, checked, has_ended, is_ready, key_hash, reading
-from .renamed_waits import check_new_wait
 from .tries import Tries
 from .undone import undone_value
 from .waits import end_fields, has_other_sources, signal_value, source_fields, winner_of
@@ -72,6 +71,7 @@ class Workflow:
         self.operations = Operations(attempt, store, self._records, self._end)
         self._setbacks = self.operations.setbacks
         self._abandoned = AbandonedWaits(self.operations, store, self._records)
+        self._dropped = DroppedSignals(self._records, self.operations.names)
         self._watcher = Watcher(self.operations, self._records, self._abandoned)
         #: The children from :meth:`start` that no operation has waited for.
         self._unawaited: set[str] = set()
@@ -118,7 +118,7 @@ class Workflow:
             record = await self._stored_record(operation, "run")
             if record is None or not has_ended(record):
                 await operation.pass_gate()
-                await self._begin_work(operation)
+                await self._begin_work(operation, is_patch=True)
                 self.operations.refuse_after_stop()
                 # If several branches call this concurrently, all of them get the result that is stored first.
                 answer = dumps(not self._records.has_unreached(self.operations.names))
@@ -247,6 +247,7 @@ class Workflow:
         await self._begin_wait(operation, "signal", timeout, fields)
         record = await self._wait_until_ready(operation, operation.name)
         operation.has_setback = record["state"] == "elapsed"
+        self._dropped.note_wait(record)
         return record
 
     async def _begin_wait(self, operation: Operation, kind: str, end: Any, fields: Named) -> None:
@@ -254,9 +255,7 @@ class Workflow:
         if known is None or has_other_sources(known, fields):
             await self._begin_work(operation)
             if known is None and kind == "signal":
-                check_new_wait(
-                    operation.name, operation.sources, operation.progress, self._records, self.operations.names
-                )
+                self._dropped.check_new_wait(operation.name, operation.sources, operation.progress)
             await self._change(operation, self._store.wait, kind, {**end_fields(end), **fields})
 
     # ---- children ----
@@ -346,14 +345,14 @@ class Workflow:
         """Note a pause in place of an error with which the function itself fails the task. This may block."""
         if _failed_steps(error) or self._attempt.stopped.is_set():
             return
-        if dropped_wait(self._records, self.operations.names) and self._attempt.is_final(error):
+        if self.operations.names and self._dropped.dropped_wait() and self._attempt.is_final(error):
             try:
                 self._abandoned.withdraw()
-                check_end(self._records, self.operations.names)
+                self._dropped.check_end()
             except (Exception, Suspended) as ending:
                 self.operations.abort(ending)
 
-    def _leave_round(self) -> None:
+    def _leave_round(self, *, is_restart: bool = False) -> None:
         """Before a result or a restart, withdraw the abandoned waits, and check that no step or signal is lost."""
         # A branch that was cut short may have been given a coroutine that it had no chance to await.
         if not self.operations.has_cut_short:
@@ -362,7 +361,9 @@ class Workflow:
             self._records.read()
         if self._abandoned:
             self._abandoned.withdraw()
-        check_end(self._records, self.operations.names)
+        # A function may find that its work is obsolete, and return before its first step.
+        if self.operations.names or is_restart:
+            self._dropped.check_end()
 
     def _warn_of_unawaited_children(self) -> None:
         """Warn of the children that the result of the function cancels, although it has never looked at them."""
@@ -384,7 +385,7 @@ class Workflow:
             for loser in others:
                 self.operations.has_cut_short = True
                 self._abandoned.note_cancelled(loser.name)
-            self._leave_round()
+            self._leave_round(is_restart=True)
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
             headers = with_header(self._attempt.headers, new)
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
@@ -416,6 +417,7 @@ class Workflow:
     async def _stored_record(self, operation: Operation, kind: str) -> Record | None:
         """Return the step of an operation, if an earlier attempt has reached it."""
         operation.kind = kind
+        self._dropped.note_step(operation.name)
         if not self._records.is_read:
             await operation.request(self._records.read)
         return self._records.find(operation.name, kind)
@@ -423,12 +425,14 @@ class Workflow:
     async def _change(self, operation: Operation, change: Callable[..., Record], *args: Any) -> Record:
         return await operation.change(change, operation.name, *args)
 
-    async def _begin_work(self, operation: Operation) -> None:
+    async def _begin_work(self, operation: Operation, *, is_patch: bool = False) -> None:
         """Wait until an operation may do something that has no stored outcome."""
         if operation.step is not None:
             await operation.pass_gate()
         if self._abandoned:
             await operation.request(self._abandoned.withdraw)
+        if not is_patch:
+            self._dropped.check_new_work(operation.name, self.operations.open_names())
         if self.operations.deployments.needs_marker:
             await operation.request(self.operations.deployments.store_marker)
 
