@@ -15,6 +15,7 @@ fn a_deployment_changes_no_decision_and_loses_no_signal() {
                 .task::<browse>()
                 .task::<account>()
                 .task::<basket>()
+                .task::<parcel>()
                 .task::<review>()
                 .task::<accounts>()
                 .task::<three>()
@@ -23,6 +24,8 @@ fn a_deployment_changes_no_decision_and_loses_no_signal() {
             a_renamed_wait_gets_the_signal_of_the_old_one(client).await;
             a_renamed_wait_that_the_task_has_passed_pauses_it(client).await;
             a_shortened_loop_pauses_instead_of_dropping_signals(client).await;
+            a_shortened_loop_pauses_before_a_step_gets_too_few_items(client).await;
+            an_added_step_and_a_patch_in_a_loop_cause_no_pause(client).await;
             a_removed_wait_causes_no_pause(client).await;
             the_pause_for_a_changed_map_does_not_advise_a_rerun(client).await;
             concurrent_waits_take_signals_in_their_order(client).await;
@@ -86,6 +89,9 @@ async fn a_renamed_wait_that_the_task_has_passed_pauses_it(client: &Client) {
 #[task]
 async fn basket(cx: &TaskCx, case: String) -> Result<Vec<u32>, TaskError> {
     let is_new = is_deployed(&case) && !notes(&case).iter().any(|text| text == "rolled back");
+    if is_new && case == "basket restarts at once" {
+        return cx.restart("basket has restarted").await;
+    }
     let (count, mut items) = (if is_new { 1 } else { 3 }, Vec::new());
     for number in 0..count {
         items.push(cx.signal::<u32>(format!("next {number}")).of("item").await?);
@@ -93,13 +99,14 @@ async fn basket(cx: &TaskCx, case: String) -> Result<Vec<u32>, TaskError> {
     match case.as_str() {
         "basket restarts" if is_new => cx.restart("basket has restarted").await,
         "basket fails" if is_new => Err(TaskError::fatal("too few items")),
+        "basket gives up" if is_new => Err(TaskError::retry("too few items")),
         _ => Ok(items),
     }
 }
 
 async fn a_shortened_loop_pauses_instead_of_dropping_signals(client: &Client) {
-    for case in ["basket returns", "basket restarts", "basket fails"] {
-        let task = client.submit::<basket>(case.into()).await.unwrap();
+    for case in ["basket returns", "basket restarts", "basket restarts at once", "basket fails", "basket gives up"] {
+        let task = client.submit::<basket>(case.into()).retries(0).await.unwrap();
         for item in 0..2_u32 {
             client.send_signal(task.id(), "item", &item).await.unwrap();
         }
@@ -111,6 +118,56 @@ async fn a_shortened_loop_pauses_instead_of_dropping_signals(client: &Client) {
         note(case, "rolled back");
         client.resume_task(task.id(), tenure::Remedy::Retry).await.unwrap();
         assert_eq!(task.result().await.unwrap(), [0, 1, 2], "{case}");
+    }
+}
+
+/// Takes five items and ships them. Its case names the change at a deployment.
+#[task]
+async fn parcel(cx: &TaskCx, case: String) -> Result<usize, TaskError> {
+    let is_new = is_deployed(&case) && !notes(&case).iter().any(|text| text == "rolled back");
+    if case == "parcel with a checkpoint" {
+        cx.checkpoint(&0_u32).await?;
+    }
+    let mut count = 0_usize;
+    while count < 5 {
+        if is_new && case == "parcel with labels" {
+            cx.step(format!("label {count}"), |_| async { Ok(()) }).await?;
+        } else if is_new && count == 3 && (case != "parcel with a patch" || cx.patched("shorter").await?) {
+            break;
+        }
+        cx.signal::<u32>(format!("item {count}")).of("item").await?;
+        count += 1;
+    }
+    cx.step("ship", move |_| async move { Ok(count) }).await
+}
+
+/// Lets a parcel receive four items, and sends the last one after a deployment.
+async fn deploy_before_last_item(client: &Client, case: &str) -> TaskId {
+    let task = client.submit::<parcel>(case.into()).await.unwrap().id();
+    for item in 0..4_u32 {
+        client.send_signal(task, "item", &item).await.unwrap();
+    }
+    until_awaiting(client, task, "item 4").await;
+    note(case, "deployed");
+    client.send_signal(task, "item", &4_u32).await.unwrap();
+    task
+}
+
+async fn a_shortened_loop_pauses_before_a_step_gets_too_few_items(client: &Client) {
+    for case in ["parcel", "parcel with a checkpoint"] {
+        let task = deploy_before_last_item(client, case).await;
+        let why = until_paused(client, task).await.why;
+        assert!(why.contains("the step `ship` without reaching the wait `item 3`"), "{case}: {why}");
+        note(case, "rolled back");
+        client.resume_task(task, tenure::Remedy::Retry).await.unwrap();
+        assert_eq!(client.task_of::<parcel>(task).result().await.unwrap(), 5, "{case}");
+    }
+}
+
+async fn an_added_step_and_a_patch_in_a_loop_cause_no_pause(client: &Client) {
+    for case in ["parcel with labels", "parcel with a patch"] {
+        let task = deploy_before_last_item(client, case).await;
+        assert_eq!(client.task_of::<parcel>(task).result().await.unwrap(), 5, "{case}");
     }
 }
 

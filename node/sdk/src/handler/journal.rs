@@ -32,6 +32,7 @@ use crate::error::Error;
 use crate::handler::effects::Effects;
 use crate::handler::known_steps::{KnownSteps, Update};
 use crate::handler::open_steps::{OpenSteps, StepTicket};
+use crate::handler::passage::{Passage, PassedWait};
 use crate::handler::task_error::{ErrorCause, TaskError};
 
 /// The steps of one attempt. The journal is created when the handler reaches its first step.
@@ -89,9 +90,7 @@ struct JournalFacts {
     unreceived: Vec<String>,
     /// The stored waits whose signals an earlier attempt may have received, with the times of their ends.
     received: BTreeMap<String, ClusterTime>,
-    /// The greatest `end_order` (position in the order in which steps ended) of the waits for signals that have
-    /// returned to the handler.
-    last_wait: u32,
+    passage: Passage,
     withdrawals: Option<Withdrawals>,
     /// The number of batches of withdrawals that have ended.
     withdrawn_batches: u64,
@@ -191,6 +190,7 @@ impl StepJournal {
     pub(crate) fn claim(&self, name: &str) -> bool {
         let mut facts = self.facts.lock();
         facts.last_setbacks.clear();
+        facts.passage.path.push(name.to_owned());
         facts.used.insert(name.to_owned())
     }
 
@@ -269,29 +269,23 @@ impl StepJournal {
 
     /// Returns the greatest `end_order` of the waits for signals that have returned to the handler.
     pub(crate) fn last_wait(&self) -> u32 {
-        self.facts.lock().last_wait
+        self.facts.lock().passage.last_wait
     }
 
-    /// Notes that the wait for a signal with this number returns to the handler.
-    pub(crate) fn note_wait(&self, end_order: u32) {
-        let mut facts = self.facts.lock();
-        facts.last_wait = facts.last_wait.max(end_order);
+    /// Notes that a wait for signals returns to the handler.
+    pub(crate) fn note_wait(&self, name: &str, wait: PassedWait) {
+        self.facts.lock().passage.note_wait(name, wait);
     }
 
-    /// Calls a function with the stored steps to which the attempt has not come.
-    pub(crate) fn with_unreached<T>(&self, look: impl FnOnce(&BTreeMap<String, StepRecord>) -> T) -> T {
-        look(&self.facts.lock().stored)
-    }
-
-    /// Calls a function with the steps at the last read, if there was one, and with those that the attempt has not
-    /// reached.
+    /// Calls a function with the steps at the last read, if there was one, with those that the attempt has not reached,
+    /// and with its passage through the others.
     pub(crate) fn with_steps<T>(
         &self,
-        look: impl FnOnce(&KnownSteps, &BTreeMap<String, StepRecord>) -> T,
+        look: impl FnOnce(&KnownSteps, &BTreeMap<String, StepRecord>, &Passage) -> T,
     ) -> Option<T> {
         let known = self.known.lock();
         let facts = self.facts.lock();
-        known.as_ref().map(|known| look(known, &facts.stored))
+        known.as_ref().map(|known| look(known, &facts.stored, &facts.passage))
     }
 
     /// Keeps the children of an ended step for later attempts on this worker.

@@ -13,6 +13,7 @@ pub mod lost_attempt;
 mod newer_input;
 pub(crate) mod open_steps;
 pub mod outputs;
+pub(crate) mod passage;
 pub mod reports;
 pub mod slot;
 pub mod tarball;

@@ -268,6 +268,11 @@ impl OpenSteps {
         self.steps.values().any(|step| step.phase == StepPhase::Active && step.missed_calls < MISSED_CALLS_MAX)
     }
 
+    /// Returns true if an open step has ended in the stored order.
+    pub(crate) fn has_finished(&self) -> bool {
+        self.steps.values().any(|step| self.ends.by_name.contains_key(&step.name))
+    }
+
     pub(crate) fn has(&self, phase: StepPhase) -> bool {
         self.steps.values().any(|step| step.phase == phase)
     }

@@ -31,7 +31,7 @@ use protocol::state::{
 use protocol::text::abridged;
 use serde::Serialize;
 
-use super::renamed_waits::is_reopened;
+use super::dropped_signals::{Reopening, pause_before_work};
 use super::withdrawals::{await_withdrawals, withdraw_waits};
 use crate::client::until_answered;
 use crate::compat;
@@ -58,8 +58,8 @@ pub(super) struct ActiveStep<'a> {
     pub(super) began_code: OnceLock<()>,
     /// Set if it is a wait that may take a signal, or has taken one.
     may_take_signal: OnceLock<()>,
-    /// Set if it is a wait whose outcome an operator has discarded.
-    reopened: OnceLock<()>,
+    /// Set if its stored record was opened again.
+    reopened: OnceLock<Reopening>,
     /// Set when the step has ended with an error, a timeout or failed children.
     setback: OnceLock<Setback>,
 }
@@ -143,6 +143,16 @@ impl<'a> ActiveStep<'a> {
     /// Claims the name of the step, and returns its stored record if an earlier attempt has reached it. If no outcome
     /// is stored, this first waits until the driver allows new work to begin.
     pub(super) async fn claim_record(&self) -> Option<StepRecord> {
+        let known = self.claim_unchecked().await;
+        let is_new_work = known.as_ref().is_none_or(|record| record.kind == StepKind::Run && !is_finished(record));
+        if is_new_work && let Some(pause) = pause_before_work(self) {
+            return self.halt(pause).await;
+        }
+        known
+    }
+
+    /// Like [`Self::claim_record`], but without the check for dropped signals, for which `patched` is the remedy.
+    pub(super) async fn claim_unchecked(&self) -> Option<StepRecord> {
         let known = self.find().await;
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
             self.wait_in_phase(StepPhase::Beginning).await;
@@ -162,15 +172,14 @@ impl<'a> ActiveStep<'a> {
             let why = format!("two steps have the name {}; in a loop, add a number to the name", quoted(&self.name));
             return self.halt(TaskError::mistake(why)).await;
         }
-        let loaded = journal.loaded.get_or_try_init(|| load_steps(self.cx)).await.copied();
-        self.value_or_halt(loaded).await;
+        self.load_records().await;
         await_withdrawals(self.cx).await;
         let stored = journal.take_stored(&self.name).inspect(|record| journal.open().note_reached(self.ticket, record));
         if stored.as_ref().is_some_and(|record| record.can_withdraw) {
             self.may_take_signal.get_or_init(|| ());
         }
-        if stored.as_ref().is_some_and(is_reopened) {
-            self.reopened.get_or_init(|| ());
+        if let Some(reopening) = stored.as_ref().and_then(Reopening::of) {
+            self.reopened.get_or_init(|| reopening);
         }
         // A signal or skip that a client has sent early is ignored here, because the cluster decides whether it
         // applies.
@@ -183,6 +192,12 @@ impl<'a> ActiveStep<'a> {
             }
             None => self.value_or_halt(self.check_new().map(|()| None)).await,
         }
+    }
+
+    /// Reads the steps of earlier attempts, once in each attempt.
+    pub(super) async fn load_records(&self) {
+        let loaded = self.cx.journal().loaded.get_or_try_init(|| load_steps(self.cx)).await.copied();
+        self.value_or_halt(loaded).await;
     }
 
     /// Returns the stored record of a wait, or begins the wait with this action.
@@ -252,9 +267,9 @@ impl<'a> ActiveStep<'a> {
         self.cx.journal().open().set_unsent_sources(self.ticket, sources);
     }
 
-    /// Returns true if it is a wait whose outcome an operator has discarded.
-    pub(super) fn is_reopened(&self) -> bool {
-        self.reopened.get().is_some()
+    /// Returns the reason why its stored record was opened again, if it was.
+    pub(super) fn reopening(&self) -> Option<Reopening> {
+        self.reopened.get().copied()
     }
 
     /// Returns the name of another open step.

@@ -236,7 +236,8 @@ impl<T> Step<'_, T> {
 impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     /// Returns the stored outcome. Runs the code if there is none.
     async fn outcome(self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
-        let known = match active.claim_record().await {
+        let claimed = if self.is_patch { active.claim_unchecked().await } else { active.claim_record().await };
+        let known = match claimed {
             // An earlier try has failed, and the delay before the next one has not passed yet.
             Some(record) if record.is_resting => Some(active.park(StepPhase::Parked).await),
             known => known,

@@ -32,7 +32,7 @@ use protocol::state::Suspension;
 use tokio::time::{Instant, Sleep, sleep};
 
 use super::active_step::{pause_beside_wait, quoted, warn_of_other_work};
-use super::dropped_signals::pause_for_dropped_signal;
+use super::dropped_signals::pause_before_end;
 use super::withdrawals::withdraw_waits;
 use crate::handler::open_steps::{NextStepEvent, StepPhase};
 use crate::handler::slot::{Slot, SlotWait};
@@ -64,7 +64,7 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     if ending.as_ref().err().is_none_or(task_continues) {
         Box::pin(withdraw_waits(cx)).await;
     }
-    let pause = Box::pin(pause_for_dropped_signal(cx, ending.as_ref())).await;
+    let pause = Box::pin(pause_before_end(cx, ending.as_ref())).await;
     let ending = pause.map_or(ending, Err);
     if ending.as_ref().is_err_and(|error| error.suspension().is_some() || error.is_retryable()) {
         // Another attempt follows, so leave the steps in the worker's cache for it.

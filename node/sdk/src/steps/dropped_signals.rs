@@ -1,68 +1,213 @@
-//! The check that a round does not end without a signal that the task has received.
+//! The check that new code does not drop a signal that the task has received.
 //!
-//! Suppose that a cart has received six items in a loop, and a deployment then lowers the number of iterations to
-//! three. The handler would restart with three items, and the other three would be lost. So the task pauses instead of
-//! returning, restarting or failing if the handler has left out a wait that has delivered its signal, and also all
-//! stored steps after it, up to and including the next wait or child.
+//! Suppose that a cart has received five items in a loop, and a deployment then lowers the number of iterations to
+//! three, or renames the waits. A received signal does not return to the queue, so items would be lost. The handler may
+//! therefore leave out a wait that has delivered its signal only if that wait was **removed**: the handler continues
+//! with the stored steps after it, no new wait takes its place, and no loop is cut short.
 //!
-//! A handler that reaches one of these steps has only had a wait removed. Later steps prove nothing, because the new
-//! code may have stored them itself. The check cannot precede a new step, which a deployment may add in front of any
-//! wait.
+//! Waits form a **loop** if their names differ only in digits. A wait that is not reached yet may still follow, for
+//! example after an added step. So the task pauses at the first of three points at which the rule is evidently broken:
+//! a new wait opens in place of the old one, new work follows a loop that is cut short, or the round ends.
+//!
+//! # Invariants
+//!
+//! * Each verdict follows the withdrawal of the waits that the attempt does not await (see `withdrawals`).
+//! * A verdict depends only on the stored steps and on the code of this attempt, so other code ends the pause.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use protocol::state::{StepKind, StepRecord, Suspension};
 
-use super::active_step::quoted;
+use super::active_step::{ActiveStep, quoted};
 use super::withdrawals::withdraw_waits;
 use crate::handler::known_steps::KnownSteps;
+use crate::handler::passage::Passage;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::{ErrorCause, TaskError};
 
-/// Returns the pause that replaces the ending of an attempt, if that ending would drop a signal.
-pub(super) async fn pause_for_dropped_signal(cx: &TaskCx, ending: Result<&Bytes, &TaskError>) -> Option<TaskError> {
-    if ending.is_err_and(|error| !ends_round(cx, error)) || cx.has_checkpoint() || cx.is_cancelled() {
+/// The point at which a handler opens a wait. Both fields are values of [`StepRecord::end_order`].
+#[derive(Clone, Copy)]
+pub(super) struct NewWait {
+    /// The last step that has returned to the handler.
+    after_step: u32,
+    /// The last wait for a signal among these steps.
+    after_wait: u32,
+}
+
+/// The reason why a step is stored without a beginning and without an outcome.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Reopening {
+    /// An operator has discarded the signal of the wait.
+    DiscardedSignal,
+    /// The wait was withdrawn, or an operator or a replay repeats the step.
+    Repetition,
+}
+
+impl Reopening {
+    pub(super) fn of(step: &StepRecord) -> Option<Self> {
+        // A withdrawn wait still has its timeout.
+        let is_discarded = step.kind == StepKind::Signal && step.until.is_none();
+        let reopening = if is_discarded { Self::DiscardedSignal } else { Self::Repetition };
+        (step.began.is_none() && step.outcome.is_none()).then_some(reopening)
+    }
+}
+
+/// Returns the pause for a wait that would take the place of another.
+pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: &[String]) -> Option<TaskError> {
+    if active.cx.has_checkpoint() || active.reopening() == Some(Reopening::DiscardedSignal) {
         return None;
     }
-    dropped_wait(cx)?;
+    let old = find_wait(active.cx, |steps| {
+        // After a rollback, a loop continues at its withdrawn wait, whatever the other code has done there.
+        let resumes_loop = active.reopening().is_some() && !steps.passage.loop_of(&active.name).is_empty();
+        // A rollback leaves out the `patched` in front of a wait, too.
+        let ends = steps.unreached.values().filter(|step| !step.is_patch).map(|step| step.end_order);
+        let next = ends.filter(|order| *order > new.after_step).min().filter(|_| !resumes_loop);
+        steps.last_left_out(|wait| {
+            let is_same_signal = sources.contains(wait.winner.as_ref().unwrap_or(&wait.name));
+            (is_same_signal && wait.end_order > new.after_wait) || Some(wait.end_order) == next
+        })
+    })?;
+    Some(pause(&format!("the new wait {} takes the place of", quoted(&active.name)), &old, ""))
+}
+
+/// Returns the pause for a step that follows a loop which is cut short. Its outcome would outlast a rollback.
+pub(super) fn pause_before_work(active: &ActiveStep<'_>) -> Option<TaskError> {
+    // A branch that is at a finished step may still be on its way to the wait.
+    let has_finished_step = active.cx.journal().open().has_finished();
+    if has_finished_step || active.reopening().is_some() {
+        return None;
+    }
+    let wait = find_wait(active.cx, |steps| steps.cut_off_wait().filter(|wait| steps.has_left_loop(wait)))?;
+    Some(pause(&format!("the code begins the step {} without reaching the wait", quoted(&active.name)), &wait, ""))
+}
+
+/// Returns the pause that replaces the ending of an attempt, if that ending would drop a signal.
+pub(super) async fn pause_before_end(cx: &TaskCx, ending: Result<&Bytes, &TaskError>) -> Option<TaskError> {
+    if cx.is_cancelled() {
+        return None;
+    }
+    find_wait(cx, |steps| steps.dropped_wait())?;
+    if let Err(error) = ending
+        && !ends_round(cx, error).await
+    {
+        return None;
+    }
     // A signal that no code has received returns to the queue.
     withdraw_waits(cx).await;
-    let (wait, task) = (quoted(&dropped_wait(cx)?), cx.task());
-    let why = format!(
-        "the code ends without reaching the wait {wait}, whose signal the task has received; deploy the earlier code \
-         again, or keep it for this task with `patched`, or end the task with `tenure task resume {task} --result VALUE`"
-    );
-    Some(TaskError::suspended(Suspension::pause("", &why)))
+    let wait = find_wait(cx, |steps| steps.dropped_wait())?;
+    let remedy = format!(", or end the task with `tenure task resume {} --result VALUE`", cx.task());
+    Some(pause("the code ends without reaching the wait", &wait, &remedy))
 }
 
-/// Returns true for a restart, and for a permanent failure that the handler has chosen and no step has caused.
-fn ends_round(cx: &TaskCx, error: &TaskError) -> bool {
-    if let Some(suspension) = error.suspension() {
-        return matches!(suspension, Suspension::Restart(_));
+impl NewWait {
+    pub(super) fn at(cx: &TaskCx) -> Self {
+        let after_step = cx.journal().open().last_end();
+        Self { after_step, after_wait: cx.journal().last_wait() }
     }
-    let is_own = error.fault() == ErrorCause::Work && error.step().is_none() && cx.journal().halted_by().is_none();
-    is_own && !error.is_retryable()
 }
 
-/// Returns the name of the last wait with a signal that the handler has left out, if it has not caught up after it.
-fn dropped_wait(cx: &TaskCx) -> Option<String> {
-    let journal = cx.journal();
-    let wait = journal.with_steps(|known, unreached| last_left_out(known, unreached).cloned()).flatten()?;
-    // A replay may keep a wait, and repeat the steps before it.
+/// The stored steps of a task, and the part of them that the attempt has passed.
+struct StepSurvey<'a> {
+    known: &'a KnownSteps,
+    unreached: &'a BTreeMap<String, StepRecord>,
+    passage: &'a Passage,
+    has_checkpoint: bool,
+}
+
+/// Returns the name of the wait that `choose` finds, unless a replay explains why the handler has not reached it.
+fn find_wait(cx: &TaskCx, choose: impl for<'a> FnOnce(&StepSurvey<'a>) -> Option<&'a StepRecord>) -> Option<String> {
+    let (journal, has_checkpoint) = (cx.journal(), cx.has_checkpoint());
+    let found = journal.with_steps(|known, unreached, passage| {
+        choose(&StepSurvey { known, unreached, passage, has_checkpoint }).cloned()
+    });
+    let wait = found.flatten()?;
+    // A replay may keep a wait (its `attempt` is then zero), and repeat the steps before it.
     let is_explained = wait.attempt == 0 && !journal.open().has_all_ends_through(wait.end_order);
     (!is_explained).then_some(wait.name)
 }
 
-fn last_left_out<'a>(known: &KnownSteps, unreached: &'a BTreeMap<String, StepRecord>) -> Option<&'a StepRecord> {
-    let waits = unreached.values().filter(|step| step.can_withdraw && step.end_order > 0);
-    let wait = waits.max_by_key(|step| step.end_order)?;
-    let is_reached = |step: &StepRecord| !unreached.contains_key(&step.name);
-    let follows = |step: &StepRecord| {
-        let was_reached = step.began.is_some() || step.attempt > 0;
-        was_reached && step.position() > wait.position() && !(1..=wait.end_order).contains(&step.end_order)
-    };
-    let deciding = known.all().filter(|step| follows(step) && (is_reached(step) || step.kind != StepKind::Run));
-    let has_caught_up = deciding.min_by_key(|step| step.position()).is_some_and(is_reached);
-    (!has_caught_up).then_some(wait)
+impl<'a> StepSurvey<'a> {
+    /// Returns a wait whose signal would be lost if the round ended here.
+    fn dropped_wait(&self) -> Option<&'a StepRecord> {
+        self.cut_off_wait().or_else(|| {
+            let wait = self.last_left_out(|_| !self.has_checkpoint)?;
+            // After a rollback, the handler returns to an older wait.
+            let is_rolled_back =
+                self.passage.waits().any(|it| it.number < wait.number && it.end_order > wait.end_order);
+            let is_removed = is_rolled_back || self.continues_after(wait, |name| !self.unreached.contains_key(name));
+            (!is_removed).then_some(wait)
+        })
+    }
+
+    /// Returns the last wait that the handler has left out after earlier waits of the same loop.
+    fn cut_off_wait(&self) -> Option<&'a StepRecord> {
+        self.last_left_out(|wait| {
+            let passed = self.passage.loop_of(&wait.name);
+            if !self.has_checkpoint {
+                return passed.iter().any(|it| it.end_order < wait.end_order);
+            }
+            // A checkpoint may contain any signal, unless the handler evidently repeats the iterations before it.
+            passed.iter().all(|it| it.end_order < wait.end_order) && passed.iter().filter(|it| it.has_value).count() > 1
+        })
+    }
+
+    /// Returns the last of the unreached waits that have delivered a signal and meet this condition.
+    fn last_left_out(&self, condition: impl Fn(&StepRecord) -> bool) -> Option<&'a StepRecord> {
+        let mut waits = Vec::from_iter(self.unreached.values().filter(|step| step.can_withdraw && step.end_order > 0));
+        waits.sort_by_key(|wait| wait.end_order);
+        waits.into_iter().rfind(|&wait| condition(wait))
+    }
+
+    /// Returns true if the handler is evidently past the loop of this wait: it has gone on to a stored step after the
+    /// wait, or it has passed a whole iteration without an added step.
+    fn has_left_loop(&self, wait: &StepRecord) -> bool {
+        let (passed, path) = (self.passage.loop_of(&wait.name), &self.passage.path);
+        let (Some(first), Some(last)) = (passed.first(), passed.last()) else { return false };
+        let older: BTreeSet<&str> =
+            self.known.all().filter(|step| !follows(step, wait)).map(|step| step.name.as_str()).collect();
+        let is_unchanged = path[first.place..last.place].iter().all(|name| older.contains(name.as_str()));
+        (passed.len() > 1 && is_unchanged)
+            || self.continues_after(wait, |name| path[last.place..].iter().any(|reached| reached == name))
+    }
+
+    /// Returns true if the handler has reached a stored step after this wait, up to the next wait or child. Later steps
+    /// prove nothing, because the new code may have added them in front of the wait.
+    fn continues_after(&self, wait: &StepRecord, is_reached: impl Fn(&str) -> bool) -> bool {
+        let later = self.known.all().filter(|step| follows(step, wait));
+        let deciding = later.filter(|step| step.kind != StepKind::Run || is_reached(step.name.as_str()));
+        deciding.min_by_key(|step| step.position()).is_some_and(|step| is_reached(step.name.as_str()))
+    }
+}
+
+/// Returns true if an attempt has reached a step after the end of a wait.
+fn follows(step: &StepRecord, wait: &StepRecord) -> bool {
+    let was_reached = step.began.is_some() || step.attempt > 0;
+    was_reached && step.position() > wait.position() && !(1..=wait.end_order).contains(&step.end_order)
+}
+
+/// Returns true for a restart, and for a final failure that the handler has chosen and no step has caused.
+async fn ends_round(cx: &TaskCx, error: &TaskError) -> bool {
+    if let Some(suspension) = error.suspension() {
+        return matches!(suspension, Suspension::Restart(_));
+    }
+    let is_own = error.fault() == ErrorCause::Work && error.step().is_none() && cx.journal().halted_by().is_none();
+    is_own && error.decline().is_none() && (!error.is_retryable() || !has_retry(cx).await)
+}
+
+/// Returns true if the cluster confirms that another attempt can follow a failure.
+async fn has_retry(cx: &TaskCx) -> bool {
+    let explanation = Box::pin(cx.client().explain_task(cx.task())).await;
+    explanation.ok().and_then(|it| it.budget).is_some_and(|budget| budget.failures < budget.retries)
+}
+
+fn pause(event: &str, wait: &str, further_remedy: &str) -> TaskError {
+    // The answer of an existing `patched` is stored, and may be the very reason for the pause.
+    let why = format!(
+        "{event} {}, whose signal the task has received; deploy the code that has received it again, or keep that code \
+         for this task behind a new `patched`{further_remedy}",
+        quoted(wait)
+    );
+    TaskError::suspended(Suspension::pause("", &why))
 }

@@ -14,9 +14,10 @@ use protocol::state::{StepAction, StepKind, StepOutcome, StepRecord, When};
 use serde::de::DeserializeOwned;
 
 use super::active_step::{ActiveStep, quoted};
-use super::renamed_waits::NewWait;
+use super::dropped_signals::{NewWait, pause_before_wait};
 use super::started::Started;
 use super::{hashed, order};
+use crate::handler::passage::PassedWait;
 use crate::handler::task::decode;
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -113,10 +114,10 @@ impl<'a, E: Send + 'a> First<'a, E> {
         active.set_unsent_sources(sources.clone());
         let work = async {
             let record = active.wait_for_outcome(find_or_begin_wait(&active, &sources, new, until).await).await;
-            (record.end_order, self.event_of_winner(&active, record).await)
+            (PassedWait::of(&record), self.event_of_winner(&active, record).await)
         };
-        let (end_order, event) = active.run(work.boxed()).await;
-        cx.journal().note_wait(end_order);
+        let (passed, event) = active.run(work.boxed()).await;
+        cx.journal().note_wait(&active.name, passed);
         let Some(event) = event else { return Ok(None) };
         event.await.map(Some)
     }
@@ -166,8 +167,8 @@ async fn find_or_begin_wait(active: &ActiveStep<'_>, sources: &[String], new: Ne
     let record = match active.claim_record().await {
         Some(known) if !is_outdated(&known) => known,
         Some(_) => active.send(action).await,
-        None => match new.reason_to_pause(active, sources) {
-            Some(why) => active.pause(&why).await,
+        None => match pause_before_wait(active, new, sources) {
+            Some(pause) => active.halt(pause).await,
             None => active.send(action).await,
         },
     };

@@ -3,8 +3,8 @@
 //! `code` has the steps that run code, `waits` and `first` have sleeps and signals, and `children` the steps that
 //! submit tasks. `active_step` has the rules that they share, and `requests` the calls of clients. `driver` polls a
 //! handler, and `endings` decides what its error means. `handler::journal` keeps the state of an attempt, and
-//! `withdrawals` frees the signals of the waits that it does not await. `renamed_waits` keeps a new wait from
-//! replacing one that has its signal.
+//! `withdrawals` frees the signals of the waits that it does not await. `dropped_signals` pauses a task whose
+//! new code would lose a signal that it has received.
 //!
 //! # Invariants
 //!
@@ -21,7 +21,6 @@ mod endings;
 mod first;
 mod hashed;
 mod order;
-mod renamed_waits;
 mod requests;
 mod reruns;
 mod restarts;
