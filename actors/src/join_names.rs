@@ -1,6 +1,9 @@
 //! The addresses of the join list. A host name is looked up again while no node answers at its address, because the
 //! node may have moved.
 //!
+//! The join list (`--join`) names the nodes that a starting node contacts, each by an address or a host name. The
+//! connector actor asks `JoinNames` which names are due, resolves each with `look_up`, and passes the results back.
+//!
 //! # Invariants
 //!
 //! * Each lookup runs in a task of its own, and there is at most one per name. So a slow name server delays nothing but
@@ -45,7 +48,7 @@ struct JoinListEntry {
     began: Option<Instant>,
     is_in_progress: bool,
     /// True if the first lookup has ended or is overdue.
-    is_settled: bool,
+    is_first_lookup_over: bool,
     failure: Option<LookupFailure>,
 }
 
@@ -92,7 +95,7 @@ impl JoinNames {
     /// Marks the lookup of the name at this index as overdue. Its result may still arrive.
     pub(crate) fn is_late(&mut self, index: usize, now: Instant) {
         let entry = &mut self.entries[index];
-        entry.is_settled = true;
+        entry.is_first_lookup_over = true;
         entry.fail(&format!("the name server has not answered within {TIMEOUT:?}"), now);
         self.publish();
     }
@@ -106,7 +109,7 @@ impl JoinNames {
         answering: &BTreeSet<SocketAddr>,
     ) -> Option<SocketAddr> {
         let entry = &mut self.entries[index];
-        (entry.is_in_progress, entry.is_settled) = (false, true);
+        (entry.is_in_progress, entry.is_first_lookup_over) = (false, true);
         let new = match answer {
             Ok(found) => entry.choose(found, answering),
             Err(why) => {
@@ -121,7 +124,7 @@ impl JoinNames {
     fn publish(&self) {
         let current = JoinAddresses {
             addresses: self.entries.iter().flat_map(|entry| entry.found.iter().copied()).collect(),
-            is_complete: self.entries.iter().all(|entry| entry.is_settled),
+            is_complete: self.entries.iter().all(|entry| entry.is_first_lookup_over),
         };
         self.known.send_if_modified(|known| {
             let is_new = *known != current;
@@ -141,7 +144,7 @@ impl JoinListEntry {
             found: addr.into_iter().collect(),
             began: None,
             is_in_progress: false,
-            is_settled: addr.is_some(),
+            is_first_lookup_over: addr.is_some(),
             failure: None,
         }
     }

@@ -14,7 +14,7 @@ use tokio_rustls::rustls::pki_types::{CertificateDer, DnsName, PrivateKeyDer, Pr
 
 /// An authority that can issue certificates.
 pub(crate) struct CertificateAuthority {
-    issuer: CertifiedIssuer<'static, AuthorityKey>,
+    issuer: CertifiedIssuer<'static, Ed25519Key>,
     params: CertificateParams,
 }
 
@@ -25,7 +25,7 @@ pub(crate) struct Certified {
 }
 
 /// A key pair, wrapped so that it can implement the traits of rcgen, the library that writes the certificates.
-struct AuthorityKey(Ed25519KeyPair);
+struct Ed25519Key(Ed25519KeyPair);
 
 /// The public key of another process, wrapped for the same reason.
 struct PublicKey([u8; 32]);
@@ -34,7 +34,7 @@ impl CertificateAuthority {
     /// Creates the authority with this private key. `id` is the public name of the secret, and becomes a part of the
     /// authority's name.
     pub(crate) fn new(seed: &[u8; 32], id: &str) -> Self {
-        let key = AuthorityKey(Ed25519KeyPair::from_seed_unchecked(seed).expect("every seed of 32 bytes is a key"));
+        let key = Ed25519Key(Ed25519KeyPair::from_seed_unchecked(seed).expect("every seed of 32 bytes is a key"));
         let params = authority_params(id, 0);
         Self { issuer: CertifiedIssuer::self_signed(params.clone(), key).expect("the parameters are valid"), params }
     }
@@ -60,7 +60,7 @@ impl CertificateAuthority {
     }
 
     fn issue_for(&self, names: Vec<SanType>, from: u64, until: u64) -> Result<Certified, rcgen::Error> {
-        let key = AuthorityKey(Ed25519KeyPair::generate().map_err(|_| rcgen::Error::RingUnspecified)?);
+        let key = Ed25519Key(Ed25519KeyPair::generate().map_err(|_| rcgen::Error::RingUnspecified)?);
         let certificate = self.sign(&key, names, from, until)?;
         let document = key.0.to_pkcs8v1().map_err(|_| rcgen::Error::RingUnspecified)?;
         let key = PrivatePkcs8KeyDer::from(document.as_ref().to_vec());
@@ -89,12 +89,12 @@ impl CertificateAuthority {
     }
 }
 
-/// Returns the content of the certificate of an authority. `below` is the maximum number of intermediate authorities
+/// Returns the content of the certificate of an authority. `intermediates_max` is the maximum number of intermediate authorities
 /// below it.
-pub(crate) fn authority_params(id: &str, below: u8) -> CertificateParams {
+pub(crate) fn authority_params(id: &str, intermediates_max: u8) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = name(id);
-    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(below));
+    params.is_ca = IsCa::Ca(BasicConstraints::Constrained(intermediates_max));
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
     params
 }
@@ -130,10 +130,10 @@ pub(crate) fn server_names(names: &[String]) -> Vec<SanType> {
 pub(crate) fn self_signed(pair: Ed25519KeyPair) -> Result<CertificateDer<'static>, rcgen::Error> {
     let mut params = CertificateParams::default();
     params.distinguished_name = name("newcomer");
-    Ok(params.self_signed(&AuthorityKey(pair))?.into())
+    Ok(params.self_signed(&Ed25519Key(pair))?.into())
 }
 
-impl PublicKeyData for AuthorityKey {
+impl PublicKeyData for Ed25519Key {
     fn der_bytes(&self) -> &[u8] {
         self.0.public_key().as_ref()
     }
@@ -153,7 +153,7 @@ impl PublicKeyData for PublicKey {
     }
 }
 
-impl SigningKey for AuthorityKey {
+impl SigningKey for Ed25519Key {
     fn sign(&self, message: &[u8]) -> Result<Vec<u8>, rcgen::Error> {
         Ok(self.0.sign(message).as_ref().to_vec())
     }

@@ -1,5 +1,8 @@
 //! Sealed datagrams: encrypted with AES-256-GCM, and authenticated together with their header.
 //!
+//! Gossip uses UDP, so the TLS of the links does not protect it. In a cluster with a secret, the crate `membership`
+//! therefore *seals* each datagram that it sends, and *opens* (verifies and decrypts) each datagram that it receives.
+//!
 //! | bytes | content |
 //! |---|---|
 //! | 3 | `Tn` and the version, 2 |
@@ -31,7 +34,7 @@ pub struct Seal {
     /// The keys that `sending` and `senders` belong to.
     keys: Arc<KeySet>,
     /// The beginning of the header: everything but the number of the datagram.
-    head: [u8; HEAD - 8],
+    head: [u8; HEADER_BYTES - 8],
     /// The key with which this process seals its datagrams.
     sending: LessSafeKey,
     /// The number of datagrams that this process has sealed. The nonce is made from it.
@@ -92,7 +95,7 @@ impl Seal {
 
     fn of(keyring: Arc<Keyring>, sender: u64, process: u64) -> Self {
         let keys = keyring.keys();
-        let mut head = [0; HEAD - 8];
+        let mut head = [0; HEADER_BYTES - 8];
         head[..3].copy_from_slice(&MAGIC);
         head[7..15].copy_from_slice(&sender.to_be_bytes());
         head[15..].copy_from_slice(&process.to_be_bytes());
@@ -112,7 +115,7 @@ impl Seal {
         sealed.extend_from_slice(&self.head);
         sealed.extend_from_slice(&self.count.to_be_bytes());
         sealed.extend_from_slice(datagram);
-        let (head, body) = sealed.split_at_mut(HEAD);
+        let (head, body) = sealed.split_at_mut(HEADER_BYTES);
         let tag = self.sending.seal_in_place_separate_tag(nonce(self.count), Aad::from(&*head), body);
         sealed.extend_from_slice(tag.expect("a datagram is not too long").as_ref());
         sealed
@@ -128,7 +131,7 @@ impl Seal {
             return Err(Unsealed::Open);
         }
         self.refresh();
-        let Some((head, body)) = sealed.split_at_mut_checked(HEAD) else { return Err(Unsealed::Forged) };
+        let Some((head, body)) = sealed.split_at_mut_checked(HEADER_BYTES) else { return Err(Unsealed::Forged) };
         let (process, count) = head[3..].split_at(size_of::<SenderId>());
         let process: SenderId = process.try_into().expect("it was split there");
         let count = u64::from_be_bytes(count.try_into().expect("the header ends with the number"));
@@ -204,7 +207,7 @@ pub fn is_sealed(datagram: &[u8]) -> bool {
 }
 
 /// Writes the name of the secret into the header of a process, and returns its key for sending.
-fn switch_secret(head: &mut [u8; HEAD - 8], key: &DerivedKeys) -> LessSafeKey {
+fn switch_secret(head: &mut [u8; HEADER_BYTES - 8], key: &DerivedKeys) -> LessSafeKey {
     head[3..7].copy_from_slice(&key.id);
     derive(key, &head[7..])
 }
@@ -229,13 +232,13 @@ fn nonce(count: u64) -> Nonce {
 }
 
 /// The number of bytes by which a sealed datagram is longer.
-pub const OVERHEAD: usize = HEAD + 16;
+pub const OVERHEAD: usize = HEADER_BYTES + 16;
 
 /// The beginning of a sealed datagram. Unencrypted ones have the version 1.
 const MAGIC: [u8; 3] = *b"Tn\x02";
 
 /// Length of the header in bytes.
-const HEAD: usize = MAGIC.len() + size_of::<SenderId>() + 8;
+const HEADER_BYTES: usize = MAGIC.len() + size_of::<SenderId>() + 8;
 
 /// Number of datagrams that may overtake another one.
 const WINDOW: u64 = 1024;

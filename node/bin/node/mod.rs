@@ -287,6 +287,8 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> 
     }
 }
 
+/// Starts the node, and runs it until a signal arrives, an operator removes it, or it has a fatal error. In the first
+/// two cases, it then shuts down gracefully, unless another signal cuts that short.
 async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if let Some(file) = &args.config {
         tracing::info!(file = %file.display(), "read the configuration file; `tenure config show` lists all settings");

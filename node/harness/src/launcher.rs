@@ -17,26 +17,26 @@ use parking_lot::Mutex;
 /// Starts a child from the thread that lives as long as this process.
 pub(super) fn spawn(command: Command) -> io::Result<Child> {
     let (answer, answered) = mpsc::channel();
-    orders().lock().send(SpawnRequest { command, answer }).expect("the thread never ends");
-    answered.recv().expect("the thread answers every order")
+    request_queue().lock().send(SpawnRequest { command, answer }).expect("the thread never ends");
+    answered.recv().expect("the thread answers every request")
 }
 
 /// Starts the thread, unless it runs already. The thread and its children inherit the caller's current attributes, for
 /// example its network namespace.
 pub(super) fn start() {
-    orders();
+    request_queue();
 }
 
-fn orders() -> &'static Mutex<mpsc::Sender<SpawnRequest>> {
-    static ORDERS: OnceLock<Mutex<mpsc::Sender<SpawnRequest>>> = OnceLock::new();
-    ORDERS.get_or_init(|| {
+fn request_queue() -> &'static Mutex<mpsc::Sender<SpawnRequest>> {
+    static REQUEST_QUEUE: OnceLock<Mutex<mpsc::Sender<SpawnRequest>>> = OnceLock::new();
+    REQUEST_QUEUE.get_or_init(|| {
         let (sender, receiver) = mpsc::channel::<SpawnRequest>();
         std::thread::Builder::new()
             .name("launcher".into())
             .spawn(move || {
-                for mut order in receiver {
+                for mut request in receiver {
                     // If the caller is no longer there, the child is killed, because no other code would end it.
-                    if let Err(mpsc::SendError(Ok(mut child))) = order.answer.send(order.command.spawn()) {
+                    if let Err(mpsc::SendError(Ok(mut child))) = request.answer.send(request.command.spawn()) {
                         let _ = child.kill().and_then(|()| child.wait());
                     }
                 }

@@ -1,5 +1,9 @@
 //! Compatibility with clusters of an earlier version: the checks of whether the cluster version has a feature, and the
-//! work that a node does in its place.
+//! work that a node does in place of a cluster that lacks the feature.
+//!
+//! During an upgrade, a new node runs in a cluster that still has an old version. The rest of this crate asks by the
+//! name of a feature, so the version numbers stay in this file. `has_reached` is true only if the cluster has certainly
+//! reached a version. `speaks` also relies on the builds of the nodes, if they are too old to report the version.
 
 pub(crate) mod schedule_ticker;
 
@@ -18,8 +22,8 @@ pub(crate) async fn await_dates(client: &Client) {
     }
 }
 
-/// Returns true if a new external worker gets a session of its own. In version 3, its node instead offers the worker's
-/// slots as a *share* of its own.
+/// Returns true if a new external worker gets a session of its own. In version 3, the worker's node instead adds the
+/// worker's slots to the node's own offer, as a *share*.
 pub(crate) async fn worker_gets_session(client: &Client, has_labels: bool) -> Result<bool, Error> {
     // Such a share cannot have labels. Before version 3, a master would not know which slots belong to the worker.
     client.require(if has_labels { Version::V4 } else { Version::V3 }).await?;

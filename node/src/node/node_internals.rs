@@ -1,4 +1,7 @@
 //! The state of a running node, as its servers read it.
+//!
+//! The HTTP handlers know a node only through the trait `NodeAccess`, which documents the methods. This file implements
+//! the trait with handles to the node's actors, its gossip and its files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -69,6 +72,7 @@ impl NodeInternals {
             };
             let left = status.voters.iter().filter(|voter| has_presence(voter, Presence::Left)).count();
             let missing = status.voters.iter().filter(|voter| has_presence(voter, Presence::Unreachable)).count();
+            // The remaining voters are at most half of all voters, so they are no majority.
             if left > 0 && 2 * (status.voters.len() - left - missing) <= status.voters.len() {
                 return;
             }
@@ -181,19 +185,19 @@ impl NodeAccess for NodeInternals {
     }
 
     fn found_without(&self, addresses: &[String]) -> Result<(), Diagnostic> {
-        let place = |address: &String| {
+        let index_of = |address: &String| {
             self.join.iter().position(|listed| listed == address).ok_or_else(|| {
                 Diagnostic::new(Code::Invalid, format!("`{}` is not in the join list", address.escape_debug()))
                     .hint(format!("the join list is {}", self.join.join(",")))
             })
         };
-        let places = addresses.iter().map(place).collect::<Result<_, _>>()?;
-        self.probe.found_without(places);
+        let indexes = addresses.iter().map(index_of).collect::<Result<_, _>>()?;
+        self.probe.found_without(indexes);
         Ok(())
     }
 }
 
-/// Timeout for a status query. A control plane that takes longer is stuck.
+/// Timeout for a status query. If the node's actors take longer, they are stuck.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Interval between two checks for voters that have left.

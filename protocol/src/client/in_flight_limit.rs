@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! * The limit is between [`LEAST`] and [`WINDOW`], so that a client always makes progress.
+//! * The limit is between [`MIN_LIMIT`] and [`WINDOW`], so that a client always makes progress.
 
 use std::time::Duration;
 
@@ -20,41 +20,41 @@ pub(super) struct InFlightLimit {
     /// A response that takes no longer is quick. One that takes more than twice as long is slow.
     quick: Duration,
     /// The limit in units of half a write, because each slow response lowers it by half a write.
-    halves: u64,
+    half_writes: u64,
 }
 
 impl InFlightLimit {
     /// Creates the limit of a new client. `timeout` is the time after which a silent node counts as lost: two election
     /// timeouts.
     pub(super) fn new(timeout: Duration) -> Self {
-        Self { quick: timeout / 8, halves: 2 * FIRST }
+        Self { quick: timeout / 8, half_writes: 2 * INITIAL_LIMIT }
     }
 
     /// Returns the number of writes that may be in flight.
     pub(super) fn limit(&self) -> usize {
-        usize::try_from(self.halves / 2).expect("it is at most the window")
+        usize::try_from(self.half_writes / 2).expect("it is at most the window")
     }
 
     /// Records that a write was answered after this time.
     pub(super) fn on_answer(&mut self, took: Duration) {
         if took <= self.quick {
-            self.halves = (self.halves + 2).min(2 * WINDOW);
+            self.half_writes = (self.half_writes + 2).min(2 * WINDOW);
         } else if took > 2 * self.quick {
-            self.halves = (self.halves - 1).max(2 * LEAST);
+            self.half_writes = (self.half_writes - 1).max(2 * MIN_LIMIT);
         }
     }
 
     /// Records that a write was not answered in time.
     pub(super) fn on_silence(&mut self) {
-        self.halves = 2 * LEAST;
+        self.half_writes = 2 * MIN_LIMIT;
     }
 }
 
 /// The limit of a client that knows nothing of the cluster yet.
-const FIRST: u64 = 32;
+const INITIAL_LIMIT: u64 = 32;
 
 /// The smallest limit.
-const LEAST: u64 = 8;
+const MIN_LIMIT: u64 = 8;
 
 #[cfg(test)]
 mod tests {
@@ -64,23 +64,23 @@ mod tests {
 
     #[test]
     fn a_round_of_quick_answers_doubles_the_limit_and_a_round_of_slow_ones_halves_it() {
-        let mut pace = InFlightLimit::new(TIMEOUT);
-        let round = |pace: &mut InFlightLimit, took| (0..pace.limit()).for_each(|_| pace.on_answer(took));
-        round(&mut pace, TIMEOUT / 100);
-        assert_eq!(pace.limit(), 2 * FIRST as usize);
-        round(&mut pace, TIMEOUT / 5);
-        assert_eq!(pace.limit(), 2 * FIRST as usize, "neither quick nor slow");
-        round(&mut pace, TIMEOUT);
-        assert_eq!(pace.limit(), FIRST as usize);
+        let mut in_flight = InFlightLimit::new(TIMEOUT);
+        let round = |in_flight: &mut InFlightLimit, took| (0..in_flight.limit()).for_each(|_| in_flight.on_answer(took));
+        round(&mut in_flight, TIMEOUT / 100);
+        assert_eq!(in_flight.limit(), 2 * INITIAL_LIMIT as usize);
+        round(&mut in_flight, TIMEOUT / 5);
+        assert_eq!(in_flight.limit(), 2 * INITIAL_LIMIT as usize, "neither quick nor slow");
+        round(&mut in_flight, TIMEOUT);
+        assert_eq!(in_flight.limit(), INITIAL_LIMIT as usize);
     }
 
     #[test]
     fn the_limit_stays_within_its_bounds() {
-        let mut pace = InFlightLimit::new(TIMEOUT);
-        (0..10_000).for_each(|_| pace.on_answer(Duration::ZERO));
-        assert_eq!(pace.limit() as u64, WINDOW);
-        pace.on_silence();
-        (0..10_000).for_each(|_| pace.on_answer(TIMEOUT));
-        assert_eq!(pace.limit() as u64, LEAST);
+        let mut in_flight = InFlightLimit::new(TIMEOUT);
+        (0..10_000).for_each(|_| in_flight.on_answer(Duration::ZERO));
+        assert_eq!(in_flight.limit() as u64, WINDOW);
+        in_flight.on_silence();
+        (0..10_000).for_each(|_| in_flight.on_answer(TIMEOUT));
+        assert_eq!(in_flight.limit() as u64, MIN_LIMIT);
     }
 }

@@ -1,5 +1,10 @@
 //! The inputs and effects of the consensus core.
 //!
+//! The core is our implementation of Raft, and performs no I/O. Its *caller*, the replica, passes it one `Input` per
+//! step, and carries out the resulting `Effect`s. A *batch* is a numbered set of writes for this node's disk. A
+//! *context* is a number that the caller chooses for a request, and that the core repeats in its response. Codes such
+//! as F7 name rules in `docs/internals/rules.md`.
+//!
 //! # Invariants
 //!
 //! * The caller carries out effects in their order. A message waits for the batch that its `after` names.

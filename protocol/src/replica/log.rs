@@ -1,5 +1,9 @@
 //! The replica's use of the log: commands become entries, and committed entries change the state.
 //!
+//! On the leader, the writes of clients and the decisions of the master collect as commands in `batch`, and
+//! `propose_batch` turns them into entries. On every node with a log, `apply` executes the committed entries, responds
+//! to the clients that wait for them, and passes the resulting changes on.
+//!
 //! A *heavy* entry takes so long that another thread applies it. An *early grant* assigns a task in the entry that
 //! records it. A *date* is the leader's wall-clock time, with which each entry begins. A *context* is a number that
 //! ties a response of consensus to its request. `mastering` is the epoch in which this node's master works.
@@ -7,7 +11,8 @@
 //! # Invariants
 //!
 //! * A decision of the master enters the log only in the epoch in which it was made (F7 in `docs/internals/rules.md`).
-//! * If the entry at the index of a proposed one has another epoch, the proposed one is certainly not in the log (F30).
+//! * If this node has proposed an entry at some index, and an entry of another epoch is applied at that index, then the
+//!   proposed entry is certainly not in the log (F30).
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -27,7 +32,7 @@ use crate::state::{Answer, ClusterChange, Command, Operation};
 use crate::types::{Epoch, Index, Nanos};
 
 impl Replica {
-    /// Hands the gathered commands to consensus, unless it has to wait for one of these reasons:
+    /// Hands the gathered commands to consensus, unless the next entry has to wait for one of these reasons:
     ///
     /// * The last entry is still being stored, and more commands fit into the next one.
     /// * Too many entries wait for their commit, for this node's disk or for a heavy entry.
@@ -45,6 +50,7 @@ impl Replica {
             let has_room = self.consensus.has_room() && !self.consensus.is_applying_paused();
             let is_on_no_disk = self.consensus.last().index > self.consensus.durable_anywhere();
             let is_store_busy = is_on_no_disk || self.gathering.is_waiting();
+            // Session renewals that the log does not record yet justify an entry even if there are no other commands.
             let has_renewals = self.renewals.has_unrecorded() && !is_store_busy && !is_refused;
             if !has_renewals && !self.batch.is_ready(is_store_busy, has_room) {
                 return;
@@ -73,6 +79,7 @@ impl Replica {
         }
     }
 
+    /// Adds decisions of the master to the batch, or tells the master that they were dropped.
     pub(super) fn on_propose(&mut self, epoch: Epoch, commands: Vec<Command>, effects: &mut Effects) {
         if self.mastering != Some(epoch) {
             effects.local.push(LocalInput::Master(master::Input::Dropped { epoch }));
@@ -91,6 +98,8 @@ impl Replica {
         }
     }
 
+    /// Handles a proposal or read that consensus has refused: tells the clients that wait for it, and the master if the
+    /// proposal contained its decisions.
     pub(super) fn on_dropped(&mut self, context: u64, why: consensus::Drop, effects: &mut Effects) {
         if let consensus::Drop::Change(refusal) = why {
             effects.note(format!("the voters were not changed: {refusal}"));
@@ -125,10 +134,12 @@ impl Replica {
             // Cloning an entry copies no payload: it is a counted reference.
             let entry = self.consensus.entries(Index(index)..=Index(index))[0].clone();
             self.event_history.reach(Index(index));
+            // If this entry is heavy, the other thread has applied it since the last call, and its result is used.
             if let Some(applied) = self.heavy.take_applied() {
                 self.adopt_applied(&entry, applied, effects);
                 continue;
             }
+            // The tasks that finish in this entry are collected for the task history, until `note_endings`.
             self.expect_endings();
             match &entry.payload {
                 Payload::Noop => {
@@ -143,6 +154,7 @@ impl Replica {
                 }
                 Payload::Commands(bytes) => match batch::decode(bytes.as_ref()) {
                     Ok(commands) => {
+                        // A command of a later cluster version than this build supports cannot be applied.
                         if let Some(version) =
                             commands.iter().map(Command::since).max().filter(|since| *since > self.speaks)
                         {
@@ -169,6 +181,8 @@ impl Replica {
         if self.mastering.is_some() {
             self.task_times.follow(entry.time, changes, &self.state);
         }
+        // A leader starts its master when it has applied the first entry of its own epoch. The master begins with a
+        // copy of the state, which already includes this entry's changes.
         if entry.payload == Payload::Noop && entry.id.epoch == self.consensus.epoch() && self.consensus.is_at_work() {
             changes.clear();
             self.begin_mastering(effects);
@@ -200,10 +214,10 @@ impl Replica {
         changes.reserve(2 * (commands.len() + 1));
         self.answer_commands(entry, commands, effects, |replica, command| {
             let Self { state, event_history, now, .. } = replica;
-            let (known, before) = (changes.len(), (state.revision(), state.version()));
+            let (first_new, before) = (changes.len(), (state.revision(), state.version()));
             let answer = state.apply(entry.time, command, changes);
             let record = |fact| event_history.record(*now, entry.time, fact);
-            derive_events(state, command, &answer, &changes[known..], before, record);
+            derive_events(state, command, &answer, &changes[first_new..], before, record);
             answer
         });
     }
@@ -229,7 +243,8 @@ impl Replica {
                 self.respond(waiter, Ok(answer.clone()), effects);
             }
         }
-        // An entry of another leader has this index, so the proposed one is certainly not in the log.
+        // Requests are left only if an entry of another leader has taken this index. Their commands are then certainly
+        // not in the log.
         for Placed { waiter, .. } in waiters {
             self.respond(waiter, Err(Denied::NotMaster), effects);
         }

@@ -1,4 +1,8 @@
 //! Operations on actors, by callers, hosts and operators. All of them need [`Version::V6`] at least.
+//!
+//! The mailbox of a durable actor is part of the replicated state. A *caller* appends messages to it. The *host*, the
+//! node that holds the actor's shard, handles them and reports the results. A message that keeps failing while no
+//! caller waits for it becomes a *dead letter*, which an operator can retry or remove.
 
 use std::sync::Arc;
 use std::time::Duration;

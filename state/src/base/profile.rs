@@ -47,6 +47,7 @@ impl Profile {
     /// Several data centres.
     pub const WAN: Self = Self::new(250, 500, 2000, 15000, 2500);
 
+    /// Creates a profile from times in milliseconds.
     const fn new(heartbeat: u64, promise: u64, election_timeout: u64, session: u64, renewal: u64) -> Self {
         Self {
             heartbeat: Duration::from_millis(heartbeat),
@@ -91,11 +92,11 @@ impl Profile {
                 heartbeat * 2
             ));
         }
-        let least = election_timeout * 4 + heartbeat * 2;
-        if shortened(session) < renewal + least + GRACE {
+        let slow_failover = election_timeout * 4 + heartbeat * 2;
+        if shortened(session) < renewal + slow_failover + GRACE {
             return Err(format!(
                 "a session of {session:?}, renewed every {renewal:?}, is too short: it must outlive a slow failover \
-                 ({least:?}) by the {GRACE:?} that handlers have to return"
+                 ({slow_failover:?}) by the {GRACE:?} that handlers have to return"
             ));
         }
         Ok(())

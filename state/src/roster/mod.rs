@@ -4,6 +4,9 @@
 //! node with one command, which only changes the roster. The leader then changes the configuration, one step of Raft's
 //! joint consensus at a time. A new leader continues from the same roster, so a failover loses no operation.
 //!
+//! The *target* is the desired number of voters. A promoted node is *preferred* until it votes. A demoted node is
+//! *excluded* from voting. A *removed* node is excluded, and must also leave the cluster.
+//!
 //! # Invariants
 //!
 //! * Every removed node is also excluded. No node is both excluded and preferred. A preferred node that has become a
@@ -67,13 +70,13 @@ impl Roster {
         self.voters = conf.voters.iter().copied().collect();
         self.learners = conf.learners.iter().copied().collect();
         self.preferred.retain(|node| !self.voters.contains(node));
-        self.make_room();
+        self.raise_target_for_promotions();
     }
 
-    /// Corrects the target after another node has taken a vote that was meant for a promoted node. The target grows, so
-    /// that the promoted node still gets a vote. If that would exceed `MAX_VOTERS`, pending promotions are dropped
-    /// instead.
-    fn make_room(&mut self) {
+    /// Corrects the target after another node has filled the vacancy among the voters that was meant for a promoted
+    /// node. The target grows, so that the promoted node still becomes a voter. If that would exceed `MAX_VOTERS`,
+    /// pending promotions are dropped instead.
+    fn raise_target_for_promotions(&mut self) {
         while self.wished().len() > MAX_VOTERS && self.preferred.pop_last().is_some() {}
         self.target = self.target.max(u8::try_from(self.wished().len().min(MAX_VOTERS)).expect("at most seven"));
     }
@@ -103,10 +106,10 @@ impl Roster {
     }
 
     fn demote(&mut self, node: NodeId) -> Result<(), Refused> {
-        let had_seat = self.wished().contains(&node);
+        let was_desired_voter = self.wished().contains(&node);
         self.exclude(node)?;
         self.removed.remove(&node);
-        if had_seat {
+        if was_desired_voter {
             self.target = self.target.saturating_sub(1).max(1);
         }
         Ok(())
@@ -122,7 +125,7 @@ impl Roster {
         if self.voters.iter().all(|voter| *voter == node || self.excluded.contains(voter)) {
             return Err(Refused::Invalid(format!("{node} is the only voter: promote another node first")));
         }
-        if self.excluded.len() >= MAX_EXCLUDED && !self.excluded.contains(&node) && !self.forget_one() {
+        if self.excluded.len() >= MAX_EXCLUDED && !self.excluded.contains(&node) && !self.forget_removed_node() {
             return Err(Refused::Quota(format!("{MAX_EXCLUDED} nodes are excluded already")));
         }
         self.preferred.remove(&node);
@@ -131,7 +134,7 @@ impl Roster {
     }
 
     /// Deletes one removed node that has left the configuration. Returns false if there is none.
-    fn forget_one(&mut self) -> bool {
+    fn forget_removed_node(&mut self) -> bool {
         let is_gone = |node: &&NodeId| !self.voters.contains(node) && !self.learners.contains(node);
         let Some(node) = self.removed.iter().find(is_gone).copied() else { return false };
         self.removed.remove(&node);

@@ -1,4 +1,9 @@
 //! Events: the gateway sets the watches of its clients, and fires them when the replica reports changes of the tree.
+//!
+//! A ZooKeeper client sets a *watch* on a znode, usually together with a read, and gets an *event* when that znode
+//! changes. The gateway answers reads from its own copy of the *tree*, the cluster's keys seen as znodes. The replica
+//! sends it each newer copy as `TreeNews`, together with the changes that lead to that copy. *Ensemble* is ZooKeeper's
+//! word for the cluster, and a *zxid* is a revision.
 
 use std::fmt::Write as _;
 
@@ -106,8 +111,9 @@ impl Gateway {
         Ok(Reply::Empty)
     }
 
-    /// Sets the watches of an earlier connection again. One that has missed its change fires immediately. Persistent
-    /// watches get no events for the time in between, as in ZooKeeper.
+    /// Sets the watches of a client's earlier connection again. `zxid` is the last revision that the client has seen. A
+    /// watch whose znode has changed since then fires immediately. Persistent watches get no events for the time in
+    /// between, as in ZooKeeper.
     pub(super) fn restore_watches(
         &mut self,
         (id, connection): (ConnectionId, &mut GatewayConnection),
@@ -123,6 +129,7 @@ impl Gateway {
                 }
             }
         };
+        // `mzxid` is the revision of the last change of a znode's data, and `pzxid` the same for its list of children.
         restore(data, WatchKinds::DATA, &|key| match znodes.stat(key) {
             None => Some(EventKind::Deleted),
             Some(stat) => (stat.mzxid > *zxid).then_some(EventKind::DataChanged),
@@ -139,7 +146,8 @@ impl Gateway {
         Ok(Reply::Empty)
     }
 
-    /// Gives a connection the tree for the next reads of its batch, and sets their watches before any later change.
+    /// Handles a *read point*: a position between two writes of a connection at which the client has sent reads (see
+    /// `batch`). Gives the connection the tree for these reads, and sets their watches before any later change.
     fn on_read_point(&mut self, current: state::Connection, tree: Tree) {
         let Some(&id) = self.sessions.get(&current.session) else { return };
         let Some(connection) = self.connections.get_mut(&id) else { return };

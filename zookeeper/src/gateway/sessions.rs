@@ -1,4 +1,14 @@
 //! Sessions: a connection opens or resumes one, the gateway renews it, and the cluster ends it.
+//!
+//! A ZooKeeper client begins each connection with a *hello* (`ConnectRequest`). The gateway records the session through
+//! the log, and responds with a *welcome*. After that, each request of the client is a *sign of life*, for which the
+//! gateway renews the session. The `lease` of a connection is the time for which the gateway knows that the session is
+//! alive (see `session_renewals`).
+//!
+//! While the cluster has no master, a client that accepts old data gets a read-only connection. The cluster does not
+//! know such a connection, so the field `current` of its session is `None`, and nothing is renewed for it.
+//!
+//! `Err(HangUp(..))` closes the connection, and may contain a line for the log.
 
 use std::time::Duration;
 
@@ -99,6 +109,8 @@ impl Gateway {
         self.call(CallReason::Renewal(sessions.clone(), self.now), CallWork::RenewAll(sessions), TIMEOUT);
     }
 
+    /// Handles the outcome of the renewal that was sent at the time `sent`. If it has failed, the sessions that still
+    /// have a connection are renewed again after a pause.
     pub(super) fn on_renewed(&mut self, sessions: &[SessionId], sent: Nanos, answer: Option<Answer>) {
         let Some(Answer::Renewed { ended }) = answer else {
             self.renew_at = self.now + RETRY_PAUSE;
@@ -136,10 +148,10 @@ impl Gateway {
         timeout: Duration,
     ) -> Result<(), HangUp> {
         self.refuse_if_client_is_ahead(&hello)?;
-        let session = SessionId(if hello.session == 0 { LOCAL | id.0 } else { hello.session.cast_unsigned() });
+        let session = SessionId(if hello.session == 0 { LOCAL_SESSION_BIT | id.0 } else { hello.session.cast_unsigned() });
         // An unknown session may just be missing from this node's old copy. So the connection is closed without telling
         // the client that the session has expired.
-        if session.0 & LOCAL == 0 && !self.znodes.tree.has_password(session, &hash(&hello.password)) {
+        if session.0 & LOCAL_SESSION_BIT == 0 && !self.znodes.tree.has_password(session, &hash(&hello.password)) {
             return Err(HangUp(None));
         }
         let lease = SessionRenewals::new(timeout, self.now);
@@ -183,4 +195,4 @@ fn hash(password: &Password) -> TokenHash {
 
 /// The bit in the ids of sessions that only this node knows. The ids of the cluster's sessions are revisions, which
 /// never get this large.
-const LOCAL: u64 = 1 << 62;
+const LOCAL_SESSION_BIT: u64 = 1 << 62;

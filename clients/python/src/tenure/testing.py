@@ -4,8 +4,8 @@ With pytest, this line in ``conftest.py`` gives the fixture ``cluster``::
 
     cluster = tenure.testing.fixture(jobs)
 
-There, :meth:`tenure.Task.skip` ends a sleep of a workflow. :func:`run` and :func:`signals` test one without a cluster,
-and :func:`immediate` tests code that calls ``delay``.
+On that cluster, :meth:`tenure.Task.skip` ends a workflow's sleep early. :func:`run` and :func:`signals` test a workflow
+without a cluster, and :func:`immediate` tests code that calls ``delay``.
 """
 
 from __future__ import annotations
@@ -81,8 +81,8 @@ def cluster(
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-")))
         # No test may reach the cluster that the environment names.
-        others = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
-        started = stack.enter_context(dev.running(nodes, directory, others, flags))
+        base_environment = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
+        started = stack.enter_context(dev.running(nodes, directory, base_environment, flags))
         stack.enter_context(
             _environment({"TENURE_NODES": ",".join(started.addresses), "TENURE_CONTEXT": str(directory)})
         )
@@ -137,7 +137,7 @@ def run(call: Call[T], *, attempts: int = ATTEMPTS) -> T:
 
 
 async def run_async(call: Call[T], *, attempts: int = ATTEMPTS) -> T:
-    """The ``async`` variant of :func:`run`. ``async`` functions run in this event loop, and others in a thread."""
+    """The ``async`` variant of :func:`run`. ``async`` functions run in this event loop, and base_environment in a thread."""
     new = describe(call)
     with without_cluster(runner := LocalRunner(attempts)):
         result: T = await runner.wait(lambda finish: runner.task(call, new, finish).run())

@@ -108,8 +108,8 @@ impl Cluster {
     /// socket through which a node that requires HTTPS or a token tells the commands on its machine how to reach it
     /// (see `crate::signpost`).
     async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
-        let way = self.local_way(node).await;
-        match self.exchange(node, way.as_deref().unwrap_or(node), request, left).await {
+        let local_address = self.local_way(node).await;
+        match self.exchange(node, local_address.as_deref().unwrap_or(node), request, left).await {
             Err(NodeFailure::Unreached(why)) => {
                 self.local.iter().for_each(|local| local.forget(node));
                 Err(NodeFailure::Unreached(why))
@@ -117,7 +117,7 @@ impl Cluster {
             // A starting node accepts connections before it has a signpost. If it has refused the request for lack of
             // HTTPS or a token, and its signpost has appeared since, the next try uses the address from the signpost.
             Err(NodeFailure::Final(why))
-                if way.is_none() && is_protected(&why) && self.local_way(node).await.is_some() =>
+                if local_address.is_none() && is_protected(&why) && self.local_way(node).await.is_some() =>
             {
                 Err(NodeFailure::Later(why))
             }
@@ -136,6 +136,8 @@ impl Cluster {
         // than a missing response. A repeatable request does not stay with one node for long, as that node may be
         // frozen.
         let margin = MARGIN_MAX.min(left / 4).min(self.share_max / 2);
+        // `timeout` is the time that this client waits for the node. It includes `request.wait`, for which a long poll
+        // asks the node to hold back its response.
         let share = if request.is_repeatable { (left / 2).min(self.share_max) } else { left - margin };
         let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
         // A write that awaits its commit is the exception: the node gets all the remaining time. The client gives up
@@ -143,30 +145,32 @@ impl Cluster {
         let awaits_commit = self.awaits_commit && request.is_repeatable && !request.method.is_safe();
         let share = if awaits_commit { left - margin } else { share };
         let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
-        let is_anonymous = !message.headers().contains_key(header::AUTHORIZATION);
+        let is_without_token = !message.headers().contains_key(header::AUTHORIZATION);
         let (asked, connection) = (platform::uptime(), capture_connection(&mut message));
         let mut progress = ExchangeProgress::new(request.body.len());
-        let late = |limit: Duration| {
+        let timeout_failure = |limit: Duration| {
             let sent = connection.connection_metadata().is_some();
             Unreached { is_late: true, ..Unreached::new(format!("no answer within {limit:.1?}"), sent) }
         };
         let (begin, mut outage) = (Instant::now(), None);
         let unhealthy = async {
             if awaits_commit {
-                outage = tokio::time::timeout(left, self.loss_of_master(node, timeout)).await.ok().flatten();
+                outage = tokio::time::timeout(left, self.wait_for_loss_of_master(node, timeout)).await.ok().flatten();
             }
         };
+        // Three things can end the exchange: the response; a stalled transfer; and, for a strict client, the end of the
+        // request's time, even if the transfer still makes progress.
         let answer = tokio::select! {
             biased;
             answer = self.transfer(message) => answer,
             _ = join(progress.stalled(timeout, &connection, || Box::pin(self.is_alive(at))), unhealthy) => {
-                Err(late(if awaits_commit { begin.elapsed() } else { timeout }))
+                Err(timeout_failure(if awaits_commit { begin.elapsed() } else { timeout }))
             }
             () = tokio::time::sleep(left), if self.is_strict => Err(if progress.gained().is_zero() {
-                late(left)
+                timeout_failure(left)
             } else {
                 let why = format!("the transfer was not complete after {left:.1?}");
-                Unreached { why, remedy: Some("on a slow connection, raise --timeout or leave it out"), ..late(left) }
+                Unreached { why, remedy: Some("on a slow connection, raise --timeout or leave it out"), ..timeout_failure(left) }
             }),
         };
         let (head, body) = answer.map_err(|why| match outage {
@@ -183,7 +187,7 @@ impl Cluster {
             return Ok(Reply::new(head.status, head.headers, body, node.to_owned(), asked));
         }
         let mut diagnostic = Diagnostic::from_problem(head.status.as_u16(), &body);
-        if diagnostic.code == Code::Unauthorized && is_anonymous && self.credentials.has_token() {
+        if diagnostic.code == Code::Unauthorized && is_without_token && self.credentials.has_token() {
             diagnostic = diagnostic.cause(format!("the token was not sent, because HTTP to {node} is not encrypted"));
         }
         let is_safe = request.is_repeatable || !diagnostic.maybe_applied;
@@ -205,7 +209,7 @@ impl Cluster {
     /// Sends reads to a node, with pauses between them, until one fails. A read needs the master but no disk, so it
     /// distinguishes a slow commit from a lost master. Each pause and its read take at most `period` together. Returns
     /// the node's explanation, if it gives one.
-    async fn loss_of_master(&self, node: &str, period: Duration) -> Option<Diagnostic> {
+    async fn wait_for_loss_of_master(&self, node: &str, period: Duration) -> Option<Diagnostic> {
         let read = Request::get(idempotency::GET.path(()));
         loop {
             tokio::time::sleep(period / 4).await;

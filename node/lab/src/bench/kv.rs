@@ -1,4 +1,6 @@
 //! Benchmark of reads and writes of keys, sequentially and concurrently.
+//!
+//! Each case runs for the time `length`, with `width` operations in flight.
 
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
     let mut figures = Vec::new();
     for (kind, name, widths) in CASES {
         for &width in widths {
-            figures.extend(one(rig, kind, name, width, length).await?);
+            figures.extend(measure_case(rig, kind, name, width, length).await?);
         }
     }
     Ok(figures)
@@ -21,13 +23,13 @@ pub(super) async fn measure(rig: &Rig, length: Duration) -> Result<Vec<Figure>, 
 
 /// Measures only the writes, with `width` of them in flight.
 pub(super) async fn writes(rig: &Rig, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
-    one(rig, KvLoad::Write, "write", width, length).await
+    measure_case(rig, KvLoad::Write, "write", width, length).await
 }
 
-async fn one(rig: &Rig, kind: KvLoad, name: &str, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+async fn measure_case(rig: &Rig, kind: KvLoad, name: &str, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let name = format!("kv.{name}_{width}");
     let load = Load { name: &name, width, length };
-    let once = async |index: usize| {
+    let operation = async |index: usize| {
         let (kv, key) = (rig.client.kv(), format!("bench/{index}"));
         match kind {
             KvLoad::Write => kv.put(key, VALUE).await.map(drop),
@@ -35,7 +37,7 @@ async fn one(rig: &Rig, kind: KvLoad, name: &str, width: usize, length: Duration
             KvLoad::ReadStale => kv.get(key).stale().await.map(drop),
         }
     };
-    Ok(load.run(rig, once).await?)
+    Ok(load.run(rig, operation).await?)
 }
 
 #[derive(Clone, Copy)]

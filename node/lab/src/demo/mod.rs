@@ -193,9 +193,11 @@ async fn play(
         args.faults.iter().copied().filter(|fault| *fault != DemoFault::None).collect_tree();
     let cluster = Cluster::new(processes.https()).timeout(job::TIMEOUT).patient();
     let watch = NodePoller::new((0..processes.len()).map(|index| processes.http(index)).collect());
-    let (open, opened) = tokio_watch::channel(JobProgress::default());
+    // Three futures run concurrently. `inject` submits the tasks and causes the faults, `collect` waits for the results
+    // and publishes the progress, and `show` draws that progress.
+    let (progress_sender, progress_receiver) = tokio_watch::channel(JobProgress::default());
     let (tasks, recorded) = mpsc::channel(FRAMES as usize);
-    let mut progress = opened.clone();
+    let mut progress = progress_receiver.clone();
     let show = async {
         while progress.changed().await.is_ok() {
             let ended = progress.borrow_and_update().ended;
@@ -203,10 +205,10 @@ async fn play(
         }
         Ok(())
     };
-    let at = FaultInjector { processes: &mut *processes, watch: &watch, open: opened };
-    let cause = cause(at, &faults, RenderJob::new(cluster.clone()), tasks, &screen);
-    let collect = job::collect(cluster.clone(), recorded, open);
-    let (results, (failovers, late), ()) = tokio::try_join!(collect, cause, show)?;
+    let injector = FaultInjector { processes: &mut *processes, watch: &watch, open: progress_receiver };
+    let inject = submit_and_inject(injector, &faults, RenderJob::new(cluster.clone()), tasks, &screen);
+    let collect = job::collect(cluster.clone(), recorded, progress_sender);
+    let (results, (failovers, late), ()) = tokio::try_join!(collect, inject, show)?;
     screen.finish(u32::try_from(results.values().filter(|result| result.drawn.is_ok()).count()).unwrap_or(0));
     let elapsed = screen.elapsed();
 
@@ -220,9 +222,10 @@ async fn play(
     Ok(DemoResult { checks, failovers, ready, elapsed, picture })
 }
 
-/// Submits the tasks, passes their ids to `tasks`, and causes the faults through the injector `at`.
-async fn cause(
-    mut at: FaultInjector<'_>,
+/// Submits the tasks, passes their ids to `tasks`, and causes the faults. Returns the failovers, and the late result
+/// that the cluster has refused after the pause.
+async fn submit_and_inject(
+    mut injector: FaultInjector<'_>,
     faults: &BTreeSet<DemoFault>,
     mut job: RenderJob,
     tasks: mpsc::Sender<(u32, String)>,
@@ -233,14 +236,14 @@ async fn cause(
     // otherwise be left for the pause.
     send_all(job.submit(FRAMES * 3 / 4).await?, &tasks).await;
     if faults.contains(&DemoFault::Kill) {
-        at.until(FRAMES * 2 / 5).await?;
-        failovers.push(at.kill(screen).await?);
+        injector.until(FRAMES * 2 / 5).await?;
+        failovers.push(injector.kill(screen).await?);
     }
     send_all(job.submit(FRAMES).await?, &tasks).await;
     drop(tasks);
     if faults.contains(&DemoFault::Pause) {
-        at.until(FRAMES * 3 / 4).await?;
-        let (failover, refused) = at.pause(screen).await?;
+        injector.until(FRAMES * 3 / 4).await?;
+        let (failover, refused) = injector.pause(screen).await?;
         failovers.push(failover);
         late = Some(refused);
     }

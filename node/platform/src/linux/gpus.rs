@@ -20,7 +20,8 @@ pub(super) fn count() -> usize {
     devices.filter(|file| access(&file.path(), AccessFlags::R_OK | AccessFlags::W_OK).is_ok()).count().min(installed)
 }
 
-/// Returns true if the machine has no driver whose devices [`count`] misses.
+/// Returns true if [`count`] misses no GPU. It could miss the GPUs of another driver, and NVIDIA GPUs whose device
+/// files do not exist yet.
 pub(super) fn counts_all() -> bool {
     let exists = |path| Path::new(path).exists();
     // NVIDIA's driver creates the files of its devices at their first use.

@@ -1,5 +1,5 @@
 //! The mark of a process: a number that all descendants of a command inherit, so that they can be found and killed even
-//! after they have left its session. It is stored as the soft limit of file locks.
+//! after they have left its session. It is stored as the soft resource limit for file locks, `RLIMIT_LOCKS`.
 //!
 //! The kernel does not enforce that limit, but passes it on to all descendants. Unlike an environment variable or a
 //! descriptor, it survives a launcher that clears these, and a program that overwrites its environment with a title.
@@ -49,7 +49,8 @@ fn kill_if_marked(id: Pid, marks: &BTreeSet<ProcessMark>) -> bool {
     }
 }
 
-/// Returns `None` for an ordinary limit, which unrelated processes can share.
+/// Returns the mark of a process. Returns `None` if its limit is an ordinary value, which unrelated processes can
+/// share. `ProcessMark::new` sets a high bit, so only a real mark passes through it unchanged.
 pub(super) fn mark_of(id: Pid) -> Option<ProcessMark> {
     let limits = read(&format!("/proc/{id}/limits"));
     field(&limits, "Max file locks")?

@@ -2,6 +2,9 @@
 //!
 //! A page that may belong to another program does not count, because this amount decides whether a command is killed
 //! for exceeding its memory limit.
+//!
+//! The *share* of a process is its proportional set size (PSS): each page counts divided by the number of processes
+//! that map it. So the shares of a command's processes add up to its memory, with each shared page counted once.
 
 use std::path::Path;
 use std::time::{Duration, SystemTime};
@@ -14,11 +17,11 @@ use super::{kib, machine, read};
 /// Returns the bytes that the processes of a command own, with each shared page counted once. The command started at
 /// `begun`.
 pub(super) fn own_memory(processes: &[Pid], begun: SystemTime) -> u64 {
-    let round = || processes.iter().map(|&id| ProcessMemory::of(id, begun));
-    // The share of a process that ends passes to the others, so a single round could count it twice.
-    let first: Vec<ProcessMemory> = round().collect();
-    thread::sleep(BETWEEN_ROUNDS);
-    let shares = round().zip(&first).map(|(second, first)| second.share.min(first.share)).sum();
+    let read_all = || processes.iter().map(|&id| ProcessMemory::of(id, begun));
+    // The share of a process that ends passes to the others, so a single reading could count it twice.
+    let first: Vec<ProcessMemory> = read_all().collect();
+    thread::sleep(BETWEEN_READINGS);
+    let shares = read_all().zip(&first).map(|(second, first)| second.share.min(first.share)).sum();
     // The sum can be too low, because a process may hide its share. The command owns at least the anonymous pages of
     // its largest process.
     first.iter().map(|pages| pages.anonymous).fold(shares, u64::max)
@@ -38,7 +41,7 @@ impl ProcessMemory {
         let file = |name| read(&format!("/proc/{id}/{name}"));
         let own_shared = || {
             let mounts = read("/proc/self/mountinfo");
-            writable_share(&file("smaps"), |name| is_own(name, &mounts, begun))
+            writable_share(&file("smaps"), |name| belongs_to_command(name, &mounts, begun))
         };
         // A process that forbids core files shows only its counters.
         Self::parse(&file("smaps_rollup"), own_shared)
@@ -77,7 +80,7 @@ fn writable_share(smaps: &str, counts: impl Fn(&str) -> bool) -> u64 {
 }
 
 /// Returns true if a mapping with this name has no disk behind it, and is not known to be older than the command.
-fn is_own(name: &str, mounts: &str, begun: SystemTime) -> bool {
+fn belongs_to_command(name: &str, mounts: &str, begun: SystemTime) -> bool {
     let is_older = || {
         // Older kernels keep no time of creation in a tmpfs.
         let created = fs::metadata(name).and_then(|file| file.created().or_else(|_| file.modified()));
@@ -94,7 +97,7 @@ const WITHOUT_FILE: [&str; 4] = ["/dev/zero", "/memfd:", "/SYSV", "[anon_shmem:"
 const FILE_CLOCK_LAG: Duration = Duration::from_millis(10);
 
 /// Pause between the two readings of the shares, in which a new child can start its program.
-const BETWEEN_ROUNDS: Duration = Duration::from_millis(10);
+const BETWEEN_READINGS: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {
@@ -128,7 +131,7 @@ mod tests {
         let (before, file) = (SystemTime::now() - Duration::from_secs(5), tempfile::NamedTempFile::new().unwrap());
         let (name, after) = (file.path().to_str().unwrap(), SystemTime::now() + Duration::from_secs(5));
         let [memory, disk] = ["tmpfs", "ext4"].map(|kind| format!("22 1 8:1 / / rw - {kind} none rw"));
-        assert!(is_own(name, &memory, before) && is_own("/dev/zero (deleted)", &disk, after));
-        assert!(!is_own(name, &memory, after) && !is_own(name, &disk, before));
+        assert!(belongs_to_command(name, &memory, before) && belongs_to_command("/dev/zero (deleted)", &disk, after));
+        assert!(!belongs_to_command(name, &memory, after) && !belongs_to_command(name, &disk, before));
     }
 }

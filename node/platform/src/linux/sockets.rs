@@ -15,7 +15,8 @@ use crate::{Listener, Segments};
 
 /// Makes the kernel send lost data again soon, and close the connection if data stays unacknowledged for `limit`.
 pub(super) fn tune_retransmission(stream: &TcpStream, limit: Duration) -> io::Result<()> {
-    // Errors are ignored, because these two options only make it faster. The first one exists since Linux 6.15.
+    // The errors of the next two options are ignored, because they only make retransmissions faster. The first option
+    // exists since Linux 6.15.
     let _ = setsockopt(stream, RtoMinUs, &RESEND_MIN_US);
     let socket = SockRef::from(stream);
     // While little data is in flight, the timeout is not doubled each time.
@@ -48,6 +49,7 @@ pub(super) fn segments(stream: &TcpStream) -> Option<Segments> {
             &raw mut length,
         )
     };
+    // A retransmission that the other end has reported as a duplicate (D-SACK) was needless, so it shows no loss.
     let lost = info[TOTAL_RETRANS].saturating_sub(info[DSACK_DUPS]);
     (result == 0 && length == size).then_some(Segments { sent: info[DATA_SEGS_OUT], lost })
 }
@@ -63,7 +65,7 @@ pub(super) fn listeners(port: u16) -> Vec<Listener> {
 /// Reads a row of `/proc/net/tcp` or `/proc/net/tcp6`. Returns `None` unless it describes a listener.
 fn listener(row: &str) -> Option<Listener> {
     let fields: Vec<&str> = row.split_whitespace().collect();
-    let [_, local, _, LISTENS, _, _, _, user, ..] = fields[..] else { return None };
+    let [_, local, _, LISTEN_STATE, _, _, _, user, ..] = fields[..] else { return None };
     let (digits, port) = local.split_once(':')?;
     // Each eight digits are four bytes of the address, in the byte order of this machine.
     let word = |index: usize| u32::from_str_radix(digits.get(index..index + 8)?, 16).ok().map(u32::to_ne_bytes);
@@ -92,4 +94,4 @@ const DSACK_DUPS: usize = 54;
 const RESEND_MIN_US: usize = 20_000;
 
 /// The state of a listener in `/proc/net/tcp`.
-const LISTENS: &str = "0A";
+const LISTEN_STATE: &str = "0A";

@@ -1,6 +1,10 @@
 //! Explanations of tasks: why a task waits, and why it ran more than once.
 //!
 //! [`ExplanationFacts`] are read from the cluster. Everything else here follows from them without a cluster.
+//!
+//! The result is what `tenure task explain` prints. It has two lists of sentences: `reasons` explains the task's
+//! present state, and `repeats` has one item for each attempt that ended without a result. The module `placement` adds
+//! the reasons that concern workers, and `steps` the reasons that concern workflows.
 
 mod placement;
 mod steps;
@@ -152,7 +156,7 @@ impl ExplanationFacts {
                 // `unmet` is set if the task was still waiting for other tasks when it failed.
                 let waited = self.details.as_ref().filter(|known| known.unmet.is_some() && known.replay.is_none());
                 let hint = waited.map(|known| format!("; {}", follower_hint(known.task))).unwrap_or_default();
-                let text = format!("it failed permanently: {message}{}{hint}", self.no_retry());
+                let text = format!("it failed permanently: {message}{}{hint}", self.why_no_retry());
                 reasons.push(reason(ReasonCode::Failed, text));
             }
             TaskState::Cancelled { reason: why, .. } => {
@@ -176,8 +180,8 @@ impl ExplanationFacts {
         self.details.as_ref().is_some_and(|known| known.definition.options.is_child)
     }
 
-    /// Returns the reason why no retry followed the last failure.
-    fn no_retry(&self) -> String {
+    /// Returns a clause that says why no retry followed the last failure, or an empty string.
+    fn why_no_retry(&self) -> String {
         let last = self.task.history.iter().rfind(|line| matches!(line.what, HistoryEvent::Failed(_)));
         if last.is_some_and(|line| line.attempt == 0) {
             // No attempt has failed: the task's deadline or a failed dependency has ended it between two attempts.
@@ -187,12 +191,13 @@ impl ExplanationFacts {
             Some((failures, retries @ 1..)) if failures > retries => {
                 format!("; it has used {retries} of {retries} retries")
             }
+            // The task has failed although it had retries left.
             Some((1.., 1..)) => "; the failure is permanent, so no retry follows".to_owned(),
             _ => String::new(),
         }
     }
 
-    /// Adds the reasons why a task waits.
+    /// Adds the reasons why a task waits. `not_before` is the earliest time of its next attempt.
     fn add_waits(&self, not_before: ClusterTime, reasons: &mut Vec<Reason>) {
         let kind = &self.task.kind;
         let (asleep, paused) = (self.asleep(), self.paused(not_before));
@@ -204,17 +209,17 @@ impl ExplanationFacts {
             let text = format!("it is {held}; use `tenure task held release {id}` or `tenure task held drop {id}`");
             reasons.push(reason(ReasonCode::Paused, text));
         }
-        let is_paused = self.pauses.kinds.get(kind) == Some(&KindPause::Paused);
-        if is_paused {
+        let is_kind_paused = self.pauses.kinds.get(kind) == Some(&KindPause::Paused);
+        if is_kind_paused {
             reasons.push(reason(ReasonCode::Paused, format!("kind {} is paused", kind.escape_debug())));
         }
         if is_asleep {
             // It needs neither a worker nor a permit until it wakes.
             return;
         }
-        let planned = [self.planned(), self.limited(), Vec::from_iter(self.held_by_job())].concat();
-        let may_start = not_before <= self.now && planned.is_empty() && !is_paused && held.is_none();
-        // `NEVER` means that the last attempt is still being undone. `planned` then names the undo task as the reason.
+        let obstacles = [self.planned(), self.limited(), Vec::from_iter(self.held_by_job())].concat();
+        let may_start = not_before <= self.now && obstacles.is_empty() && !is_kind_paused && held.is_none();
+        // `NEVER` means that the last attempt is still being undone. `self.planned()` then names the undo task.
         if not_before > self.now && not_before != ClusterTime::NEVER && !has_pause {
             let span = not_before.since(self.now);
             let last = self.since_suspension().find_map(|line| failure(line, ""));
@@ -229,7 +234,7 @@ impl ExplanationFacts {
             );
             reasons.push(Reason { attempt: Some(attempt.number), ..reason(ReasonCode::Later, text) });
         }
-        reasons.extend(planned.into_iter().chain(self.behind_closing()));
+        reasons.extend(obstacles.into_iter().chain(self.behind_closing()));
         reasons.extend(self.unplaced(may_start));
     }
 

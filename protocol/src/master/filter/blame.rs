@@ -5,6 +5,10 @@
 //! to a place to find out whether it works again. For example, if a task fails on a worker whose disk is full, its
 //! retry goes to another worker, even though the broken one is idle.
 //!
+//! A `Site` is a worker with a set of its GPUs, and is also the type of a single place. The task's own failures are in
+//! `class.avoids`, and the failures of its whole work are in `faults`. Together they give each place a `Suspicion`. A
+//! place is *better* than another if its suspicion is less. The rules that keep a task from a place (`Bar`) are:
+//!
 //! * For a limited time after its failure (`must_avoid`), a retry waits for the best place that exists, even if that
 //!   place is busy.
 //! * A failing place gets only probes, as long as another place exists (M11 in `docs/internals/rules.md`).
@@ -50,7 +54,7 @@ enum Tried {
     /// The task has failed on another GPU of this worker.
     OtherGpu,
     /// The task has failed on another GPU of this worker, and other tasks have failed on this GPU.
-    OtherGpuInVain,
+    OtherGpuAndByOthers,
     Here,
 }
 
@@ -96,7 +100,8 @@ impl<'a> Blame<'a> {
             return suitable.next().map(|_| blame);
         }
         let (best, ()) = least(suitable.map(|node| (blame.when_idle(node), ())))?;
-        // A worker that has not greeted a new master yet counts, too. A worker with waiting parents does not, because a
+        // Find the best site at which the work is running, among the workers that could take this task. A worker that
+        // has not sent its hello to a new master yet counts, too. A worker with waiting parents does not, because a
         // parent may be waiting for this very task.
         let may_serve = |node| {
             let session = blame.cluster.workers.get(&node).and_then(|worker| worker.session.as_ref());
@@ -169,21 +174,21 @@ impl<'a> Blame<'a> {
     /// Returns the rule that keeps the task from this place, if there is one.
     fn bar(&self, place: Site, worker: &Candidate<'_>) -> Option<Bar<'a>> {
         let suspicion = self.suspicion(place);
-        // True if the task itself has failed at this worker.
-        let is_return = suspicion.tried > Tried::ByOthers;
-        if is_return && self.class.must_avoid && suspicion > self.best {
+        let has_failed_at_worker = suspicion.tried > Tried::ByOthers;
+        if has_failed_at_worker && self.class.must_avoid && suspicion > self.best {
             return Some(Bar::Required);
         }
-        // The time of the next probe is updated only after the placement, so only the placement's first grant at a
-        // worker may be a probe.
+        // The remaining rules apply only to a place with recorded failures, and not if the task may go there as a
+        // probe. The time of the next probe is updated only after the placement, so only the placement's first grant at
+        // a worker may be a probe.
         let fault = self.fault(place).filter(|fault| worker.has_new_grant || !self.is_probe_due(fault))?;
         if suspicion.is_failing && !self.best.is_failing {
             return Some(Bar::Failing(fault));
         }
-        if is_return && self.running.is_some_and(|(there, _)| there < suspicion) {
+        if has_failed_at_worker && self.running.is_some_and(|(there, _)| there < suspicion) {
             return Some(Bar::RunsElsewhere(fault));
         }
-        (is_return && self.best < suspicion && self.cluster.now < fault.avoided_until()?).then_some(Bar::Shared(fault))
+        (has_failed_at_worker && self.best < suspicion && self.cluster.now < fault.avoided_until()?).then_some(Bar::Shared(fault))
     }
 
     fn first_bar(&self, worker: &Candidate<'_>) -> Option<Bar<'a>> {
@@ -192,19 +197,21 @@ impl<'a> Blame<'a> {
 
     fn suspicion(&self, place: Site) -> Suspicion {
         let (fault, avoids) = (self.fault(place), self.class.avoids);
+        // The first case is a worker at which the task has never failed. (`is_on` is false except in mutation tests.)
         let tried = if avoids.iter().all(|site| site.worker != place.worker) ^ is_on(Bug::RetriesWhereItFailed) {
             if fault.is_some() && self.class.requirements.is_last_try { Tried::ByOthers } else { Tried::Never }
         } else if place.gpus.is_empty() || avoids.iter().any(|site| site.overlaps(place)) {
             Tried::Here
         } else if fault.is_some() {
-            Tried::OtherGpuInVain
+            Tried::OtherGpuAndByOthers
         } else {
             Tried::OtherGpu
         };
         Suspicion { is_failing: fault.is_some_and(|fault| fault.is_failing(self.cluster.now)), tried }
     }
 
-    /// Chooses as many allowed places as the task needs, the least suspect ones first.
+    /// Chooses as many allowed places as the task needs, the least suspect ones first. Returns the suspicion of the
+    /// worst chosen place and the chosen GPUs, or `None` if too few places are allowed.
     fn choose(&self, node: NodeId, gpus: Option<GpuSet>, allows: impl Fn(Site) -> bool) -> Option<(Suspicion, GpuSet)> {
         let allowed = places(node, gpus).filter(|&place| allows(place));
         let mut ranked: Vec<_> = allowed.map(|it| (self.suspicion(it), self.fault(it).is_some(), it.gpus)).collect();

@@ -1,10 +1,14 @@
 //! The filter rule for depths: while parents wait at a worker, it accepts a limited number of tasks of each depth (D40
 //! in `docs/internals/rules.md`).
 //!
+//! Suppose that a worker has four slots, and that four attempts there wait for their child tasks. These *waiting
+//! parents* lend their slots, so that the children can run. If further parents took the lent slots and waited, too, the
+//! number of open attempts on the worker would grow without a bound.
+//!
 //! The *depth* of a task is its nesting level. A task without a parent has `Depth::TOP`, and a child is one level
-//! deeper than its parent. A waiting parent lends its slot, but still counts against the limit of its own depth. The
-//! slot can therefore go to a child but not to the next parent, and the number of open attempts on a worker is at most
-//! its slots times the number of depths.
+//! deeper than its parent. A waiting parent still counts against the limit of its own depth. Its slot can therefore go
+//! to a child but not to the next parent, and the number of open attempts on a worker is at most its slots times the
+//! number of depths. A depth is *closed* if the worker accepts no further task of that depth.
 //!
 //! No child starves: it competes only with attempts of its own depth, and these either run or wait for deeper tasks.
 //! [`Depth::MAX`] has no limit, because its tasks wait for each other.
@@ -21,7 +25,7 @@ pub(in crate::master) struct DepthRoom {
     loads: SlotsByDepth,
 }
 
-/// A set of depths, with one bit for each. A set comes before its supersets.
+/// A set of depths, with one bit for each. In the derived order, a set is less than its supersets.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(in crate::master) struct Depths(u64);
 
@@ -52,8 +56,8 @@ impl DepthRoom {
 }
 
 impl WorkerState {
-    /// Returns true if the worker accepts another task of this depth. If it does not, an earmark for the task would
-    /// block the children of the waiting parents.
+    /// Returns true if the worker accepts another task of this depth. If it does not, the task must not earmark the
+    /// worker's resources either, because that would block the children of the waiting parents.
     pub(in crate::master) fn has_room_at_depth(&self, requirements: &Requirements) -> bool {
         DepthRoom::of(self).is_none_or(|room| !room.closed().contains(requirements.depth))
     }

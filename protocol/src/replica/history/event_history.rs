@@ -1,9 +1,12 @@
 //! The last events of a replica, for clients that read or follow them.
 //!
-//! The history is derived from the log. It is not part of images and digests, and after a restart it begins where the
-//! snapshot ends. Frequent events, rare ones and observations have separate limits. So a million failed tasks do not
-//! push out the election before them. An *observation* is an event that only this node has noticed, such as a broken
-//! link.
+//! An *event* is one line of `tenure events`, such as the election of a master or the retry of a task. The replica
+//! describes it as a `Fact`, and this history gives it an id and keeps it in memory.
+//!
+//! The history is derived from the log. It is not part of snapshots or of the state's hash, and after a restart it
+//! begins where the snapshot ends. Frequent events, rare ones and observations have separate limits. So a million
+//! failed tasks do not push out the election before them. An *observation* is an event that only this node has noticed,
+//! such as a broken link.
 //!
 //! # Invariants
 //!
@@ -26,7 +29,7 @@ pub(in crate::replica) struct EventHistory {
     events: BTreeMap<EventId, RecordedEvent>,
     /// The ids of the events of each class, oldest first.
     ids: [VecDeque<EventId>; 3],
-    /// The newest event, or the beginning of the next entry.
+    /// The position from which the next id is counted: the id of the newest event, or the start of a later log entry.
     position: EventId,
     /// The last event that was dropped, or the place where the history begins.
     dropped: EventId,
@@ -114,7 +117,8 @@ impl EventHistory {
         Self { events, ids, position: begin, dropped: begin, has_news: false, erased_ranges: 0 }
     }
 
-    /// Moves on to this entry. The next events follow from it, or are observations before it.
+    /// Moves the position to the start of this log entry. The events that are recorded next are caused by that entry,
+    /// or are observations that were made before it was applied.
     pub(in crate::replica) fn reach(&mut self, entry: Index) {
         self.position = self.position.max(EventId { entry: entry.0, ..EventId::default() });
     }
@@ -166,7 +170,7 @@ impl EventHistory {
         let later = self.events.range((Bound::Excluded(query.after), Bound::Unbounded));
         let mut visible =
             later.map(|(_, recorded)| recorded).filter(|recorded| recorded.is_visible_under(&query.prefix));
-        let events: Vec<_> = visible.by_ref().take(PAGE_MAX).map(|recorded| recorded.told(now, time)).collect();
+        let events: Vec<_> = visible.by_ref().take(PAGE_MAX).map(|recorded| recorded.with_age(now, time)).collect();
         let has_more = visible.next().is_some();
         let next = match events.last() {
             Some(last) if has_more => last.id,
@@ -190,7 +194,7 @@ impl RecordedEvent {
     /// Returns the event with its age. Cluster time stands still without a leader, and after a restart, this node
     /// applies old entries late. So both clocks can only underestimate the age, and the greater value is the better
     /// one.
-    fn told(&self, now: Nanos, time: ClusterTime) -> ClusterEvent {
+    fn with_age(&self, now: Nanos, time: ClusterTime) -> ClusterEvent {
         let age = now.since(self.at).max(time.since(self.event.time));
         ClusterEvent { age, ..self.event.clone() }
     }

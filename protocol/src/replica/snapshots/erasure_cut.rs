@@ -12,15 +12,17 @@ use crate::types::{Index, Nanos};
 /// The erasures that are still in this node's log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::replica) struct ErasureCut {
-    /// The state's count of erased ranges of task ids after the last entry. A change shows a new erasure. It begins at
-    /// zero, so a restart repeats the last cut, which a crash may have prevented.
+    /// The number of ranges of task ids that the state lists as erased, as of the last applied entry. If an entry
+    /// changes this number, it contains an erasure. The field begins at zero, so a restarted node repeats the
+    /// truncation for its last erasure, which a crash may have prevented.
     ranges: u64,
     /// The entry of the last erasure, and the time at which a snapshot is due.
     pending: Option<(Index, Nanos)>,
 }
 
 impl ErasureCut {
-    /// Notes the number of erased ranges after an entry.
+    /// Notes the number of erased ranges after an entry was applied. If the number has changed, a snapshot becomes due
+    /// after `DELAY` at the latest.
     pub(in crate::replica) fn note_applied(&mut self, now: Nanos, entry: Index, ranges: u64) {
         if std::mem::replace(&mut self.ranges, ranges) != ranges {
             self.pending = Some((entry, self.next_deadline().min(now + DELAY)));

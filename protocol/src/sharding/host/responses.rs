@@ -1,7 +1,11 @@
 //! The responses that a host owes to its senders, and those that are ready to be sent.
 //!
-//! A sender numbers its requests and messages from one counter. A batch is *open*, or unsettled, until the host has
-//! reported what became of its messages, and a call is open until it has its reply.
+//! The host runs sharded actors. Each sender, a process that calls these actors, sends it *batches* of messages for one
+//! key. A sender that waits for a response also sends *status requests*, which ask whether the host still knows its
+//! batches and calls. A sender numbers its requests and messages from one counter.
+//!
+//! A batch is *open*, or unsettled, until the host has reported what became of its messages, and a call is open until
+//! it has its reply. Responses are collected here, and `flush` gives them to the host's driver as *orders* to send.
 
 use std::collections::BTreeMap;
 use std::mem;
@@ -30,7 +34,8 @@ struct SenderExchange {
 }
 
 impl Responses {
-    /// Notes a batch or a status request. Returns false if a later one of the same sender has overtaken it.
+    /// Notes a batch or a status request. Returns false if a later request of the same sender has overtaken it. An
+    /// overtaken batch must not run, because its sender may have given up on it and sent later messages.
     pub(super) fn note_request(&mut self, now: Nanos, from: Endpoint, id: u64) -> bool {
         let sender = self.senders.entry(from).or_default();
         let is_newest = id > sender.highest || is_on(Bug::AcceptsLateBatches);

@@ -1,5 +1,9 @@
 //! The times at which shards were revoked. They reveal a member that is alive, but does not release its revoked shards.
 //!
+//! Suppose that a shard must move to another member of its set. The cluster *revokes* the grant, and waits until the
+//! holder has stopped its work and released the shard. If the holder hangs but still renews its session, the shard
+//! never moves. After a minute, the shard is reported as *stuck*.
+//!
 //! # Invariants
 //!
 //! * Since [`Version::V8`], exactly the revoked grants have a time. Earlier revocations count from the upgrade.
@@ -58,8 +62,9 @@ impl Shards {
         }
     }
 
-    /// Returns one item for each set with this prefix that has revoked shards. It is `None` if none of them is stuck
-    /// yet, so that the caller can limit the number of sets that it visits.
+    /// Returns one item for each set with this prefix that has revoked shards. The item is `None` if none of the set's
+    /// shards is stuck yet. Such items are not left out, so that the caller can limit the number of sets that it
+    /// visits.
     pub(crate) fn stuck(&self, prefix: &str, now: ClusterTime) -> impl Iterator<Item = Option<StuckShards>> {
         let with_prefix = move |purpose| {
             let later = self.revocations.range(SetId::new(purpose, prefix)..);

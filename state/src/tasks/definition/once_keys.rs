@@ -49,8 +49,8 @@ pub(crate) fn schedule_key(name: &str, date: UnixTime) -> String {
     format!("{SCHEDULE}{name}/{}", date.0)
 }
 
-/// Returns the `one_per` key that keeps the tasks of a schedule from running concurrently. The name comes first, so
-/// that a token with the schedule's prefix may replay them.
+/// Returns the `one_per` key that keeps the tasks of a schedule from running concurrently. The key begins with the
+/// schedule's name, so that a token that is limited to the prefix of that name may replay these tasks.
 pub(crate) fn overlap_key(schedule: &str) -> String {
     format!("{schedule}{OVERLAP}")
 }

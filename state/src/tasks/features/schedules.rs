@@ -2,16 +2,16 @@
 //!
 //! The scheduled times of a schedule are called its **ticks**, or its dates. Each tick submits one task, a *run*. In
 //! this code, a *date* is a wall-clock timestamp, not a calendar day. The state stores the next tick of each schedule,
-//! and the module `ticks` handles the ticks that are due. Each proposal names the tick that the state should expect, so
-//! a repeated proposal has no effect.
+//! and the module `ticks` handles the ticks that are due. The leader proposes these ticks through the log. Each
+//! proposal names the tick that the state should expect, so a repeated proposal has no effect.
 //!
 //! # Invariants
 //!
 //! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick
 //!   than the expected one changes nothing.
 //! * The tasks of one schedule never run concurrently, unless its overlap is [`Overlap::Parallel`]. A run may begin
-//!   between two attempts of another run, unless that run has reserved the key of the schedule by reaching a step (W13
-//!   in `docs/internals/rules.md`).
+//!   between two attempts of another run, unless that other run is a workflow that has reached a step. It then keeps
+//!   the schedule's `one_per` key, which only one task may hold at a time (W13 in `docs/internals/rules.md`).
 //! * Nothing in the state computes with time zones, because nodes may have different versions of the time zone
 //!   database.
 
@@ -268,9 +268,9 @@ impl Timing {
         }
     }
 
-    /// Skips from the known tick `tick` forward to `begin`, and returns a date from which [`Timing::after`] finds the
-    /// first tick after both. For an interval, that is the last tick at or before `begin`, so that the later ticks do
-    /// not shift.
+    /// Returns the date from which [`Timing::after`] must search to find the first tick that is later than both `begin`
+    /// and the known tick `tick`. For an interval, that date is the last tick at or before `begin`, so that the later
+    /// ticks do not shift.
     pub(crate) fn skip_to(&self, begin: UnixTime, tick: UnixTime) -> UnixTime {
         match self {
             Self::Every(span) if tick < begin => {
@@ -353,6 +353,7 @@ impl ScheduleDefinition {
         if check_survival(options.survive_outage, &spec, Some(&plan)).is_err() {
             return Err(Refusal::new(RefusalCode::SERIAL_SURVIVOR).into());
         }
+        // Every run gets the same plan, so the plan can name neither a fixed date nor a task to wait for.
         let TaskPlan { start, deadline, after, .. } = &self.task.plan;
         let has_date = start.iter().chain(deadline).any(|when| matches!(when, When::At(_)));
         if after.is_empty() && !has_date { Ok(()) } else { Err(Refusal::new(RefusalCode::PLANNED_SCHEDULE).into()) }
@@ -468,9 +469,9 @@ impl Schedules {
             Some(old) => {
                 // If the timing is unchanged, the earlier next tick stays. So a tick that is due is not lost, and an
                 // interval does not begin again.
-                let is_same = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
-                let next = if is_same { old.next.min(next) } else { next };
-                let returned_from = old.tally.returned_from.filter(|date| is_same && *date > next);
+                let has_same_timing = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
+                let next = if has_same_timing { old.next.min(next) } else { next };
+                let returned_from = old.tally.returned_from.filter(|date| has_same_timing && *date > next);
                 let failed_hook = old.runs.failed_hook.filter(|_| old.schedule.on_failure == schedule.on_failure);
                 ScheduleRecord {
                     schedule,

@@ -1,4 +1,8 @@
-"""Detects a forgotten ``await`` on a step method, which would otherwise skip the step silently."""
+"""Detects a forgotten ``await`` on a step method, which would otherwise skip the step silently.
+
+In an ``async`` workflow, calling a step method only creates a coroutine. Each such coroutine is registered here, and
+one that has never started is reported as a mistake in the workflow's code.
+"""
 
 from __future__ import annotations
 
@@ -13,11 +17,11 @@ from ..errors import Mistake
 class Coroutines:
     """The step coroutines that have not started, each with a description of its call. Any thread may use this."""
 
-    __slots__ = ("_calls", "_limit")
+    __slots__ = ("_calls", "_prune_above")
 
     def __init__(self) -> None:
         self._calls: dict[Coroutine[Any, Any, Any], str] = {}
-        self._limit = PRUNE_MIN
+        self._prune_above = PRUNE_MIN
 
     def __bool__(self) -> bool:
         if self._calls:
@@ -26,7 +30,7 @@ class Coroutines:
 
     def add(self, coroutine: Coroutine[Any, Any, Any], call: str) -> None:
         self._calls[coroutine] = call
-        if len(self._calls) > self._limit:
+        if len(self._calls) > self._prune_above:
             self._prune()
 
     def refuse_unawaited(self) -> None:
@@ -42,7 +46,7 @@ class Coroutines:
         for coroutine in self._calls.copy():
             if inspect.getcoroutinestate(coroutine) != inspect.CORO_CREATED:
                 self._calls.pop(coroutine, None)
-        self._limit = max(2 * len(self._calls), PRUNE_MIN)
+        self._prune_above = max(2 * len(self._calls), PRUNE_MIN)
 
 
 def _scheduled() -> Iterator[Any]:

@@ -1,7 +1,9 @@
 """Find the nodes of a cluster and the credentials for them, like the command line.
 
 The order is: arguments, ``TENURE_NODES``, a context of ``tenure context``, the cluster of ``tenure dev`` that was
-started last and still runs, and ``127.0.0.1:7480``.
+started last and still runs, and ``127.0.0.1:7480``. A *context* is a named set of addresses and credentials in the
+user's file ``context.toml``. The second half of this module parses that file, because Python has no TOML parser before
+3.11.
 """
 
 from __future__ import annotations
@@ -88,14 +90,14 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
             "and save a context with --token-file and --ca",
         )
     listed = listed or _addresses(saved.get("nodes", ()))
-    directory = None if listed else str(_directory("XDG_STATE_HOME", ".local/state").absolute())
+    directory = None if listed else str(_tenure_directory("XDG_STATE_HOME", ".local/state").absolute())
     dev = newest_dev(directory) if directory else None
     listed = dev.nodes if dev else listed
     if any(masked(node) != node for node in listed):
         raise _unusable("the address of a node contains a token", "give the token with `token` or TENURE_TOKEN")
     token = _token(token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token"))
     ca = ca or os.environ.get("TENURE_CA")
-    file = _path(ca).absolute() if ca else _own_file(saved.get("authority_file"))
+    file = _path(ca).absolute() if ca else _trusted_ca_file(saved.get("authority_file"))
     authority = _read(file) if ca and file else saved.get("authority")
     return Place(
         listed or (DEFAULT_NODE,), token, authority, file, is_guess=not listed, dev_directory=directory, dev=dev
@@ -111,7 +113,7 @@ def _token(text: str | None) -> Hidden | None:
     return Hidden(token) if token else None
 
 
-def _own_file(name: str | None) -> Path | None:
+def _trusted_ca_file(name: str | None) -> Path | None:
     """Return the path of a context's CA file, if this user or root owns that file."""
     try:
         return _path(name) if name and _path(name).stat().st_uid in (0, os.geteuid()) else None
@@ -137,7 +139,7 @@ def _address(word: str) -> str:
 
 def _saved(name: str | None) -> Mapping[str, Any]:
     """Return a context of ``tenure context``: the one with this name, or the chosen one."""
-    path = _directory("XDG_CONFIG_HOME", ".config") / "context.toml"
+    path = _tenure_directory("XDG_CONFIG_HOME", ".config") / "context.toml"
     if not path.exists():
         if name:
             raise _unusable(f"there is no context `{name}`", "`tenure context add` saves one")
@@ -154,7 +156,7 @@ def _saved(name: str | None) -> Mapping[str, Any]:
     return dict(context)
 
 
-def _directory(variable: str, default: str) -> Path:
+def _tenure_directory(variable: str, default: str) -> Path:
     if os.environ.get("TENURE_CONTEXT"):
         return _path(os.environ["TENURE_CONTEXT"])
     base = os.environ.get(variable)
@@ -196,13 +198,14 @@ def parse_simple_toml(text: str) -> dict[str, Any]:
             header = _matched(_HEADER, text, at)
             table, at = root, header.end()
             for part in _KEY.findall(header.group(1)):
-                table = table.setdefault(_word(part), {})
+                table = table.setdefault(_unquoted_key(part), {})
             continue
         key = _matched(_ENTRY, text, at)
-        table[_word(key.group(1))], at = _value(text, key.end())
+        table[_unquoted_key(key.group(1))], at = _value(text, key.end())
 
 
 def _value(text: str, at: int) -> tuple[Any, int]:
+    """Parse the string or list that begins at the offset ``at``. Return it with the offset of its end."""
     if text[at : at + 1] == "[":
         items, at = [], _matched(_COMMAS, text, at + 1).end()
         while text[at : at + 1] != "]":
@@ -211,22 +214,22 @@ def _value(text: str, at: int) -> tuple[Any, int]:
             at = _matched(_COMMAS, text, at).end()
         return items, at + 1
     string = _matched(_STRING, text, at)
-    long, long_literal, basic, literal = string.groups()
-    if literal is not None or long_literal is not None:
-        return literal if literal is not None else long_literal, string.end()
-    escaped = long if long is not None else basic
+    multiline, multiline_literal, basic, literal = string.groups()
+    if literal is not None or multiline_literal is not None:
+        return literal if literal is not None else multiline_literal, string.end()
+    escaped = multiline if multiline is not None else basic
     return json.loads('"' + _ESCAPE.sub(_as_json, escaped) + '"'), string.end()
 
 
 def _as_json(found: re.Match[str]) -> str:
     """Return the JSON spelling of an escape sequence, a quote or a control character in a TOML string."""
-    sign = found.group()
-    if sign.startswith("\\U"):
-        return json.dumps(chr(int(sign[2:], 16)))[1:-1]
-    return sign if sign.startswith("\\") else json.dumps(sign)[1:-1]
+    text = found.group()
+    if text.startswith("\\U"):
+        return json.dumps(chr(int(text[2:], 16)))[1:-1]
+    return text if text.startswith("\\") else json.dumps(text)[1:-1]
 
 
-def _word(part: str) -> str:
+def _unquoted_key(part: str) -> str:
     return str(json.loads(part)) if part[0] == '"' else part.strip("'")
 
 

@@ -1,6 +1,12 @@
 """The work that an attempt has started beside its function: threads, calls in pools, coroutines and programs.
 
-A stopped attempt has ended only when this work has ended, too. Until then, the supervisor escalates the stop.
+Suppose that a task's function starts a thread and a subprocess, and the task is then cancelled. Both would keep running
+after the function has returned. So a stopped attempt has ended only when this work has ended, too. Until then, the
+supervisor (the worker's main process) escalates the stop.
+
+``threads.py``, ``loop.py`` and ``programs.py`` register the work here. A *call* is a function that runs for the attempt
+on a thread of a pool. A *program* is a subprocess. It is *marked* if it has inherited the environment variable
+``STARTED_BY``, by which it and its descendants can be found.
 """
 
 from __future__ import annotations
@@ -32,7 +38,8 @@ class Work:
         self._has_programs = False
         #: The ids of the programs whose descendants cannot be found.
         self._unmarked: list[int] = []
-        #: True if one of them ran at the interrupt. Only the end of the process group is then sure to end its work.
+        #: True if such a program was running when the attempt was interrupted. It may have left descendants, which
+        #: only the end of the whole process group is sure to end.
         self._is_untraceable = False
         self._lock = threading.RLock()
         self._parts: WeakSet[Any] = WeakSet()
@@ -85,7 +92,7 @@ class Work:
         with self._lock:
             if self._calling:
                 return False
-        return self._has_only_calls()
+        return self._has_no_work_except_calls()
 
     def abandon_calls(self) -> bool:
         """Abort the calls in thread pools, unless the attempt has other work. Returns true if that was done.
@@ -101,14 +108,14 @@ class Work:
                 if threading.get_ident() in calling:
                     threading.Event().wait()
 
-        if not self._has_only_calls():
+        if not self._has_no_work_except_calls():
             return False
         with self._lock:
             for thread in calling.copy():
                 raise_stopped(thread, Abandoned)
         return True
 
-    def _has_only_calls(self) -> bool:
+    def _has_no_work_except_calls(self) -> bool:
         with self._lock:
             if any(map(_is_active, self._parts)):
                 return False
@@ -136,11 +143,11 @@ class Work:
 
     def end_programs(self, programs: set[int]) -> None:
         """Ask these programs to end. If one keeps running, kill all programs of the attempt."""
-        _send(programs, signal.SIGTERM)
+        _send_signal(programs, signal.SIGTERM)
         time.sleep(TERM_TIME)
         left = self.programs()
         if left & programs:
-            _send(left, signal.SIGKILL)
+            _send_signal(left, signal.SIGKILL)
 
 
 def raise_stopped(thread: int, error: type[BaseException] = Stopped) -> None:
@@ -164,7 +171,7 @@ def _exists(pid: int) -> bool:
     return False
 
 
-def _send(programs: set[int], kind: int) -> None:
+def _send_signal(programs: set[int], kind: int) -> None:
     for pid in programs:
         with suppress(OSError):
             os.kill(pid, kind)

@@ -40,8 +40,8 @@ class Once:
         outcome = self._outcome_or_guard(wait, ttl)
         if isinstance(outcome, Guard):
             with outcome as guard:
-                outcome = _record(guard, work())
-        result: T = _read(outcome, work)
+                outcome = _record_outcome(guard, work())
+        result: T = _typed_outcome(outcome, work)
         return result
 
     def is_done(self) -> bool:
@@ -63,10 +63,12 @@ class Once:
         return None if view.get("outcome") is None else decoded(view, "outcome")
 
     def _outcome_or_guard(self, wait: float | timedelta | None, ttl: float | timedelta) -> bytes | Guard:
+        """Return the recorded outcome, or else wait for the claim that lets this process do the work."""
         while (outcome := self._recorded()) is None:
             try:
                 return self._primitive.claim(Guard, this_process(), wait, ttl, None)
             except TenureError as error:
+                # "settled" means that another process has recorded the outcome meanwhile, so the loop reads it.
                 if error.code != "settled":
                     raise
         return outcome
@@ -90,8 +92,8 @@ class AsyncOnce:
         if isinstance(outcome, Guard):
             async with AsyncGuard(outcome) as guard:
                 value = await guard.run(work())
-                outcome = await in_own_thread(lambda: _record(guard._guard, value))
-        result: T = _read(outcome, work)
+                outcome = await in_own_thread(lambda: _record_outcome(guard._guard, value))
+        result: T = _typed_outcome(outcome, work)
         return result
 
     async def is_done(self) -> bool:
@@ -107,7 +109,7 @@ class AsyncOnce:
         return await self._pool.call(self._once.forget)
 
 
-def _record(guard: Guard, value: object) -> bytes:
+def _record_outcome(guard: Guard, value: object) -> bytes:
     outcome = dumps(value).encode()
     if len(outcome) > OUTCOME_MAX:
         message = f"the work was done, but its outcome has {len(outcome)} bytes, and only {OUTCOME_MAX} can be recorded"
@@ -116,7 +118,7 @@ def _record(guard: Guard, value: object) -> bytes:
     return outcome
 
 
-def _read(outcome: bytes, work: Callable[[], object]) -> Any:
+def _typed_outcome(outcome: bytes, work: Callable[[], object]) -> Any:
     """Return an outcome with the annotated types. The caller that has run the work gets the same as all others."""
     wanted: Any = Any
     with suppress(NameError, TypeError):

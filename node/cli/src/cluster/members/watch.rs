@@ -75,7 +75,7 @@ fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<MemberC
         before.iter().map(|member| (member.node.as_str(), member)).collect();
     let mut all = Vec::new();
     for member in now {
-        all.extend(difference(earlier.remove(member.node.as_str()), member));
+        all.extend(member_changes(earlier.remove(member.node.as_str()), member));
     }
     let gone = before.iter().filter(|member| earlier.contains_key(member.node.as_str()));
     all.extend(gone.map(|member| MemberChange {
@@ -87,7 +87,7 @@ fn changes(before: &[Document<Member>], now: &[Document<Member>]) -> Vec<MemberC
 }
 
 /// Returns the changes of one member: first its presence, then everything else.
-fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<MemberChange> {
+fn member_changes(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<MemberChange> {
     let change = |event, what: &str| MemberChange { event, what: what.into(), member: now.clone() };
     let has_same_incarnation = before.is_some_and(|before| before.incarnation == now.incarnation);
     let presence = || match now.state {
@@ -115,6 +115,7 @@ fn difference(before: Option<&Document<Member>>, now: &Document<Member>) -> Vec<
     if !descriptions.is_empty() {
         all.push(change("changed", &descriptions.join(", ")));
     }
+    // `failing` names a task type whose tasks keep failing on the node, so that the master sends it fewer of them.
     match (&before.failing, &now.failing) {
         (None, Some(Some(failing))) => all.push(change("failing", &failure(failing))),
         // A task type has stopped failing on the node. Without a session, the field would be missing in any case.
@@ -218,7 +219,7 @@ mod tests {
     fn a_change_is_printed_with_everything_that_the_node_sent() {
         let sent = json!({ "node": "a", "state": "alive", "colour": "blue" });
         let member: Document<Member> = serde_json::from_value(sent).unwrap();
-        let printed = json!(difference(None, &member));
+        let printed = json!(member_changes(None, &member));
         assert_eq!(printed, json!([{ "event": "up", "node": "a", "state": "alive", "colour": "blue" }]));
     }
 }

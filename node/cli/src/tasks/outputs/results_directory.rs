@@ -1,5 +1,10 @@
 //! The directory of `--results`. The output of input line N is saved there as `N.out` (or `N.failed`) and `N.err`.
 //!
+//! `tenure map --results DIR` runs one command for each line of its input. A *run* is one invocation of `tenure`, and
+//! the directory may still contain the files of earlier runs. A command's task result contains short output inline, and
+//! only names the file on a node, with its length and hash, for long output. The *index* (see `results_index`) lists
+//! the input line for each file.
+//!
 //! # Invariants
 //!
 //! * A file gets its name only when it is complete. `N.out` is the whole stdout of a command that has succeeded.
@@ -53,7 +58,7 @@ impl ResultsDirectory {
 
     /// Returns true if `N.out` is the whole stdout of this command.
     pub(crate) async fn has_result(&self, line: u64, command: &CommandOutput) -> bool {
-        self.has(ResultFileName { line, ending: Ending::Out }, command).await.unwrap_or(false)
+        self.is_up_to_date(ResultFileName { line, ending: Ending::Out }, command).await.unwrap_or(false)
     }
 
     /// Writes stdout to `N.out`, or to `N.failed` unless the task is done, and any stderr to `N.err`. Adds the
@@ -67,7 +72,7 @@ impl ResultsDirectory {
     ) -> Result<(), OutputError> {
         let (names, mut drafts) = (names_of(line, is_done, command), Vec::new());
         for &name in &names {
-            if !self.has(name, command).await.unwrap_or(false) {
+            if !self.is_up_to_date(name, command).await.unwrap_or(false) {
                 drafts.push((name, self.fetch(outputs, command, name.stream()).await?));
             }
         }
@@ -87,7 +92,7 @@ impl ResultsDirectory {
     /// Returns the files of a saved line, unless `N.err` has only the end of a stderr that could not be read.
     pub(crate) async fn whole_files(&self, line: u64, is_done: bool, command: &CommandOutput) -> Option<Vec<PathBuf>> {
         let stderr = ResultFileName { line, ending: Ending::Err };
-        let is_whole = command.files.stderr_file.is_none() || self.has(stderr, command).await.unwrap_or(false);
+        let is_whole = command.files.stderr_file.is_none() || self.is_up_to_date(stderr, command).await.unwrap_or(false);
         is_whole.then(|| names_of(line, is_done, command).into_iter().map(|name| self.path_of(name)).collect())
     }
 
@@ -108,8 +113,9 @@ impl ResultsDirectory {
         self.earlier.borrow().warnings(&self.path, first_line)
     }
 
-    /// Returns true if a file equals its stream. The result has the stream or its hash, so no node is asked.
-    async fn has(&self, name: ResultFileName, command: &CommandOutput) -> io::Result<bool> {
+    /// Returns true if a file has exactly the command's stdout or stderr, according to its name. The task's result
+    /// contains that output or its hash, so no node is asked.
+    async fn is_up_to_date(&self, name: ResultFileName, command: &CommandOutput) -> io::Result<bool> {
         let (path, stored, inline) =
             (self.path_of(name), command.files.of(name.stream()), command.inline(name.stream()));
         let found = fs::metadata(&path)?;
@@ -139,7 +145,8 @@ impl ResultsDirectory {
         Ok(draft)
     }
 
-    /// Gives the drafts their names, stdout last. Removes the files of the line that are neither `current` nor `N.out`.
+    /// Renames the drafts to their final names, stdout last. `current` lists the files that this run has for the line.
+    /// Any other `N.failed` or `N.err` is from an earlier run, and is removed.
     fn replace(
         &self,
         line: u64,

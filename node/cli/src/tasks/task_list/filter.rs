@@ -54,9 +54,10 @@ impl TaskFilterArgs {
         origin: OriginArgs,
         cluster: &Cluster,
     ) -> Result<(TasksQuery, Option<TaskId>), Diagnostic> {
-        let only = TaskName::optional_id(self.key.clone().map(TaskName::Key).as_ref(), cluster).await?;
+        let task_with_key = TaskName::optional_id(self.key.clone().map(TaskName::Key).as_ref(), cluster).await?;
         let after = TaskName::optional_id(self.after.as_ref(), cluster).await?;
-        let after = after.or(only.map(|task| TaskId(task.0.saturating_sub(1))));
+        // With `--key`, the list begins just before the task that has the key.
+        let after = after.or(task_with_key.map(|task| TaskId(task.0.saturating_sub(1))));
         let before = TaskName::optional_id(self.before.as_ref(), cluster).await?;
         let query = TasksQuery {
             after,
@@ -72,7 +73,7 @@ impl TaskFilterArgs {
             since_date: self.since.and_then(SinceArg::date),
             ..TasksQuery::default()
         };
-        Ok((query, only))
+        Ok((query, task_with_key))
     }
 
     /// Returns the flags that the user has set as text for a command line, without `--before` and `--after`. `task

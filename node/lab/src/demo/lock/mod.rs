@@ -80,13 +80,14 @@ pub(super) async fn play(
     ready: Duration,
 ) -> Result<bool, Diagnostic> {
     let begin = Instant::now();
-    let mut stage = StoryCluster::new(processes, output, is_shown);
+    let mut cluster = StoryCluster::new(processes, output, is_shown);
     let mut stories = Vec::new();
+    // In each of these stories, the first worker is frozen before it reports its result.
     for way in &WAYS {
-        stories.push(stage.delayed(way).await?);
+        stories.push(cluster.delayed(way).await?);
     }
     // For comparison, the last way runs once more, with a worker that is frozen only after its report.
-    let reported = stage.reported(&WAYS[3]).await?;
+    let reported = cluster.reported(&WAYS[3]).await?;
     let effects: Vec<usize> = stories.iter().map(|story| story.effects).collect();
     let pass = effects == EXPECTED && (reported.effects, reported.attempts.len()) == (1, 1);
     if output.is_json() {

@@ -1,5 +1,8 @@
 //! The threads that start and supervise commands.
 //!
+//! A *command* is a task that runs a program. Its handler calls `CommandRunner::execute`, which starts the program,
+//! waits until it has exited or must stop, and converts its end into the outcome of the attempt.
+//!
 //! # Invariants
 //!
 //! * One thread supervises all commands. Other threads start them, because a start may block indefinitely on a file
@@ -64,6 +67,7 @@ impl CommandRunner {
         let runtime = owned.handle().clone();
         {
             let _entered = runtime.enter();
+            // If this process has inherited an ignored SIGCHLD, the kernel would not report how a command has ended.
             child_signal::heed()?;
         }
         std::thread::Builder::new()
@@ -85,13 +89,13 @@ impl CommandRunner {
     ) -> Result<GroupEnd, TaskError> {
         let limit = if exec.timeout_ms == 0 { FOREVER } else { Duration::from_millis(exec.timeout_ms) };
         let (stopping, stopped) = oneshot::channel();
-        let (has_hold, dropped) = (io.hold.is_some(), CancellationToken::new());
+        let (holds_resources, dropped) = (io.hold.is_some(), CancellationToken::new());
         let mut work =
             self.runtime.spawn(self.clone().run(exec, command, io, group::stop(limit, stopped), dropped.clone()));
         let handle = work.abort_handle();
         // Dropping this future kills the command. If the command holds resources, its Tokio task is not aborted: it
         // keeps `io.hold`, and so the resources, until the killed processes have ended.
-        let _kill = OnDrop(move || if has_hold { dropped.cancel() } else { handle.abort() });
+        let _kill = OnDrop(move || if holds_resources { dropped.cancel() } else { handle.abort() });
         let ended = tokio::select! {
             ended = &mut work => ended,
             grace = stop => {
@@ -107,6 +111,8 @@ impl CommandRunner {
         if has_succeeded && end.printed.loss.is_none() { Ok(end) } else { Err(failure(end)) }
     }
 
+    /// Starts a command and waits for its end, on the thread that supervises commands. `stop` may resolve while the
+    /// command is still starting.
     async fn run(
         self: Arc<Self>,
         exec: ExecPayload,
@@ -149,6 +155,7 @@ impl CommandRunner {
         if let Ok(started) = timeout(SLOW_START, &mut start).await {
             return started?;
         }
+        // This start may hang, so it must not keep other commands from starting.
         drop(permit);
         start.await?
     }
@@ -183,6 +190,7 @@ impl CommandRunner {
                     start_error
                 }
             })?;
+        // This decides what happens to the processes that the command leaves running when it exits.
         let background = match (exec.keep_background, has_resources) {
             (false, _) => Background::Killed,
             (true, false) => Background::Kept,
@@ -195,6 +203,7 @@ impl CommandRunner {
     fn start_error(&self, exec: &ExecPayload, error: &io::Error, log: &AttemptLog) -> TaskError {
         let program = exec.command[0].0.to_string_lossy();
         match exit_code_of(error) {
+            // The binary reports the failure as a shell would: with an exit code, and a line on stderr.
             exit_code @ Some(_) if self.is_binary => {
                 let may_be_unsent = exec.has_workspace() && error.kind() == io::ErrorKind::NotFound;
                 let hint = if may_be_unsent {

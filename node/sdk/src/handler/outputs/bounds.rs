@@ -1,5 +1,8 @@
 //! The limits on the disk space for copies of other nodes' outputs, and for the logs of failed attempts.
 //!
+//! Other nodes send both kinds of file to this node, so that the files survive the loss of the node that wrote them.
+//! `OutputStore` consults these limits so that such files cannot fill the disk.
+//!
 //! Listing a directory is expensive, so each limit keeps a running total that only grows, and ignores deleted files.
 //! The files in the directory are counted only at the first use, and again when the total reaches the limit.
 
@@ -24,6 +27,7 @@ impl CopyBound {
     /// Returns true if the directory stays within `max` bytes after a file of `bytes` is added.
     pub(super) fn admits(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) -> bool {
         let (begin, fits) = (Instant::now(), |space: u64| space + disk_space(bytes) <= max);
+        // The total may include deleted files, so count again before refusing a copy, unless the last count was recent.
         if self.next_count.is_none_or(|next| next <= begin && !fits(self.space)) {
             self.space = dirs.list(OutputDir::Copies).map(|file| disk_space(file.bytes)).sum();
             self.next_count = Some(begin + begin.elapsed() * COUNT_INTERVAL_FACTOR);
@@ -54,8 +58,8 @@ impl LogBound {
 
     /// Counts a new log, and deletes old logs if the directory would exceed `max` bytes or [`LOGS_MAX`] files.
     pub(super) fn add(&mut self, dirs: &OutputDirs, bytes: u64, max: u64) {
-        let known = self.totals.filter(|&(space, files)| space + disk_space(bytes) <= max && files < LOGS_MAX);
-        let (space, files) = known.unwrap_or_else(|| self.trim(dirs, max.saturating_sub(disk_space(bytes))));
+        let fitting = self.totals.filter(|&(space, files)| space + disk_space(bytes) <= max && files < LOGS_MAX);
+        let (space, files) = fitting.unwrap_or_else(|| self.trim(dirs, max.saturating_sub(disk_space(bytes))));
         self.totals = Some((space + disk_space(bytes), files + 1));
     }
 

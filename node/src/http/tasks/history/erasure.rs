@@ -95,7 +95,7 @@ impl<'a> ErasureProgress<'a> {
     }
 
     /// Erases all runs of a key, or none. A replay takes over the children of the run before it, and these children can
-    /// be found only through that earlier run.
+    /// be found only through that earlier run. So the earlier runs are erased only after the newest run was erased.
     async fn erase_key(&mut self, key: &str) -> Result<(), Error> {
         let runs = self.search.runs_of(key).await?;
         let Some(&newest) = runs.last() else { return Ok(()) };
@@ -138,10 +138,10 @@ impl<'a> ErasureProgress<'a> {
     /// detached it from its erased parent, which happens in batches. So this repeats the erasure for as long as it
     /// makes progress.
     async fn erase_related(&mut self, Related { parts, replays }: Related) -> Result<(), Error> {
-        let of_erased = |tasks: BTreeMap<TaskId, TaskId>| -> Vec<TaskId> {
+        let belonging_to_erased = |tasks: BTreeMap<TaskId, TaskId>| -> Vec<TaskId> {
             tasks.into_iter().filter(|(_, named)| !self.kept.contains(named)).map(|(task, _)| task).collect()
         };
-        let (mut remaining, replays, mut progressed) = (of_erased(parts), of_erased(replays), Instant::now());
+        let (mut remaining, replays, mut last_progress) = (belonging_to_erased(parts), belonging_to_erased(replays), Instant::now());
         self.replays.extend(replays);
         loop {
             let tasks = std::mem::take(&mut remaining);
@@ -151,13 +151,13 @@ impl<'a> ErasureProgress<'a> {
                 remaining.extend(erased.kept);
             }
             if remaining.len() < tasks.len() {
-                progressed = Instant::now();
+                last_progress = Instant::now();
             }
-            if remaining.is_empty() || progressed.elapsed() >= RELEASE_MAX {
+            if remaining.is_empty() || last_progress.elapsed() >= DETACH_TIMEOUT {
                 self.kept_related.extend(remaining);
                 return Ok(());
             }
-            tokio::time::sleep(RELEASE_PAUSE).await;
+            tokio::time::sleep(DETACH_PAUSE).await;
         }
     }
 
@@ -167,9 +167,9 @@ impl<'a> ErasureProgress<'a> {
         (answer.related, answer.kept_related) = (self.related, id_strings(&self.kept_related));
         answer.replays = id_strings(&self.replays);
         answer.gaps = self.search.gaps.iter().copied().map(HistoryGap::from).collect();
-        let before_upgrade = self.search.lacks_sources.then_some(BEFORE_UPGRADE);
-        let of_others = (!admission::name_prefix().is_empty()).then_some(OF_OTHERS);
-        answer.remains = before_upgrade.into_iter().chain(of_others).chain(REMAINS).map(str::to_owned).collect();
+        let before_upgrade = self.search.lacks_sources.then_some(REMAINS_BEFORE_UPGRADE);
+        let outside_prefix = (!admission::name_prefix().is_empty()).then_some(REMAINS_OUTSIDE_PREFIX);
+        answer.remains = before_upgrade.into_iter().chain(outside_prefix).chain(REMAINS).map(str::to_owned).collect();
         answer
     }
 }
@@ -208,15 +208,15 @@ fn id_strings(tasks: &BTreeSet<TaskId>) -> Vec<String> {
 }
 
 /// The time without progress after which the remaining related tasks count as kept.
-const RELEASE_MAX: Duration = Duration::from_secs(5);
+const DETACH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The pause between two erasures of the same related tasks.
-const RELEASE_PAUSE: Duration = Duration::from_millis(100);
+const DETACH_PAUSE: Duration = Duration::from_millis(100);
 
-const BEFORE_UPGRADE: &str =
+const REMAINS_BEFORE_UPGRADE: &str =
     "the children, hooks and undo tasks of the erased tasks, because not all nodes are upgraded";
 
-const OF_OTHERS: &str = "related tasks whose task types lie outside the prefix of the token";
+const REMAINS_OUTSIDE_PREFIX: &str = "related tasks whose task types lie outside the prefix of the token";
 
 /// The data that no erasure removes. The response lists it, after the two strings above if they apply.
 const REMAINS: [&str; 9] = [

@@ -1,4 +1,11 @@
 //! The stored rows of jobs, and the decisions that follow from one job's status.
+//!
+//! The tasks of a job are its *members*. A job is *open* while its client may add members, and *closed* afterwards. The
+//! job of a workflow's step has an *owner*, the workflow's task, and its members are that task's children.
+//!
+//! Each job has a `Job` row, a `Status` row, and a `Member` row for each member. The *weight* of a row is the number of
+//! bytes for which it counts against the quota. `numbered!` encodes each field after `and` with its number, and `V8`
+//! is the first cluster version that has the field.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,8 +37,8 @@ numbered! {
         /// The prefix of the kinds whose tasks its hook may read. It is determined when the hook is set (N8 in
         /// `docs/internals/rules.md`).
         7, V9 => pub(super) hook_prefix: Option<String>,
-        /// The progress of a priority change: the first member that it has not reached, and the last task id from
-        /// before the change.
+        /// The progress of a priority change, which is applied in portions: the number of the first member that does
+        /// not have the new priority yet, and the last task id from before the change.
         8, V9 => pub(super) priority_cursor: Option<(u64, TaskId)>,
         9, V10 => pub(super) submitter: Option<String>,
         /// The names of the jobs after which its creator wanted it to run.
@@ -66,7 +73,8 @@ pub(crate) struct Status {
     pub(super) has_new_failure: bool,
     /// The task that the job's failure hook has submitted last.
     pub(super) hook_task: Option<TaskId>,
-    /// The last dead task of the hook, until a later one is done or the hook changes.
+    /// The last task of the hook that has failed or was lost. It is cleared when a later task of the hook is done, or
+    /// when the hook changes.
     pub(super) failed_hook: Option<TaskId>,
     /// The quota that is reserved for the members that are still expected, in bytes.
     pub(super) reserve: u64,

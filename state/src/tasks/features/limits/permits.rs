@@ -13,7 +13,8 @@
 //! first in each of its lines. So there is no deadlock, and no task is overtaken forever.
 //!
 //! This file moves tasks between their stages ([`PermitStage`]). The other modules keep a task that cannot start from
-//! blocking the tasks behind it. A waiting task passes the first three in order before it enters the `lines`:
+//! blocking the tasks behind it. A waiting task passes `keys`, `lanes` and `gates`, in this order, before it enters
+//! the `lines`:
 //!
 //! | module | handles a task that … |
 //! |---|---|
@@ -26,7 +27,9 @@
 //! | `claims` | would starve because of `standby` or `several` |
 //!
 //! The field `seat` of a task is its stored position in the lines, and a `place` is the sort key that is derived from
-//! it.
+//! it. A `one_per` key lets only one task with that key run at a time. A limit's *rate* allows a number of starts in
+//! each *window* of time. The stage `Dead` is for any finished task whose limits are still needed, not only for a task
+//! that has failed.
 //!
 //! # Invariants
 //!
@@ -137,9 +140,9 @@ impl Permits {
     /// Switches to the rules of a cluster version, and rebuilds the indexes that depend on it.
     pub(in crate::tasks) fn begin_version(&mut self, version: Version) {
         self.version = version;
-        let renewals =
+        let window_ends =
             self.accounts.iter().filter_map(|(name, it)| Some((it.awaited_window_end(version)?, name.clone())));
-        self.used_up = renewals.collect();
+        self.used_up = window_ends.collect();
         if version >= Version::V4 {
             self.follow_offers();
         }
@@ -150,7 +153,7 @@ impl Permits {
         self.backlog + self.others
     }
 
-    /// Returns the size of the limits of tasks that have not ended, in bytes.
+    /// Returns the size of the records that this module keeps for unfinished tasks, in bytes.
     pub(in crate::tasks) fn backlog(&self) -> u64 {
         self.backlog
     }
@@ -205,6 +208,7 @@ impl Permits {
             return;
         }
         self.backlog += task.weight();
+        // A task with this rank keeps its `one_per` key reserved between its attempts (see `keys`).
         if task.rank == KeyRank::Begun {
             self.reserve(id, KeyRank::Begun, true);
         }
@@ -257,9 +261,9 @@ impl Permits {
         let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
         self.take_permits(id, &task);
         self.stop_waiting(id, &task);
-        // A claim makes each limit keep a permit for the task (see `claims`). A task in the foremost position may be
-        // there because it found a worker while it had no permits, so it keeps its claim until it starts. Any other
-        // task needed its claim only to collect its permits.
+        // A task that could starve has a *claim*, which makes each of its limits keep a permit for it (see `claims`). A
+        // task in the foremost position may be there because it found a worker while it had no permits, so it keeps its
+        // claim until it starts. Any other task needed its claim only to collect its permits.
         if !place.is_foremost() {
             self.set_claim(id, false);
         }

@@ -5,6 +5,10 @@
 //! 2. It proposes the dates of many schedules in one command.
 //! 3. The state decides about each date, using the wall-clock time of that log entry as the present time.
 //!
+//! Two rare cases also appear here. A *return* moves a schedule back after a wrong clock has moved it into the future
+//! (see `returns`). A date is *in doubt* if this cluster was restored or recovered, and the original cluster may have
+//! run that date already. Its task is then held for an operator (see `inherited`).
+//!
 //! # Invariants
 //!
 //! * Each date of a schedule that is not paused submits one task, or is counted as skipped (D11 in
@@ -98,19 +102,19 @@ impl DueDates {
             return (Self::move_only(name, record, next), 0);
         }
         let LeaderClock { now, cron, .. } = clock;
-        let (timing, is_all) = (&record.schedule.timing, record.schedule.missed == Missed::All);
+        let (timing, runs_all_missed) = (&record.schedule.timing, record.schedule.missed == Missed::All);
         let late = UnixTime(now.0.saturating_sub(LATE_MS));
         // Unless the schedule runs all missed dates, the late ones are only counted, in `passed`. For an interval, they
         // are counted by division.
         let (mut next, mut passed) = (record.next, 0);
-        if let (Timing::Every(span), false) = (timing, is_all) {
+        if let (Timing::Every(span), false) = (timing, runs_all_missed) {
             next = timing.skip_to(late, next);
             passed = (next.0 - record.next.0) / u64::try_from(span.as_millis()).unwrap_or(u64::MAX).max(1);
         }
         let (mut dates, mut computed) = (VecDeque::new(), 0);
         while next <= now && dates.len() < MAX_TICKS && computed < COMPUTED_MAX {
             let Some(after) = timing.after(next, cron) else { break };
-            if !is_all && dates.pop_front_if(|date| *date < late).is_some() {
+            if !runs_all_missed && dates.pop_front_if(|date| *date < late).is_some() {
                 passed += 1;
             }
             dates.push_back(std::mem::replace(&mut next, after));
@@ -160,11 +164,11 @@ impl Schedules {
                     .or_insert(all.len()),
                 Timing::Every(_) => all.len(),
             };
-            let (due, steps) = match all.get(first) {
+            let (due, newly_computed) = match all.get(first) {
                 Some(same) => (DueDates { name: name.to_string(), ..same.clone() }, 0),
                 None => DueDates::of(name, record, clock),
             };
-            (dates, computed) = (dates + due.dates.len().max(1), computed + steps);
+            (dates, computed) = (dates + due.dates.len().max(1), computed + newly_computed);
             all.push(due);
         }
         all
@@ -257,6 +261,7 @@ impl ScheduleRecord {
             self.last_tick = self.last_tick.filter(|last| *last <= now);
             self.tally.returned_from = Some(due.expected);
         }
+        // The return is over once the schedule has reached the date from which it moved back.
         self.tally.returned_from.take_if(|date| *date <= due.next);
         self.skip(due.passed, SkipReason::Missed, to);
         for &date in &due.dates {
@@ -264,6 +269,7 @@ impl ScheduleRecord {
             // than a minute old.
             let is_missed = calendar.is_missed(date);
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
+            // True for the most recent due date. With `Missed::Once`, it runs in place of all the missed ones.
             let is_last = due.dates.last() == Some(&date) && due.next > now;
             let earlier = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
             let is_in_doubt = self.check_in_doubt(date, now, to.step.time);
@@ -285,6 +291,7 @@ impl ScheduleRecord {
                     }
                     Ok(Some(_)) => {}
                     Ok(None) => self.skip(1, SkipReason::Overlap, to),
+                    // The task was refused, for example because the cluster is full.
                     Err(_) => {
                         (self.next, self.tally.hold) = (date, retry);
                         return;

@@ -7,12 +7,13 @@
 //!
 //! A plain wait for a signal has one source: the signal queue with the wait's own name.
 //!
-//! A *plain signal* is a signal that is stored as a step and not in a queue. The field `of` of a wait lists its
-//! sources, and is empty for a plain wait.
+//! Signals are stored in two ways. A *queued signal* waits in the task's inbox, in a queue that may hold several
+//! signals with its name. A *plain signal* is stored as a step with the signal's name. The field `of` of a wait lists
+//! its sources, and is empty for a plain wait.
 //!
 //! # Invariants
 //!
-//! * An open wait has no candidate, unless it is *due*, which means that its timeout has passed, or its task has ended.
+//! * An open wait has no candidate, unless its task has ended or the wait is *due*: its timeout has passed.
 //! * A signal wins once. A source that loses stays as it is.
 
 use std::sync::Arc;
@@ -35,7 +36,7 @@ use crate::{RefusalCode, Refused, Step, TaskStage};
 struct WakeEvent {
     source: String,
     time: ClusterTime,
-    /// Its number in the queue, unless it is a step.
+    /// The number of a queued signal in the inbox. `None` if the candidate is a step.
     number: Option<u64>,
     /// Its value, if it is a signal.
     value: Option<Bytes>,
@@ -61,7 +62,8 @@ impl Tasks {
         }
     }
 
-    /// Gives an open race the sources that newer code lists, and decides the race again. Its timeout stays.
+    /// Replaces the sources of an open race, because the workflow's code was changed and lists other sources. Then
+    /// looks for a winner among the new sources. The timeout stays.
     pub(super) fn change_sources(
         &mut self,
         target: TargetStep<'_>,
@@ -114,7 +116,8 @@ impl Workflows {
         first.map_or(Ok(()), |first| self.end_with_winner(task, wait, first, now))
     }
 
-    /// Ends a wait with this candidate. If its value does not fit, no row changes.
+    /// Ends a wait with this candidate. If the wait cannot store the candidate's value, the stored steps and signals
+    /// stay unchanged.
     fn end_with_winner(
         &mut self,
         task: TaskId,

@@ -1,5 +1,9 @@
 """The extra processes for attempts with their own environment variables, such as ``CUDA_VISIBLE_DEVICES``.
 
+A worker normally runs attempts in a fixed set of child processes. An attempt that was granted GPU 1, for example, needs
+a process that sees only that GPU, so the pool starts an *extra* process for it. To *retire* a process means that it
+gets no further attempts.
+
 Libraries read these variables when they are loaded, and keep a GPU until their process ends. So a process has the same
 variables for its whole life, and imports the application only after the earlier processes with its GPUs have ended.
 
@@ -22,27 +26,30 @@ class Environments:
         self._limit = max(plan.children, min(plan.children * plan.slots, EXTRA_PROCESSES_MAX))
 
     def child_for(self, start: Start, *, is_suspect: bool) -> Child | None:
-        """Return a process with the variables of an attempt. It is a new one if none has a free slot."""
-        is_alone = is_suspect or bool(start.gpu_ids)
+        """Return a process with the variables of an attempt. It is a new one if none has a free slot.
+
+        An attempt that has GPUs or is a suspect (see ``suspects.py``) gets a process that runs nothing else.
+        """
+        needs_idle_process = is_suspect or bool(start.gpu_ids)
 
         def fits(state: State) -> bool:
-            has_room = not state.runs if is_alone else self._processes.room(state) > 0
+            has_room = not state.runs if needs_idle_process else self._processes.room(state) > 0
             return state.env == start.env and not state.is_retiring and has_room
 
         return self._processes.least_busy(fits) or self._launch(start)
 
     def _launch(self, start: Start) -> Child | None:
         """Start a process, after retiring any that have its GPUs, and the longest idle ones beyond the limit."""
-        for child, state in self._open():
+        for child, state in self._usable_extra_processes():
             if not state.gpu_ids.isdisjoint(start.gpu_ids):
                 self._processes.retire(child, state)
-        others = sorted(self._open(), key=lambda pair: pair[1].spare_until)
+        others = sorted(self._usable_extra_processes(), key=lambda pair: pair[1].spare_until)
         idle = [(child, state) for child, state in others if not state.runs]
         for child, state in idle[: max(0, len(others) + 1 - self._limit)]:
             self._processes.retire(child, state)
         return self._processes.launch(env=start.env, gpu_ids=start.gpu_ids)
 
-    def _open(self) -> list[tuple[Child, State]]:
+    def _usable_extra_processes(self) -> list[tuple[Child, State]]:
         return [pair for pair in self._processes.states.items() if pair[1].env and not pair[1].is_retiring]
 
 
