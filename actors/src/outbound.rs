@@ -36,6 +36,7 @@ struct OutboundState {
     links: Arc<dyn Links>,
     router: Router,
     store: Option<StoreHandle>,
+    /// The mailboxes for local inputs. They are set later, because the actors need this `Outbound` to start.
     routes: OnceLock<LocalActors>,
 }
 
@@ -87,8 +88,8 @@ impl Outbound {
     }
 
     /// Queues work on snapshots at the store, after the batches that it already has. An *image* is the encoded state of
-    /// a snapshot, as a series of chunks, and `place` is the index of a chunk. The store encodes a saved state one
-    /// chunk at a time.
+    /// a snapshot, as a series of chunks, `place` is the index of a chunk, and `turn` is the number of the transfer in
+    /// which a chunk was received. The store encodes a saved state one chunk at a time.
     pub(crate) fn image(&self, work: ImageWork) {
         let store = self.inner.store.as_ref().expect("only a replica has images, and it has a store");
         match work {

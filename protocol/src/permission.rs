@@ -50,7 +50,9 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
             | ToMaster::Goodbye { .. } => true,
         },
         // A worker passes on no requests of other processes.
-        Body::Request(Request { origin, body, .. }) => origin.node == from && judge(&worker(), body.into()).is_ok(),
+        Body::Request(Request { origin, body, .. }) => {
+            origin.node == from && judge(&worker_access(), body.into()).is_ok()
+        }
         Body::Founding(message) => match message {
             // The worker confirms the genesis that the leader has sent.
             founding::Message::GenesisReply { .. } => true,
@@ -103,7 +105,7 @@ fn may_worker_send(from: NodeId, message: &Body) -> bool {
 }
 
 /// Returns the permissions of a worker. It must not run commands on the members, because they have the secret.
-fn worker() -> Access {
+fn worker_access() -> Access {
     Access { role: ClientRole::Submitter, prefix: String::new() }
 }
 

@@ -336,6 +336,7 @@ pub fn record_unconfirmed(event: &AuditEvent) {
 
 fn write(event: &AuditEvent, unconfirmed: bool) {
     let admit = |source| LIMITS.lock().admit(source, Instant::now());
+    // Only refusals are rate-limited. Any other event is always written.
     let Some(left_out) = event.source().map_or(Some(0), admit) else { return };
     let line = line(event, unix_time(), left_out, unconfirmed);
     // Ordinary work causes thousands of these events, which would bury the other lines of a node's log.

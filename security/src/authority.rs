@@ -89,8 +89,8 @@ impl CertificateAuthority {
     }
 }
 
-/// Returns the content of the certificate of an authority. `intermediates_max` is the maximum number of intermediate authorities
-/// below it.
+/// Returns the content of the certificate of an authority. `intermediates_max` is the maximum number of intermediate
+/// authorities below it.
 pub(crate) fn authority_params(id: &str, intermediates_max: u8) -> CertificateParams {
     let mut params = CertificateParams::default();
     params.distinguished_name = name(id);

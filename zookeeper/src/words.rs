@@ -1,5 +1,7 @@
 //! Four-letter words: commands in place of the first frame, which health probes and monitoring agents send.
 //!
+//! A ZooKeeper server answers a connection that begins with a word such as `ruok` or `mntr` with plain text.
+//!
 //! The responses have the lines that those programs parse. A word comes without a login. So its response lists only the
 //! paths that a client with the same address and certificate could find with ordinary requests, and none if the port
 //! requires a login.
@@ -84,6 +86,7 @@ pub(crate) fn answer(word: &str, stats: &ServerStats<'_>) -> String {
     match word {
         "ruok" => "imok".to_owned(),
         "envi" => format!("Environment:\nzookeeper.version={VERSION}\ntenure.version={}\n", env!("CARGO_PKG_VERSION")),
+        // The three responses are in the order of the variants of `Service`.
         "isro" => ["null", "ro", "rw"][service as usize].to_owned(),
         "srvr" | "stat" | "mntr" | "conf" | "cons" | "wchs" | "dump" | "wchc" | "wchp" if service == Service::None => {
             NOT_SERVING.to_owned()
@@ -125,24 +128,25 @@ fn bounded(lines: impl Iterator<Item = String>) -> String {
 impl ServerStats<'_> {
     fn ephemerals(&self) -> impl Iterator<Item = String> {
         let owners = || self.tree.sessions().filter(|session| self.tree.owned_by(*session).next().is_some());
-        let of = |session: SessionId| once(format!("{:#x}:", session.0)).chain(self.paths(self.tree.owned_by(session)));
+        let lines_of =
+            |session: SessionId| once(format!("{:#x}:", session.0)).chain(self.paths(self.tree.owned_by(session)));
         let sessions = self.tree.sessions().map(|session| format!("\t{:#x}", session.0));
         once(format!("SessionTracker dump:\nSessions ({}):", self.tree.sessions().count()))
             .chain(sessions)
             .chain([format!("ephemeral nodes dump:\nSessions with Ephemerals ({}):", owners().count())])
-            .chain(owners().flat_map(of))
+            .chain(owners().flat_map(lines_of))
             .chain([format!("Connections dump:\n{}", self.connections(true))])
     }
 
     fn watches_by_session(&self) -> impl Iterator<Item = String> {
         let watching = self.clients.iter().filter(|client| self.watches.bytes_of(client.id) > 0);
-        let of = |client: &ConnectionInfo| once(client.name()).chain(self.paths(self.watches.keys_of(client.id)));
-        watching.flat_map(of).chain([String::new()])
+        let lines_of = |client: &ConnectionInfo| once(client.name()).chain(self.paths(self.watches.keys_of(client.id)));
+        watching.flat_map(lines_of).chain([String::new()])
     }
 
     fn watches_by_path(&self) -> impl Iterator<Item = String> {
-        let place = |id: ConnectionId| self.clients.binary_search_by_key(&id, |client| client.id).ok();
-        let line = move |id| Some(format!("\t{}", self.clients[place(id)?].name()));
+        let index_of = |id: ConnectionId| self.clients.binary_search_by_key(&id, |client| client.id).ok();
+        let line = move |id| Some(format!("\t{}", self.clients[index_of(id)?].name()));
         let shown = self.watches.all().filter(|(key, _)| self.is_shown(key));
         shown.flat_map(move |(key, ids)| once(format!("/{key}")).chain(ids.filter_map(line))).chain([String::new()])
     }

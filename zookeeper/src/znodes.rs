@@ -1,5 +1,6 @@
 //! Znodes: the paths of the tree as ZooKeeper's clients see them, and the replies to their reads.
 //!
+//! ZooKeeper stores its data in a tree of *znodes*, each with a value, an access list and a `Stat` with its metadata.
 //! The znode `/app/x` is the key `app/x`. The znodes `/zookeeper`, `/zookeeper/config` and `/zookeeper/quota` are not
 //! keys. They exist only here, cannot be changed, and hide keys with the same names.
 
@@ -90,12 +91,12 @@ impl Znodes {
 
     /// Returns the `Stat` of a key, if its znode exists.
     pub(crate) fn stat(&self, key: &str) -> Option<Stat> {
-        let own =
+        let system_stat =
             |children: i32, len: usize| Stat { num_children: children, data_length: len as i32, ..Stat::default() };
         match key {
-            SYSTEM => Some(own(2, 0)),
-            CONFIG => Some(own(0, self.config.len())),
-            QUOTA => Some(own(0, 0)),
+            SYSTEM => Some(system_stat(2, 0)),
+            CONFIG => Some(system_stat(0, self.config.len())),
+            QUOTA => Some(system_stat(0, 0)),
             _ if is_reserved(key) => None,
             _ => {
                 let stat = self.tree.stat(key)?;
@@ -108,7 +109,7 @@ impl Znodes {
         }
     }
 
-    /// Returns the `Stat` for the history of a key.
+    /// Converts the metadata that the tree records for a key into ZooKeeper's `Stat`.
     pub(crate) fn stat_of(&self, stat: &state::Stat, is_root: bool) -> Stat {
         // The root also has the child `zookeeper`, unless the tree counts a key of that name already.
         let has_system = is_root && self.tree.stat(SYSTEM).is_none();
@@ -155,15 +156,16 @@ impl Znodes {
     }
 
     fn children<'a>(&'a self, key: &str) -> impl Iterator<Item = &'a str> + use<'a> {
-        let own: &[&str] = match key {
+        let system_children: &[&str] = match key {
             "" => &[SYSTEM],
             SYSTEM => &["config", "quota"],
             _ => &[],
         };
         let stored = (!is_reserved(key)).then(|| self.tree.children(key)).into_iter().flatten();
-        own.iter()
+        system_children
+            .iter()
             .copied()
-            .chain(stored.filter(|name| !own.contains(name)))
+            .chain(stored.filter(|name| !system_children.contains(name)))
             .inspect(|_| self.visits.update(|visits| visits + 1))
     }
 
@@ -185,10 +187,12 @@ impl Znodes {
 }
 
 impl ReadContext<'_> {
+    /// Counts bytes of the reply, and fails if the reply becomes too large.
     fn take(&mut self, bytes: usize) -> Result<(), Code> {
         self.room.checked_sub(bytes).map(|left| self.room = left).ok_or(Code::MARSHALLING)
     }
 
+    /// Collects strings for the reply, and counts each with its length prefix of four bytes.
     fn collect(&mut self, texts: impl Iterator<Item = String>) -> Result<Vec<String>, Code> {
         texts.map(|text| self.take(4 + text.len()).map(|()| text)).collect()
     }

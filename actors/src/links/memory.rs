@@ -1,7 +1,8 @@
 //! Links between nodes of one process, over a [`Hub`] that can simulate partitions, delays and killed nodes.
 //!
-//! `TestCluster` and the tests of the actors use it. Envelopes, windows, pieces and their order are the same code as
-//! for real links. Only the dialling is different: the hub connects nodes to their targets.
+//! `TestCluster` and the tests of the actors use it. The framing of messages, their flow control and their order are
+//! the same code as for real links, in the `LinkTable` that holds the links of each node. Only the dialling is
+//! different: the hub connects each node to its *targets*, the addresses to which it wants a link.
 //!
 //! # Invariants
 //!
@@ -108,7 +109,7 @@ impl Hub {
         if self.network.lock().cuts.insert(pair(a, b)) {
             self.close_after_idle(a, b);
         }
-        self.changed();
+        self.wake_couriers();
     }
 
     /// Returns true if the connection between two nodes is cut.
@@ -120,7 +121,7 @@ impl Hub {
     /// Connects two nodes again.
     pub fn heal(&self, a: NodeId, b: NodeId) {
         self.network.lock().cuts.remove(&pair(a, b));
-        self.changed();
+        self.wake_couriers();
         self.reconcile();
     }
 
@@ -134,7 +135,7 @@ impl Hub {
     /// Connects all nodes again.
     pub fn heal_all(&self) {
         self.network.lock().cuts.clear();
-        self.changed();
+        self.wake_couriers();
         self.reconcile();
     }
 
@@ -147,7 +148,7 @@ impl Hub {
     pub fn kill(&self, node: NodeId) {
         let Some(member) = self.network.lock().members.remove(&node) else { return };
         member.table.end();
-        self.changed();
+        self.wake_couriers();
     }
 
     /// Removes a node, unless a newer process of it has joined meanwhile.
@@ -208,6 +209,7 @@ impl Hub {
         let link_a = a.table.admit(b.newcomer(name_a, name_b), next_generation(), Box::new(wire_a), dialler);
         let link_b = b.table.admit(a.newcomer(name_b, name_a), next_generation(), Box::new(wire_b), dialler);
         let (Some(link_a), Some(link_b)) = (link_a, link_b) else { return };
+        // Report the link as up at both ends.
         link_a.raise();
         link_b.raise();
         tokio::spawn(self.clone().courier(from_a, a.id(), b.table.clone(), link_b));
@@ -228,7 +230,7 @@ impl Hub {
             if let Some(lag) = lag {
                 tokio::time::sleep_until(sent + lag).await;
             }
-            self.passable(ends).await;
+            self.wait_until_healed(ends).await;
             match parcel {
                 Parcel::Frame(frame) => table.receive(&frame),
                 Parcel::Close => {
@@ -243,7 +245,7 @@ impl Hub {
     }
 
     /// Waits until there is no partition between the two nodes.
-    async fn passable(&self, ends: (NodeId, NodeId)) {
+    async fn wait_until_healed(&self, ends: (NodeId, NodeId)) {
         let mut changes = self.changes.subscribe();
         while self.network.lock().cuts.contains(&ends) {
             if changes.changed().await.is_err() {
@@ -264,7 +266,7 @@ impl Hub {
     fn close_after_idle(&self, a: NodeId, b: NodeId) {
         let hub = self.clone();
         tokio::spawn(async move {
-            let healed = hub.passable(pair(a, b));
+            let healed = hub.wait_until_healed(pair(a, b));
             if tokio::time::timeout(hub.idle, healed).await.is_err() {
                 let tables: Vec<Arc<LinkTable>> = [a, b]
                     .iter()
@@ -289,7 +291,7 @@ impl Hub {
         }
     }
 
-    fn changed(&self) {
+    fn wake_couriers(&self) {
         self.changes.send_modify(|change| *change += 1);
     }
 }

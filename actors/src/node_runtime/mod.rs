@@ -1,4 +1,8 @@
 //! A node: its store, links and actors, started and stopped as a whole.
+//!
+//! The crate `tenure` builds its `Node` around a `NodeRuntime`, and adds gossip, the HTTP server and the handlers of
+//! tasks. Most methods here only return a handle to one of the parts. `assembly` starts the parts, and the end of this
+//! file has the steps of a graceful shutdown.
 
 mod assembly;
 mod copy_check;
@@ -166,11 +170,11 @@ impl NodeRuntime {
     }
 
     /// Takes no new work, and waits at most `drain` for running attempts. Everything else keeps running until
-    /// [`Self::shutdown`], which also explains `is_last`.
-    pub async fn finish_attempts(&self, drain: Duration, is_last: impl Future<Output = ()>) {
+    /// [`Self::shutdown`], which also explains `quorum_gone`.
+    pub async fn finish_attempts(&self, drain: Duration, quorum_gone: impl Future<Output = ()>) {
         tokio::select! {
             _ = drain_worker(&self.parts, drain) => {}
-            () = idle_without_quorum(&self.parts, is_last) => {}
+            () = idle_without_quorum(&self.parts, quorum_gone) => {}
         }
     }
 
@@ -179,7 +183,7 @@ impl NodeRuntime {
     /// If the node leads, it first transfers its leadership. Then it takes no new work, waits at most `drain` for
     /// running attempts, stops the rest, and ends its sessions and links.
     ///
-    /// `is_last` resolves when so many voters have left the cluster that no quorum can form again. From then on the
+    /// `quorum_gone` resolves when so many voters have left the cluster that no quorum can form again. From then on the
     /// node still waits for running attempts, but not for a new leader or for a response.
     ///
     /// `last_calls` resolves when the caller's pending calls to the cluster have ended. It is awaited before the client
@@ -188,10 +192,10 @@ impl NodeRuntime {
     pub async fn shutdown(
         self,
         drain: Duration,
-        is_last: impl Future<Output = ()>,
+        quorum_gone: impl Future<Output = ()>,
         last_calls: impl Future<Output = ()>,
     ) {
-        self.shutdown_after(drain, is_last, async {}, last_calls).await;
+        self.shutdown_after(drain, quorum_gone, async {}, last_calls).await;
     }
 
     /// Does the same as [`Self::shutdown`], and awaits `last_work` after the attempts, while client and links still
@@ -199,7 +203,7 @@ impl NodeRuntime {
     pub async fn shutdown_after(
         self,
         drain: Duration,
-        is_last: impl Future<Output = ()>,
+        quorum_gone: impl Future<Output = ()>,
         last_work: impl Future<Output = ()>,
         last_calls: impl Future<Output = ()>,
     ) {
@@ -207,7 +211,7 @@ impl NodeRuntime {
         parts.outbound.deliver(LocalInput::Replica(replica::Input::Leave));
         tokio::select! {
             () = leave(&parts, drain) => {}
-            () = idle_without_quorum(&parts, is_last) => tracing::info!(
+            () = idle_without_quorum(&parts, quorum_gone) => tracing::info!(
                 target: "actors::host",
                 "too few voters are left for a quorum: this node stops without waiting for a new leader"
             ),
@@ -248,8 +252,8 @@ async fn drain_worker(parts: &RuntimeParts, time: Duration) -> bool {
 }
 
 /// Waits until no quorum can form again, and no attempt runs.
-async fn idle_without_quorum(parts: &RuntimeParts, is_last: impl Future<Output = ()>) {
-    is_last.await;
+async fn idle_without_quorum(parts: &RuntimeParts, quorum_gone: impl Future<Output = ()>) {
+    quorum_gone.await;
     // The sender is in `parts`, so this cannot fail.
     let _ = parts.duty.subscribe().wait_for(|duty| duty.running == 0).await;
 }

@@ -1,4 +1,7 @@
 //! Merges the pages of results that two nodes have returned for the same search of the task history.
+//!
+//! A node's history can have *gaps*: periods for which it lacks the finished tasks. Another node may have them. Every
+//! finished task has a serial number that is the same on all nodes, and a page lists the highest numbers first.
 
 use std::cmp::Reverse;
 
@@ -21,7 +24,7 @@ pub fn merge(search: &HistorySearch, page: &mut HistoryPage, other: HistoryPage)
     page.next = floor.filter(|floor| *floor > 1);
 
     for own in std::mem::take(&mut page.gaps) {
-        for gap in other.gaps.iter().filter_map(|other| shared(own, *other)) {
+        for gap in other.gaps.iter().filter_map(|other| overlap(own, *other)) {
             if !page.gaps.contains(&gap) {
                 page.gaps.push(gap);
             }
@@ -31,7 +34,7 @@ pub fn merge(search: &HistorySearch, page: &mut HistoryPage, other: HistoryPage)
 
 /// Returns the period that is in both gaps. If one gap has no known end, it may cover any period, so the other one is
 /// returned.
-fn shared(own: HistoryGap, other: HistoryGap) -> Option<HistoryGap> {
+fn overlap(own: HistoryGap, other: HistoryGap) -> Option<HistoryGap> {
     let (Some(own_end), Some(other_end)) = (end_of(own), end_of(other)) else {
         return Some(if end_of(other).is_some() { other } else { own });
     };

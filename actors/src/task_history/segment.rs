@@ -2,6 +2,10 @@
 //! finished task. A *mark* is a position in the sequence of all finished tasks. `docs/internals/storage.md` describes
 //! the format.
 //!
+//! The history divides the finished tasks into classes, and a *series* is the sequence of segments for one class (see
+//! `series`). Each record has a checksum. A *chain* is a run of consecutive intact records, so a file with damage in
+//! the middle has several chains.
+//!
 //! # Invariants
 //!
 //! * A segment has all tasks of its series between the two marks in its head.
@@ -56,7 +60,8 @@ impl Segment {
         }
     }
 
-    /// Derives a head from the intact records of a file, whose name has the number `after`. Its age restarts at zero.
+    /// Derives a new head from the intact records of a file whose head is damaged. `after` is the serial number in the
+    /// file's name. The age of the segment restarts at zero.
     pub(super) fn rebuild(path: &Path, after: u64, now: ClusterTime) -> io::Result<Option<Self>> {
         let mut head = Self::new(ClusterId::NONE, Mark::default(), GapCause::Damage, now);
         let records = Self { len: u64::MAX, ..head }.read_records(path)?;
@@ -102,7 +107,7 @@ impl Segment {
         if self.len == 0 { Self { times: (now, now), ..self } } else { self }
     }
 
-    /// Returns this head, shortened to end with the last intact one of these records.
+    /// Returns this head, shortened so that the segment ends with its last intact record.
     pub(super) fn repaired(self, records: &[u8]) -> Self {
         if self.whole(records).is_some() {
             return self;

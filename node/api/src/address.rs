@@ -25,9 +25,9 @@ pub fn check(text: &str) -> Result<(), String> {
 pub(crate) fn check_own(text: &str) -> Result<(), String> {
     let (host, port) = text.rsplit_once(':').unwrap_or_default();
     // The name of a network interface may follow after `%`.
-    let is_bare = host.split('%').next().is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
+    let is_unbracketed_ipv6 = host.split('%').next().is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
     match text.strip_suffix(":0") {
-        _ if is_bare && port.parse::<u16>().is_ok() => Ok(()),
+        _ if is_unbracketed_ipv6 && port.parse::<u16>().is_ok() => Ok(()),
         // `check` refuses port 0, so check the host with a valid port.
         Some(host) => check(&format!("{host}:1")),
         None => check(text),
@@ -39,8 +39,9 @@ pub fn with_port(addr: SocketAddr, port: u16) -> SocketAddr {
     if addr.port() == 0 { SocketAddr::new(addr.ip(), port) } else { addr }
 }
 
-/// Returns the HTTP address that other nodes are told: the one that was given for this purpose, or the one at which the
-/// server listens. A server that listens at all addresses is reached at the host of `link`.
+/// Returns the HTTP address that other nodes are told: `given` (`--advertise-http`), or else the address at which the
+/// server listens. A server that listens at all addresses is reached at the host of `link`, the node's address for
+/// links.
 pub fn advertised_http(listen: SocketAddr, given: Option<SocketAddr>, link: SocketAddr) -> SocketAddr {
     match given {
         Some(given) => with_port(given, listen.port()),

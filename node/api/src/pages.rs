@@ -1,4 +1,7 @@
 //! Lists that a node returns page by page. [`Cluster::pages`](crate::client::Cluster::pages) reads them.
+//!
+//! `Page` is implemented by the response of such a list and `Paged` by its query, so that one loop can follow any list.
+//! `Rows` lets a caller receive each row together with the JSON that the node has sent for it.
 
 use crate::diagnostic::Diagnostic;
 

@@ -1,4 +1,5 @@
-//! The addresses of the join list: their names, and the programs that respond there.
+//! The check of the join list in `tenure doctor`. It resolves each address, connects to it, and finds out which program
+//! responds. For example, it reports an entry that names a node's HTTP port instead of its port for links.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,9 +26,9 @@ pub(super) enum PeerProgram {
     /// The address belongs to the node that is being checked, which has not been started yet.
     Own,
     /// Nothing accepts connections, for this reason.
-    Silent(io::ErrorKind, String),
+    Unreachable(io::ErrorKind, String),
     /// The name has no address, for this reason.
-    Nameless(String),
+    Unresolved(String),
 }
 
 /// Checks a join list. `own` has the addresses of the node that is being checked. `client` has the time limit for each
@@ -38,7 +39,7 @@ pub(super) async fn check(join: &[String], own: &[&str], client: &Cluster) -> Ve
     let own = &own;
     let judged = join.iter().take(JOIN_MAX).map(|address| async move {
         let peer = timeout(client.call_timeout(), find(address, own, client)).await;
-        judge(address, &peer.unwrap_or_else(|_| PeerProgram::Nameless("the name was not found in time".to_owned())))
+        judge(address, &peer.unwrap_or_else(|_| PeerProgram::Unresolved("the name was not found in time".to_owned())))
     });
     let mut findings = join_all(judged).await;
     if join.len() > JOIN_MAX {
@@ -51,16 +52,16 @@ pub(super) async fn check(join: &[String], own: &[&str], client: &Cluster) -> Ve
 async fn find(address: &str, own: &[SocketAddr], client: &Cluster) -> PeerProgram {
     let found: Vec<SocketAddr> = match lookup_host(address).await {
         Ok(found) => found.collect(),
-        Err(error) => return PeerProgram::Nameless(error.to_string()),
+        Err(error) => return PeerProgram::Unresolved(error.to_string()),
     };
     if found.is_empty() {
-        return PeerProgram::Nameless("the host name does not resolve to an address".to_owned());
+        return PeerProgram::Unresolved("the host name does not resolve to an address".to_owned());
     }
     match timeout(CONNECT_MAX, TcpStream::connect(&found[..])).await {
         Ok(Ok(_)) => identify(address, client).await,
         _ if found.iter().any(|address| own.contains(address)) => PeerProgram::Own,
-        Ok(Err(error)) => PeerProgram::Silent(error.kind(), error.to_string()),
-        Err(_) => PeerProgram::Silent(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_MAX:?}")),
+        Ok(Err(error)) => PeerProgram::Unreachable(error.kind(), error.to_string()),
+        Err(_) => PeerProgram::Unreachable(io::ErrorKind::TimedOut, format!("no answer within {CONNECT_MAX:?}")),
     }
 }
 
@@ -88,14 +89,14 @@ fn judge(address: &str, peer: &PeerProgram) -> Finding {
             let remedy = "use the address of that node's --listen, by default with port 7400".to_owned();
             (FindingLevel::Fault, "the HTTP address of a node".to_owned(), remedy)
         }
-        PeerProgram::Silent(io::ErrorKind::ConnectionRefused, error) => {
+        PeerProgram::Unreachable(io::ErrorKind::ConnectionRefused, error) => {
             (FindingLevel::Note, error.clone(), "start the node there".to_owned())
         }
-        PeerProgram::Silent(_, error) => {
+        PeerProgram::Unreachable(_, error) => {
             let remedy = format!("check that the machine is up, and that firewalls allow port {port} (TCP and UDP)");
             (FindingLevel::Warning, error.clone(), remedy)
         }
-        PeerProgram::Nameless(error) => {
+        PeerProgram::Unresolved(error) => {
             let remedy = "correct the address (HOST:PORT), or add the name to DNS or /etc/hosts".to_owned();
             (FindingLevel::Fault, error.clone(), remedy)
         }
@@ -116,11 +117,11 @@ mod tests {
     #[test]
     fn nodes_that_are_not_started_yet_are_no_fault() {
         let level = |peer| judge("a:7400", &peer).level;
-        let silent = |kind| PeerProgram::Silent(kind, String::new());
+        let unreachable = |kind| PeerProgram::Unreachable(kind, String::new());
         assert_eq!([PeerProgram::Node, PeerProgram::Own, PeerProgram::Unknown].map(level), [FindingLevel::Ok; 3]);
-        assert_eq!(level(silent(io::ErrorKind::ConnectionRefused)), FindingLevel::Note);
-        assert_eq!(level(silent(io::ErrorKind::TimedOut)), FindingLevel::Warning);
-        assert_eq!([PeerProgram::Http, PeerProgram::Nameless(String::new())].map(level), [FindingLevel::Fault; 2]);
+        assert_eq!(level(unreachable(io::ErrorKind::ConnectionRefused)), FindingLevel::Note);
+        assert_eq!(level(unreachable(io::ErrorKind::TimedOut)), FindingLevel::Warning);
+        assert_eq!([PeerProgram::Http, PeerProgram::Unresolved(String::new())].map(level), [FindingLevel::Fault; 2]);
     }
 
     #[tokio::test]

@@ -108,10 +108,12 @@ pub(crate) fn filter(default: &str) -> Result<EnvFilter, Diagnostic> {
     if let Some(word) = given.split(',').find(|entry| is_unknown_level(entry)) {
         return Err(invalid(format!("`{word}` is none of the levels off, error, warn, info, debug and trace")));
     }
-    // The spans that the actor library opens around every message do not help an operator. The events of `membership`
-    // are logged by `gossip`, under the names of the members. ractor_cluster warns of a single late ping, and of a
-    // write to a peer that has just left. The links judge both themselves, and log the reason when one goes down.
-    // object_store logs each retry, and the store logs a fault once.
+    // Some crates are quieter by default:
+    // * ractor opens a span around every message, which does not help an operator.
+    // * ractor_cluster warns of a single late ping, and of a write to a peer that has just left. Our links judge both
+    //   themselves, and log the reason when a link goes down.
+    // * The events of `membership` are also logged by the module `gossip`, with the names of the members.
+    // * object_store logs each retry, whereas our output store logs a fault once.
     EnvFilter::try_new(format!("ractor=warn,ractor_cluster=error,membership=error,object_store=warn,{given}"))
         .map_err(|error| invalid(error.to_string()))
 }

@@ -14,7 +14,8 @@ use nix::unistd::{Pid, getpgid, getppid, setpgid, setsid};
 
 use crate::{ProcessMark, system};
 
-/// The processes of one session. The fallback knows only those in the process group of the leader.
+/// The processes of one session. On a system that cannot list the members of a session, only the processes in the
+/// leader's process group are known.
 #[derive(Clone, Copy, Debug)]
 pub struct ProcessSession {
     leader: Pid,
@@ -95,15 +96,18 @@ impl ProcessSession {
     /// The filters of a script's output, such as `tee` in `exec > >(tee log)`, get no signal, and end when their input
     /// ends. If they were killed first, the script would die of SIGPIPE when it writes its last output.
     pub fn signal(self, command: Pid, signal: Signal) {
-        let is_end = signal == Signal::SIGTERM;
+        let is_terminating = signal == Signal::SIGTERM;
         let processes = LazyCell::new(|| system().processes());
         let mut members = self.members();
         if members.is_empty() {
             // A leader that keeps its terminal has no session of its own. Then only the group of the command is known.
             members.extend(processes.iter().filter(|process| process.group == command).map(|process| process.id));
         }
-        let groups: BTreeSet<Pid> =
-            groups(&members).into_iter().filter(|group| is_end && *group != self.leader).chain([command]).collect();
+        let groups: BTreeSet<Pid> = groups(&members)
+            .into_iter()
+            .filter(|group| is_terminating && *group != self.leader)
+            .chain([command])
+            .collect();
         // Each receiver of a signal may have ended already.
         let signal_groups = |signal| groups.iter().for_each(|group| _ = killpg(*group, signal));
         let filters = filters(&members);
@@ -113,7 +117,7 @@ impl ProcessSession {
             let others = processes.iter().filter(|process| !filters.contains(&process.id));
             others.filter(|process| groups.contains(&process.group)).for_each(|it| _ = kill(it.id, signal));
         }
-        if is_end {
+        if is_terminating {
             // A stopped process could not react.
             signal_groups(Signal::SIGCONT);
         }

@@ -65,7 +65,8 @@ mod tests {
     #[test]
     fn a_round_of_quick_answers_doubles_the_limit_and_a_round_of_slow_ones_halves_it() {
         let mut in_flight = InFlightLimit::new(TIMEOUT);
-        let round = |in_flight: &mut InFlightLimit, took| (0..in_flight.limit()).for_each(|_| in_flight.on_answer(took));
+        let round =
+            |in_flight: &mut InFlightLimit, took| (0..in_flight.limit()).for_each(|_| in_flight.on_answer(took));
         round(&mut in_flight, TIMEOUT / 100);
         assert_eq!(in_flight.limit(), 2 * INITIAL_LIMIT as usize);
         round(&mut in_flight, TIMEOUT / 5);

@@ -1,17 +1,21 @@
 //! The index of the workers that may get tasks, by kind, label, load and spare resources.
 //!
+//! In each *placement*, a pass that assigns ready tasks to workers, the master looks for the least loaded worker that
+//! fits a task. This index saves it from checking every worker.
+//!
 //! A worker's **offer** lists its kinds, labels, slots and resources. The index has a **group** of workers for each
-//! kind and each label, so a placement can start with the smallest group that a task's requirements name.
+//! kind and each label, so a placement can start with the smallest group that a task's requirements name. A group is
+//! **complete** if it contains all workers.
 //!
 //! A worker's resources are **spare** if no attempt holds them and no earmark reserves them.
 //!
 //! # Invariants
 //!
 //! * A worker is in the group of each of its kinds and labels. No group is empty.
-//! * A group that contains all workers stores only its members, and the group of all workers is searched in its place.
-//!   In a fleet of identical workers, a change of load therefore touches few groups.
+//! * A complete group stores only its members, and not their load ranks or spare resources. The group `all` is searched
+//!   in its place. In a fleet of identical workers, a change of load therefore touches few groups.
 //! * A change of a worker costs one lookup in each of its groups. The exception is the first worker that does not
-//!   belong to such a complete group: the group then needs a copy of the group of all workers.
+//!   belong to a complete group: that group then needs its own ranks, and copies them from `all`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,9 +30,9 @@ use crate::types::NodeId;
 pub(super) struct OfferIndex {
     listed: BTreeMap<NodeId, (WorkerOffer, OfferEntry)>,
     groups: AllGroups,
-    /// Custom resources are those other than CPUs, memory and GPUs.
+    /// The workers by their spare custom resources, which are those other than CPUs, memory and GPUs.
     custom: ByAmount,
-    /// The sum of the offers with each kind.
+    /// For each kind, the total slots and resources of the workers that offer it.
     offered: BTreeMap<String, Amounts>,
 }
 
@@ -99,15 +103,16 @@ impl OfferIndex {
             return;
         }
         let old = self.listed.remove(&node);
+        // Every worker is in every complete group, so the offer of any other worker leads to all these groups.
         let other = self.listed.values().next().map(|(offer, _)| offer);
         if let Some((offer, old)) = old {
             self.groups.remove(node, &offer, &old, other);
-            sum_up(&mut self.offered, &offer, Amounts::subtract);
+            update_offered(&mut self.offered, &offer, Amounts::subtract);
             reorder_custom(&mut self.custom, node, Some(&old), None);
         }
         if let Some((offer, new)) = new {
             self.groups.insert(node, offer, &new, other);
-            sum_up(&mut self.offered, offer, Amounts::add);
+            update_offered(&mut self.offered, offer, Amounts::add);
             reorder_custom(&mut self.custom, node, None, Some(&new));
             self.listed.insert(node, (offer.clone(), new));
         }
@@ -182,6 +187,7 @@ impl AllGroups {
         named.change(offer, |group| _ = group.members.insert(node));
         if let Some(other) = other {
             named.change(other, |group| {
+                // This group was complete, but lacks the new worker. It needs its own ranks.
                 if group.size() == all.size() && !group.members.contains(&node) {
                     group.clone_from(all);
                 }
@@ -199,6 +205,7 @@ impl AllGroups {
         named.change(offer, |group| _ = group.members.remove(&node));
         if let Some(other) = other {
             named.change(other, |group| {
+                // This group is complete without the removed worker, so it drops its ranks.
                 if group.size() == all.size() {
                     (group.free, group.spare) = Default::default();
                 }
@@ -208,7 +215,7 @@ impl AllGroups {
 
     fn reorder(&mut self, node: NodeId, offer: &WorkerOffer, old: Option<&OfferEntry>, new: Option<&OfferEntry>) {
         self.all.reorder(node, old, new);
-        // The groups of a single worker contain all workers.
+        // With a single worker, every group is complete.
         if self.all.size() == 1 {
             return;
         }
@@ -277,6 +284,7 @@ impl LoadRank {
     ) -> Option<Self> {
         let is_busy = offer.is_busy_at(load);
         let slots = if is_busy { offer.max_load() } else { offer.capacity() as usize };
+        // A full worker has a load of at least `slots`, so its share does not fit into 64 bits, and it gets no rank.
         let share = u64::try_from(((load as u128) << 64).checked_div(slots as u128)?).ok()?;
         Some(Self { is_busy, closed, share, is_at_master, node })
     }
@@ -287,7 +295,11 @@ impl LoadRank {
     }
 }
 
-fn sum_up(offered: &mut BTreeMap<String, Amounts>, offer: &WorkerOffer, change: fn(&mut Amounts, u64, &Resources)) {
+fn update_offered(
+    offered: &mut BTreeMap<String, Amounts>,
+    offer: &WorkerOffer,
+    change: fn(&mut Amounts, u64, &Resources),
+) {
     for kind in &offer.kinds {
         change_entry(offered, kind, |sum| change(sum, offer.capacity().into(), &offer.resources));
     }

@@ -12,6 +12,7 @@ use crate::state::Requirements;
 pub(super) struct WorkerSearches<'a>(Vec<SearchEntry<'a>>);
 
 enum SearchEntry<'a> {
+    /// The search has not started. `get` starts it.
     Deferred(TaskClassRef<'a>),
     Open(Box<WorkerSearch<'a>>),
     /// No worker can take such a task. That stays true, because loads only grow during a placement.
@@ -41,7 +42,8 @@ impl<'a> WorkerSearches<'a> {
         if let SearchEntry::Open(search) = entry { Some(search) } else { None }
     }
 
-    /// Restarts a search for a task with another time limit, which other workers may admit.
+    /// Prepares a search for the next task of its class. The tasks of one class can have different time limits, and
+    /// which workers admit a task depends on that limit. So the search starts again if the limit differs.
     pub(super) fn adapt(&mut self, number: usize, class: TaskClassRef<'a>) {
         match self.0.get_mut(number) {
             Some(SearchEntry::Open(search)) if search.class().time_limit == class.time_limit => {}
@@ -65,6 +67,7 @@ impl<'a> WorkerSearches<'a> {
     /// search may be added later.
     pub(super) fn may_have_room(&mut self, candidates: &mut Candidates<'a>) -> bool {
         while let Some(last) = self.0.last() {
+            // For a task with resources, `may_cover` gives an estimate without starting the search.
             let may_have_room = match last.requirements().filter(|requirements| !requirements.resources.is_empty()) {
                 Some(requirements) => candidates.may_cover(requirements),
                 None => self.has_room(self.0.len() - 1, candidates),

@@ -5,15 +5,18 @@
 //! and its node reports that to the leader. When a quorum has reported the bundle, the leader logs it as *stored*, and
 //! only then do its tasks leave memory.
 //!
-//! Bundles have consecutive *serial numbers*, and the *catalog* is the replicated list of them. A report has two such
-//! numbers: `written`, up to which the node has the bundles that still wait for a quorum, and `complete`, up to which
-//! it has all bundles, except for those that no voter has. It also has the archive settings that its node wants.
+//! Bundles have consecutive *serial numbers*, and the *catalog* is the replicated list of the bundles. A node's report
+//! contains the archive settings that the node wants, and two serial numbers:
+//!
+//! * `written`: up to this number, the node has the bundles that still wait for a quorum.
+//! * `complete`: up to this number, the node has all bundles, except for those that no voter has.
 //!
 //! # Invariants
 //!
 //! * A bundle is logged as stored only if a quorum of the voters has reported it, in both halves of a joint
 //!   configuration (A1 in `docs/internals/rules.md`).
-//! * The voters change only if the new ones have all files as safely as the old ones (A2).
+//! * The voters change only if the files stay as safe as before: a quorum of the new voters has all files, or at least
+//!   as many new voters as old ones (A2). `keeps_files` also covers the case that no voter has all files.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -63,19 +66,19 @@ impl Replica {
 
     /// Returns the work for the archiver since the last call.
     pub fn take_archive_work(&mut self) -> Vec<ArchiveWork> {
-        // This node is dismissed if it is neither a voter nor a learner, and a working master shows that this is
-        // current.
+        // This node is *dismissed* if it is neither a voter nor a learner. It also needs recent contact with a master,
+        // because its view of its own role could otherwise be outdated.
         let is_dismissed = self.part() == Part::Outside && self.is_master_fresh(self.now);
         let master =
             self.known_master.map(|it| it.node).filter(|_| is_dismissed && self.state.version() >= Version::V11);
         let Some(work) = &mut self.archiving.work else { return Vec::new() };
         let (catalog, roster) = (self.state.catalog(), self.state.roster());
         let quota = self.state.quota().0;
-        let is_told = self.archiving.told.as_ref().is_some_and(|(stamp, told)| {
+        let is_archiver_up_to_date = self.archiving.told.as_ref().is_some_and(|(stamp, told)| {
             (*stamp, &told.voters, &told.learners, told.is_dismissed, told.master)
                 == ((catalog.stamp(), quota), &roster.voters, &roster.learners, is_dismissed, master)
         });
-        if !is_told {
+        if !is_archiver_up_to_date {
             let holders = ArchiveHolders {
                 voters: roster.voters.clone(),
                 learners: roster.learners.clone(),
@@ -156,6 +159,7 @@ impl Replica {
         let Some(conf) = self.consensus.conf() else { return };
         let (archiving, catalog) = (&self.archiving, self.state.catalog());
         let halves = [&conf.voters, &conf.outgoing].into_iter().filter(|half| !half.is_empty());
+        // While the voters change, a bundle needs a quorum of the old voters and a quorum of the new ones.
         let through = halves.map(|half| archiving.stored_by(half)).min().unwrap_or(0);
         let settings = archiving.settings_of(&conf.voters, catalog.settings());
         let command = if through > catalog.stored_through() {
@@ -219,10 +223,13 @@ impl Archiving {
         // No node has all files, so a voter that leaves may have the only copy of some file. A file may also exist only
         // on a voter that is down. Allow the change once the nodes have copied all that they can from each other, which
         // shows in reports that all stop at the same file.
-        let reach = |node| self.reports.get(node).filter(|report| report.written >= stored).map(|it| it.complete);
+        let complete_up_to =
+            |node| self.reports.get(node).filter(|report| report.written >= stored).map(|it| it.complete);
         let mut leaving = old.iter().filter(|node| is_working(node) && !new.contains(node));
         let staying = || new.iter().filter(|node| is_working(node) || !old.contains(node));
-        leaving.all(|left| reach(left).is_some() && staying().all(|node| reach(node) == reach(left)))
+        leaving.all(|left| {
+            complete_up_to(left).is_some() && staying().all(|node| complete_up_to(node) == complete_up_to(left))
+        })
     }
 
     /// Returns the serial number up to which a quorum of these voters has written the bundles.
@@ -241,6 +248,8 @@ impl Archiving {
         }
     }
 
+    /// Returns the new value of one setting. For example, if the present value is 5 and three voters want 4, 7 and 9,
+    /// the result is 7, because a majority wants at least 7. Without reports from a majority, the value stays.
     fn agreed<T: Ord + Copy>(&self, voters: &[NodeId], present: T, wanted: fn(&Report) -> T) -> T {
         let (values, quorum) = (self.reported(voters, wanted), quorum(voters.len()));
         match values.len().checked_sub(quorum) {

@@ -1,8 +1,9 @@
 //! Early grants: a submitted task can be granted in the same log entry that records it.
 //!
-//! An early grant saves the task the time of one commit. The master is another actor. So the replica asks it just
-//! before it makes the entry, about all tasks that are gathered by then. The entry waits for the response, usually for
-//! a few microseconds, and never longer than [`TIMEOUT`].
+//! Normally, one entry records a task, and a later entry grants it to a worker. An early grant saves the task the time
+//! of that second commit. Only the master chooses workers, and it is another actor than the replica. So just before the
+//! replica proposes an entry, it asks the master about all tasks that the entry will record. The entry waits for the
+//! response, usually for a few microseconds, and never longer than [`TIMEOUT`].
 //!
 //! # Invariants
 //!
@@ -22,7 +23,7 @@ pub(super) struct EarlyGrants {
     /// Tasks about which the master was not asked yet.
     tasks: Vec<master::IncomingTask>,
     /// The number of requests to the master that have no response yet.
-    open: usize,
+    unanswered: usize,
     /// The time at which the wait for these responses ends.
     until: Nanos,
 }
@@ -62,33 +63,33 @@ impl EarlyGrants {
         if self.tasks.is_empty() {
             return None;
         }
-        if self.open == 0 {
+        if self.unanswered == 0 {
             self.until = now + TIMEOUT;
         }
-        self.open += 1;
+        self.unanswered += 1;
         Some(std::mem::take(&mut self.tasks))
     }
 
     /// Records that a request was answered.
     pub(super) fn on_answer(&mut self) {
-        self.open = self.open.saturating_sub(1);
+        self.unanswered = self.unanswered.saturating_sub(1);
     }
 
     /// Ends the wait if its time has passed. A late response is still used.
     pub(super) fn expire(&mut self, now: Nanos) {
         if now >= self.until {
-            self.open = 0;
+            self.unanswered = 0;
         }
     }
 
     /// Returns true if the next entry should wait.
     pub(super) fn is_waiting(&self) -> bool {
-        self.open > 0
+        self.unanswered > 0
     }
 
     /// Returns the time at which a wait ends without a response.
     pub(super) fn deadline(&self) -> Nanos {
-        if self.open > 0 { self.until } else { Nanos::NEVER }
+        if self.unanswered > 0 { self.until } else { Nanos::NEVER }
     }
 
     /// Clears everything at the end of leadership, because no response will come.

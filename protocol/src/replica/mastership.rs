@@ -1,10 +1,14 @@
 //! Start and stop of the master on this node, and leadership transfer.
 //!
+//! The master is a separate state machine, which the replica starts once this node leads and has applied the first
+//! entry of its epoch. In a leadership transfer, consensus first asks the master to *surrender*, which means to stop.
+//! If the transfer fails, the master *resumes*.
+//!
 //! # Invariants
 //!
 //! * The master is built from the applied state, once per epoch. If a leadership transfer is given up, it is built
 //!   again.
-//! * A leadership transfer continues only after the master has stopped (F6).
+//! * A leadership transfer continues only after the master has stopped (F6 in `docs/internals/rules.md`).
 
 use super::Replica;
 use super::batch::WaitingRequest;
@@ -52,6 +56,7 @@ impl Replica {
         self.respond(waiter, Ok(answer), effects);
     }
 
+    /// Asks consensus to transfer leadership to `to`, or else to a voter that consensus chooses.
     pub(super) fn on_transfer(&mut self, now: Nanos, to: Option<NodeId>, effects: &mut Effects) {
         let Some(to) = to.or_else(|| self.consensus.transfer_target()) else {
             return effects.note("no leadership transfer: no other voter has answered recently");

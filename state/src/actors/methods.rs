@@ -49,6 +49,8 @@ impl Actors {
         }
     }
 
+    /// Returns the method of an earlier message: from its body while it is in the mailbox, and otherwise the name that
+    /// `keep_method` has stored.
     fn method_of(&self, actor: &ActorId, id: MessageId) -> Option<&str> {
         match self.letters.get(&(actor.clone(), self.notes.place_of(id))) {
             Some(letter) => method_in(&letter.message.body),

@@ -34,10 +34,10 @@ impl State {
 
     fn cost_of_operation(&self, caller: SessionId, operation: &Operation) -> usize {
         match operation {
-            Operation::Close => self.cost_of_end(caller),
-            Operation::EndSession { session, .. } => self.cost_of_end(*session),
+            Operation::Close => self.cost_of_session_end(caller),
+            Operation::EndSession { session, .. } => self.cost_of_session_end(*session),
             Operation::Roster(RosterChange::Remove(node)) => self.cost_of_processes(*node, |_| true),
-            Operation::Tree(TreeOperation::Close(connection)) => self.cost_of_end(connection.session),
+            Operation::Tree(TreeOperation::Close(connection)) => self.cost_of_session_end(connection.session),
             Operation::Tree(TreeOperation::Change(batch)) => batch.transactions.iter().map(Vec::len).sum(),
             // An import also visits the parents of its keys.
             Operation::Tree(TreeOperation::Import(import)) => {
@@ -80,8 +80,8 @@ impl State {
                 ActorAction::RetryDead(letters) | ActorAction::RemoveDead(letters) => letters.len(),
             },
             _ => operation.submission().map_or(0, |submission| {
-                let needs = submission.plans.values().map(|plan| plan.after.len()).sum::<usize>();
-                submission.tasks.len() + needs + self.tasks.bytes_to_inherit(submission.tasks) / BYTES_PER_RECORD
+                let dependencies = submission.plans.values().map(|plan| plan.after.len()).sum::<usize>();
+                submission.tasks.len() + dependencies + self.tasks.bytes_to_inherit(submission.tasks) / BYTES_PER_RECORD
             }),
         }
     }
@@ -89,10 +89,10 @@ impl State {
     fn cost_of_decision(&self, decision: &MasterCommand) -> usize {
         match decision {
             MasterCommand::OpenNode { node, incarnation, .. } => {
-                self.cost_of_processes(*node, |run| run < *incarnation)
+                self.cost_of_processes(*node, |old| old < *incarnation)
             }
-            MasterCommand::EndReleased(host) => self.cost_of_processes(host.node, |run| run <= host.incarnation),
-            MasterCommand::EndNode { session, .. } => self.cost_of_end(*session),
+            MasterCommand::EndReleased(host) => self.cost_of_processes(host.node, |old| old <= host.incarnation),
+            MasterCommand::EndNode { session, .. } => self.cost_of_session_end(*session),
             MasterCommand::Finish { outcome: Outcome::Done { effects, .. }, .. } => effects.len(),
             MasterCommand::Finish { task, outcome: Outcome::Suspended(Suspension::Restart(restart)), .. } => {
                 restart.effects.len() + self.tasks.count_steps(*task) as usize
@@ -103,19 +103,23 @@ impl State {
 
     fn cost_of_expiry(&self, before: ClusterTime) -> usize {
         let due = self.nodes.sessions().all_due(before).chain(self.clients.sessions().all_due(before));
-        SEVERAL + total(due.take(MAX_EXPIRED_AT_ONCE).map(|session| self.cost_of_end(session)))
+        SEVERAL + total(due.take(MAX_EXPIRED_AT_ONCE).map(|session| self.cost_of_session_end(session)))
     }
 
-    /// Returns the cost of the end of all sessions in those processes of a node for whose incarnation `ends` returns
-    /// true.
-    fn cost_of_processes(&self, node: NodeId, ends: impl Fn(Incarnation) -> bool) -> usize {
-        let own = self.nodes.of_node(node).map(|(session, run)| (run, session));
+    /// Returns the cost of the end of all sessions in those processes of a node for whose incarnation `is_ending`
+    /// returns true.
+    fn cost_of_processes(&self, node: NodeId, is_ending: impl Fn(Incarnation) -> bool) -> usize {
+        let own = self.nodes.of_node(node).map(|(session, incarnation)| (incarnation, session));
         let sessions = self.clients.hosted(node).into_iter().chain(own);
-        total(sessions.filter(|(run, _)| ends(*run)).map(|(_, session)| self.cost_of_end(session)))
+        total(
+            sessions
+                .filter(|(incarnation, _)| is_ending(*incarnation))
+                .map(|(_, session)| self.cost_of_session_end(session)),
+        )
     }
 
     /// Returns the cost of the end of a session, with its keys, claims and attempts.
-    fn cost_of_end(&self, session: SessionId) -> usize {
+    fn cost_of_session_end(&self, session: SessionId) -> usize {
         let owned = self.keys.owned_by(session) + self.rights.owned_by(session) + self.tasks.held_by(session);
         1 + owned as usize
             + self.rights.shards.members_beside(session) / MEMBERS_PER_RECORD

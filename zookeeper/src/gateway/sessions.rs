@@ -148,7 +148,8 @@ impl Gateway {
         timeout: Duration,
     ) -> Result<(), HangUp> {
         self.refuse_if_client_is_ahead(&hello)?;
-        let session = SessionId(if hello.session == 0 { LOCAL_SESSION_BIT | id.0 } else { hello.session.cast_unsigned() });
+        let session =
+            SessionId(if hello.session == 0 { LOCAL_SESSION_BIT | id.0 } else { hello.session.cast_unsigned() });
         // An unknown session may just be missing from this node's old copy. So the connection is closed without telling
         // the client that the session has expired.
         if session.0 & LOCAL_SESSION_BIT == 0 && !self.znodes.tree.has_password(session, &hash(&hello.password)) {

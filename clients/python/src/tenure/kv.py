@@ -105,6 +105,8 @@ class Kv:
         """
         when, then, or_else = tuple(when), tuple(then), tuple(or_else)
         response = send_transaction(self._http, when, then, or_else)
+        # The response has one result for each operation of the branch that ran. The result of a `get` is `None` if its
+        # key does not exist.
         steps = zip((step._fields for step in (then if response["held"] else or_else)), response["results"])
         values = {step["get"]: found and _value(step["get"], found) for step, found in steps if "get" in step}
         return TxnResult(response["held"], response["revision"], values)

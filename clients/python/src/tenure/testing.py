@@ -137,7 +137,7 @@ def run(call: Call[T], *, attempts: int = ATTEMPTS) -> T:
 
 
 async def run_async(call: Call[T], *, attempts: int = ATTEMPTS) -> T:
-    """The ``async`` variant of :func:`run`. ``async`` functions run in this event loop, and base_environment in a thread."""
+    """The ``async`` variant of :func:`run`. ``async`` functions run in this event loop, and others in a thread."""
     new = describe(call)
     with without_cluster(runner := LocalRunner(attempts)):
         result: T = await runner.wait(lambda finish: runner.task(call, new, finish).run())

@@ -1,4 +1,8 @@
 //! Calls of endpoints, with the types of their declarations.
+//!
+//! This is the typed part of `Cluster`, the HTTP client. `call` builds a request and decodes the response. `fetch`
+//! takes a request that is already built, and `poll` does the same for a long poll. In the signatures, `P` is the type
+//! of the path's parameters, `I` or `Q` the type of the body or query, and `A` the type of the response.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -81,7 +85,8 @@ impl Cluster {
         actor: (&str, &str),
         mut message: NewMessage,
     ) -> Result<A, Diagnostic> {
-        // A key must outlast the retries of this request. A random one is of no use after them.
+        // The idempotency key (`once`) must be stored for longer than this request is retried. A key from the caller
+        // is also stored for as long as the caller wants. A random key is of no use after the retries.
         let needed = millis(self.timeout.saturating_add(LATE_REQUEST).min(MAX_KEEP));
         let wanted = message.once.is_some().then(|| message.keep_ms.unwrap_or(millis(KEEP)));
         message.keep_ms = wanted.max(Some(needed));

@@ -148,7 +148,7 @@ impl Cluster {
         let is_without_token = !message.headers().contains_key(header::AUTHORIZATION);
         let (asked, connection) = (platform::uptime(), capture_connection(&mut message));
         let mut progress = ExchangeProgress::new(request.body.len());
-        let timeout_failure = |limit: Duration| {
+        let late = |limit: Duration| {
             let sent = connection.connection_metadata().is_some();
             Unreached { is_late: true, ..Unreached::new(format!("no answer within {limit:.1?}"), sent) }
         };
@@ -164,13 +164,13 @@ impl Cluster {
             biased;
             answer = self.transfer(message) => answer,
             _ = join(progress.stalled(timeout, &connection, || Box::pin(self.is_alive(at))), unhealthy) => {
-                Err(timeout_failure(if awaits_commit { begin.elapsed() } else { timeout }))
+                Err(late(if awaits_commit { begin.elapsed() } else { timeout }))
             }
             () = tokio::time::sleep(left), if self.is_strict => Err(if progress.gained().is_zero() {
-                timeout_failure(left)
+                late(left)
             } else {
                 let why = format!("the transfer was not complete after {left:.1?}");
-                Unreached { why, remedy: Some("on a slow connection, raise --timeout or leave it out"), ..timeout_failure(left) }
+                Unreached { why, remedy: Some("on a slow connection, raise --timeout or leave it out"), ..late(left) }
             }),
         };
         let (head, body) = answer.map_err(|why| match outage {

@@ -83,7 +83,7 @@ pub(crate) async fn master(verb: MasterVerb, frame: &CommandFrame) -> Result<Exi
         }
         MasterVerb::Transfer { to } => {
             let request = roster::TRANSFER.document().request((), &TransferTarget { to });
-            let response = frame.cluster()?.fetch(request.waits(WAIT)).await?;
+            let response = frame.cluster()?.fetch(request.waits(TRANSFER_WAIT)).await?;
             print_master(&response, &response.master, &response.master_label, response.epoch, frame);
         }
     }
@@ -138,11 +138,11 @@ async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(TIMEOUT);
     let mut last_note = String::new();
-    let has = |list: &[Seat]| list.iter().any(|seat| seat.node == node_id);
+    let lists_node = |list: &[Seat]| list.iter().any(|seat| seat.node == node_id);
     loop {
         // A removed node must also have left the learners. A demoted node need not, because it stays a learner if it
         // serves ZooKeeper clients.
-        if has(&roster.voters) == wants_vote && !(must_leave && has(&roster.learners)) {
+        if lists_node(&roster.voters) == wants_vote && !(must_leave && lists_node(&roster.learners)) {
             break;
         }
         let waits = roster.waits_for.clone().unwrap_or_else(|| "the change of voters".to_owned());
@@ -157,7 +157,7 @@ async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<
             frame.output.note(format!("waiting for {waits}"));
             last_note = waits;
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         // During a leadership transfer, the cluster does not respond for a moment.
         match cluster.fetch(roster::GET.document().at(())).await {
             Ok(response) => roster = response,
@@ -210,7 +210,7 @@ async fn found(without: Vec<String>, frame: &CommandFrame) -> Result<Exit, Diagn
                 ),
             });
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -218,6 +218,6 @@ async fn found(without: Vec<String>, frame: &CommandFrame) -> Result<Exit, Diagn
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Time that a node may take to respond to a request for a leadership transfer.
-const WAIT: Duration = Duration::from_secs(5);
+const TRANSFER_WAIT: Duration = Duration::from_secs(5);
 
-const POLL: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);

@@ -1,7 +1,7 @@
 //! The *sentinel* is a helper process that lives as long as any guardian of a session (see `guardian`). A guardian is
 //! the helper process that supervises one command under a lock or shard.
 //!
-//! A node considers a session dead when all its processes have ended, but it watches only a few for each session.
+//! A node considers a session dead when all its processes have ended, but it watches only a few processes per session.
 //! `tenure shards` has a guardian for each shard, so the node watches the sentinel in their place.
 //!
 //! # Invariants

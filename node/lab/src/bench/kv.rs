@@ -26,7 +26,13 @@ pub(super) async fn writes(rig: &Rig, width: usize, length: Duration) -> Result<
     measure_case(rig, KvLoad::Write, "write", width, length).await
 }
 
-async fn measure_case(rig: &Rig, kind: KvLoad, name: &str, width: usize, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+async fn measure_case(
+    rig: &Rig,
+    kind: KvLoad,
+    name: &str,
+    width: usize,
+    length: Duration,
+) -> Result<Vec<Figure>, Diagnostic> {
     let name = format!("kv.{name}_{width}");
     let load = Load { name: &name, width, length };
     let operation = async |index: usize| {

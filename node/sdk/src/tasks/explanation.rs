@@ -2,7 +2,7 @@
 //!
 //! [`ExplanationFacts`] are read from the cluster. Everything else here follows from them without a cluster.
 //!
-//! The result is what `tenure task explain` prints. It has two lists of sentences: `reasons` explains the task's
+//! The result is what `tenure explain` prints. It has two lists of sentences: `reasons` explains the task's
 //! present state, and `repeats` has one item for each attempt that ended without a result. The module `placement` adds
 //! the reasons that concern workers, and `steps` the reasons that concern workflows.
 

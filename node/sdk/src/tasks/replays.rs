@@ -1,4 +1,8 @@
 //! The requests that replay dead tasks. The cluster decides what each replay inherits, and for which tasks it waits.
+//!
+//! A replay is a new task with the input of a dead one. If the dead task is a workflow, its replay keeps finished steps
+//! where it can. `describe_dead` reads the tasks, `preview` finds the finished steps that would run a second time, and
+//! `replay` submits the replays. In this file, `known` is the description of a task as the cluster has returned it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -78,15 +82,17 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
     for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
         let steps = steps_without_values(client, dead.task).await?;
         preview.failed_undos.extend(failed_undos_of(dead.task, &steps));
-        let first = steps.iter().find(|step| Some(&step.name) == wanted.from_step.as_ref()).map(StepRecord::position);
+        // The position of `from_step`. That step and all later ones run again because the operator asks for it.
+        let rerun_from =
+            steps.iter().find(|step| Some(&step.name) == wanted.from_step.as_ref()).map(StepRecord::position);
         for step in &steps {
-            let is_chosen = wanted.kept_steps.contains(&step.name);
+            let is_kept = wanted.kept_steps.contains(&step.name);
             let mut repeat = |name: &String, is_in_child: bool| {
                 preview.repeated.entry((name.clone(), is_in_child)).or_default().push(dead.task);
             };
-            if step.is_repeated_by_replay && !is_chosen {
+            if step.is_repeated_by_replay && !is_kept {
                 repeat(&step.name, false);
-            } else if is_chosen || first.is_none_or(|first| step.position() < first) {
+            } else if is_kept || rerun_from.is_none_or(|from| step.position() < from) {
                 step.repeated_in_children.iter().for_each(|path| repeat(path, true));
                 preview.kept_in_children.extend(step.kept_in_children.iter().cloned());
             }
@@ -133,7 +139,8 @@ fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span
     request
 }
 
-/// Repeats a request until the cluster has returned a result for each of its tasks.
+/// Repeats a request until the cluster has returned a result for each of its tasks. The cluster may handle only some
+/// of the tasks at a time, so `answered` tells it where to continue.
 async fn send(client: &Client, mut request: Replay) -> Result<Vec<Replayed>, Error> {
     let mut results = Vec::new();
     while results.len() < request.tasks.len() {

@@ -1,6 +1,9 @@
 //! Watches of locks and other primitives (`right` in identifiers). All streams of one primitive share a reader, so a
 //! change costs one query per node.
 //!
+//! A *stream* is the open response to one client's watch, as server-sent events. A *reader* is an async task that
+//! queries the cluster for one primitive. A *problem* is an error, which a stream sends as its last event.
+//!
 //! 1. The first stream of a primitive starts its reader. The reader waits for changes, and encodes each event once.
 //! 2. A new stream registers with the reader. The reader then reads the primitive, and the stream begins with that
 //!    state.
@@ -97,7 +100,7 @@ struct WatchedPrimitive {
     timeout: Duration,
 }
 
-/// A stream that waits for its first state.
+/// A stream that waits for its first state. The reader sends it the channel on which all states are published.
 type NewStream = oneshot::Sender<watch::Receiver<LatestEvents>>;
 
 impl Readers {
@@ -164,6 +167,7 @@ impl PrimitiveStream {
         }
         let published = self.published.as_mut()?.borrow_and_update();
         let sent = self.sent.replace(published.revision);
+        // The differences are of use only if this stream has sent the very state that they start from.
         let event = match &published.changes {
             Some((since, changes)) if self.form == EventFormat::Changes && sent == Some(*since) => changes,
             _ => &published.whole,
@@ -292,10 +296,10 @@ impl PrimitiveReader {
 fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
     match view {
         Ok(view) if view.has_more => {
-            let published = view.holders.len();
+            let page_size = view.holders.len();
             Err(Diagnostic::new(
                 Code::TooLarge,
-                format!("too many holders to watch: an event can list at most {published}"),
+                format!("too many holders to watch: an event can list at most {page_size}"),
             )
             .hint("poll with `after=REVISION&wait=30s`, and read further pages with `after_fence=FENCE`"))
         }

@@ -1,4 +1,7 @@
 //! Server-sent events. The number of streams of a node is limited.
+//!
+//! A *stream* is a response that stays open, such as a watch of keys. Each one occupies a connection and memory, so a
+//! handler must take a permit from `Streams` before it responds with one.
 
 use std::convert::Infallible;
 use std::sync::Arc;

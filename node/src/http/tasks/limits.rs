@@ -36,7 +36,7 @@ async fn set(state: HttpState, headers: HeaderMap, name: Name, body: UnparsedBod
     let client = state.client(&headers);
     state.answer(client.set_limit(&name, limit)).await?;
     let limit = state.answer(client.limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
-    Ok(answer(limit))
+    Ok(to_response(limit))
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Limits> {
@@ -44,13 +44,13 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     let count = query.limit.unwrap_or(100).clamp(1, LIST_MAX);
     let found = state.answer(state.client(&headers).limits(after, count)).await?;
     let next = found.last().map(|last| last.name.clone());
-    let limits = found.into_iter().map(answer).collect();
+    let limits = found.into_iter().map(to_response).collect();
     Ok(Limits { schema: Schema, limits, next })
 }
 
 async fn show(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<Limit> {
     let limit = state.answer(state.client(&headers).limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
-    Ok(answer(limit))
+    Ok(to_response(limit))
 }
 
 /// Removes a limit, and responds with its last state.
@@ -58,10 +58,11 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Han
     let client = state.client(&headers);
     let limit = state.answer(client.limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
     state.answer(client.remove_limit(&name)).await.map_err(|why| naming("limit", &name, why))?;
-    Ok(answer(limit))
+    Ok(to_response(limit))
 }
 
-fn answer(view: LimitView) -> Limit {
+/// Converts the state of a limit into the body of a response.
+fn to_response(view: LimitView) -> Limit {
     let LimitView { name, limit, taken, started, waiting, .. } = view;
     let rate = limit.and_then(|limit| limit.rate);
     Limit {

@@ -1,4 +1,8 @@
-//! The routes under `/v1/tasks`.
+//! The routes under `/v1/tasks`: submit, read, explain, cancel and purge tasks. The second half of the file has helpers
+//! that the other routes for tasks share.
+//!
+//! A submitted task is *fresh* if this request has created it. It is not fresh if its idempotency key belongs to an
+//! earlier task, which the response then describes.
 
 mod list;
 
@@ -65,8 +69,8 @@ async fn submit(
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
     // The idempotency key may belong to an earlier task with a different input.
-    let is_other = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
-    let ignored = is_other.then(|| {
+    let has_other_input = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
+    let ignored = has_other_input.then(|| {
         format!("task {id} has this idempotency key: it keeps its original input, and the new input is ignored")
     });
     let recorded = Recorded { schema: Schema, id, fresh, once_key, kind, state: earlier, note: note.or(ignored) };
@@ -244,11 +248,12 @@ impl HttpState {
         let found: BTreeMap<_, _> = found.iter().flatten().map(|it| (it.task, it)).collect();
         for ((one, key), answer) in submitted.iter().zip(keys).zip(answers) {
             if let Some(&earlier) = found.get(&one.task).filter(|_| !one.fresh) {
-                let own = Some(earlier).filter(|it| admission::covers(&it.definition.spec.kind));
-                let kind = own.map_or(HIDDEN, |it| it.definition.spec.kind.as_str());
+                // The earlier task may have a kind outside the prefix of the client's token. It then stays hidden.
+                let visible = Some(earlier).filter(|it| admission::covers(&it.definition.spec.kind));
+                let kind = visible.map_or(HIDDEN, |it| it.definition.spec.kind.as_str());
                 let conflict = key.and_then(|key| key.conflict(one.task, kind));
-                answer.note = conflict.or_else(|| own.and_then(note_if_unsuccessful));
-                (answer.kind, answer.state) = (Some(kind.to_owned()), own.map(|it| TaskState::from(it.stage)));
+                answer.note = conflict.or_else(|| visible.and_then(note_if_unsuccessful));
+                (answer.kind, answer.state) = (Some(kind.to_owned()), visible.map(|it| TaskState::from(it.stage)));
             }
         }
     }
@@ -293,6 +298,7 @@ impl HttpState {
     /// Checks the kinds of a new task and of its hook.
     pub(super) async fn check_kinds(&self, task: &NewTask) -> Result<(), Diagnostic> {
         for task in std::iter::once(task).chain(task.on_failure.as_deref()) {
+            // With `queue`, the client accepts that no worker offers the kind yet.
             if !task.queue {
                 self.kinds.check(&*self.node, &task.kind).await?;
             }

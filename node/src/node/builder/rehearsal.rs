@@ -45,6 +45,7 @@ impl Builder {
             joining::rehearse(self.data_directory(), self.join_token.as_deref())?;
         }
         at_any_port(listen, bind_link)?;
+        // Without encryption or `insecure`, traffic must stay on this machine, so the join list must be local.
         if !may_leave {
             let mut seeds = self.join.iter().filter_map(|name| name.to_socket_addrs().ok()?.next());
             seeds.try_for_each(|seed| unprotected("seed", seed))?;
@@ -84,8 +85,9 @@ fn check_socket(socket: &Path, data: Option<&Path>) -> Result<(), Diagnostic> {
         }
         let socket = std::path::absolute(socket)?;
         let directory = socket.parent().unwrap_or(&socket);
-        let is_created = data.map(std::path::absolute).transpose()?.is_some_and(|data| data.starts_with(directory));
-        if is_created && !directory.exists() { Ok(()) } else { check_writable(directory) }
+        let is_created_at_start =
+            data.map(std::path::absolute).transpose()?.is_some_and(|data| data.starts_with(directory));
+        if is_created_at_start && !directory.exists() { Ok(()) } else { check_writable(directory) }
     };
     check().map_err(|error| {
         Diagnostic::new(Code::Config, format!("cannot create the socket {}: {error}", socket.display()))

@@ -188,7 +188,8 @@ impl<'a> Blame<'a> {
         if has_failed_at_worker && self.running.is_some_and(|(there, _)| there < suspicion) {
             return Some(Bar::RunsElsewhere(fault));
         }
-        (has_failed_at_worker && self.best < suspicion && self.cluster.now < fault.avoided_until()?).then_some(Bar::Shared(fault))
+        (has_failed_at_worker && self.best < suspicion && self.cluster.now < fault.avoided_until()?)
+            .then_some(Bar::Shared(fault))
     }
 
     fn first_bar(&self, worker: &Candidate<'_>) -> Option<Bar<'a>> {

@@ -1,6 +1,10 @@
 //! Images in the replica: it saves its own state, sends chunks of it, and installs the state of another node. An
 //! *image* is the encoded state, divided into chunks, and a snapshot is an image on disk.
 //!
+//! A node *saves* an image of its own state, so that it can shorten its log. A follower that needs entries which the
+//! leader has already removed fetches an image in their place. The received chunks are *staged* on disk, and the
+//! complete image is then *installed*: it replaces the follower's state.
+//!
 //! # Invariants
 //!
 //! * The state and the applied index change together. The state of an image is installed in the step that makes it
@@ -61,9 +65,10 @@ impl Replica {
     /// snapshot, so that a follower that is slightly behind needs no snapshot. It also keeps all entries after the
     /// images that other nodes still fetch.
     fn on_saved(&mut self, now: Nanos, meta: SnapMeta, effects: &mut Effects) {
-        let fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
-        let behind = fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
-        let trailing = self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index)) + behind;
+        let oldest_fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
+        let kept_for_fetchers = oldest_fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
+        let trailing =
+            self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index)) + kept_for_fetchers;
         self.step_consensus(now, consensus::Input::Saved { meta, trailing }, effects);
         self.erasure_cut.note_base(self.consensus.base().index);
     }
@@ -133,12 +138,14 @@ impl Replica {
         self.event_history.obey_erasures(&self.state);
         self.monitor.skip_to(self.state.revision(), effects);
         effects.note(format!("installed a snapshot of the state at {}", meta.last));
+        // `placed` has the clients that wait for entries, by index. Those up to the snapshot's end are removed.
         let later = self.placed.split_off(&meta.last.index.next());
         for (_, (_, waiters)) in std::mem::replace(&mut self.placed, later) {
             for Placed { waiter, .. } in waiters {
                 self.respond(waiter, Err(Denied::Unknown), effects);
             }
         }
+        // The changes in the skipped entries are unknown, so every waiting query is evaluated again.
         for BlockingQuery { waiter, query, .. } in self.blocking_queries.take_all() {
             self.answer(waiter, &query, effects);
         }

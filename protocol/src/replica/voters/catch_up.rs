@@ -1,9 +1,10 @@
 //! Catch-up of this node: it shows whether the node holds what the cluster has committed. An operator who replaces one
 //! machine after another must wait for this before the next replacement.
 //!
-//! The first append of a leader names its commit index. A follower has caught up when it has applied the log up to
-//! there, and also an entry of the leader's own epoch, and has all of that on its disk. The second condition is
-//! necessary because a new leader may know a lower commit index than its predecessor did.
+//! The goal is the commit index in the first append that this process receives from a leader.
+//! A follower has caught up when it has applied the log up to that goal, has also applied an entry of the leader's own
+//! epoch, and has all of that on its disk. The second condition is necessary because a new leader may know a lower
+//! commit index than its predecessor did. A leader has caught up when it may run its master.
 //!
 //! # Invariants
 //!
@@ -35,7 +36,8 @@ pub(in crate::replica) fn commit_told(message: &Message) -> Option<(Epoch, Index
 }
 
 impl Replica {
-    /// Records the commit index of a leader, if this node follows it.
+    /// Records the commit index of a leader, if this node follows that leader. `told` is the result of `commit_told`
+    /// for a message from the node `from`.
     pub(in crate::replica) fn note_goal(&mut self, from: NodeId, told: Option<(Epoch, Index)>) {
         if let Some((epoch, commit)) = told
             && self.consensus.leader() == Some(from)

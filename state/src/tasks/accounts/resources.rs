@@ -15,7 +15,7 @@ use crate::types::{SessionId, TaskId};
 use crate::{Refused, Resources, StoppingAttempt, WorkerOffer};
 
 impl Tasks {
-    /// Refuses a grant whose resources are not free under this session.
+    /// Refuses a grant whose resources are not free at the worker that has this session.
     pub(in crate::tasks) fn check_resources(
         &self,
         asked: &Resources,
@@ -33,7 +33,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the resources of the live and stopping attempts, for a page of the sessions after this one.
+    /// Returns the resources that live and stopping attempts hold, summed by the session of their worker. The result is
+    /// one page, which begins after the session `after`.
     pub(crate) fn used_resources(&self, after: SessionId) -> Vec<(SessionId, Resources)> {
         let mut used = BTreeMap::<SessionId, Resources>::new();
         for ((session, _), held) in self.queues.granted_resources().range((after, TaskId(u64::MAX))..) {

@@ -68,7 +68,8 @@ impl PackedOptions {
         options
     }
 
-    /// Returns the options of a recorded task. An old record has some of them only in its idempotency key.
+    /// Returns the options of a recorded task. Earlier releases encoded a task's session, its schedule and the task
+    /// that it replays in its idempotency key, so these are read from `once_key` if the list lacks them.
     pub fn unpack_for(&self, kind: &str, once_key: Option<&str>) -> Options {
         let mut options = self.unpack();
         options.attached_to = self.session_for(once_key);

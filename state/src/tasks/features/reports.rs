@@ -1,15 +1,19 @@
 //! The reports of an attempt that the cluster stores, so that they outlast its worker: its checkpoint, its progress,
 //! and [`Notes`] with all other reports.
 //!
+//! For example, a long task saves a checkpoint every minute. If its worker dies, the next attempt reads that checkpoint
+//! and continues from there. An attempt is *live* while it holds its grant, and *stopping* after it has lost the grant
+//! until its handler has returned.
+//!
 //! # Invariants
 //!
 //! * A report counts only if its fencing token belongs to the task's live or stopping attempt. So an attempt that was
 //!   replaced overwrites no report of its successor (D15 in `docs/internals/rules.md`). The output of a cancelled task
 //!   needs the fencing token of its last attempt.
 //! * A checkpoint stays until its task is done or restarts, or its record is removed.
-//! * The other reports end with the grant of their attempt. Only the warning about a result stays with that result,
-//!   and the output of a cancelled task and the cause of a failed one with its record. The progress also stays when an
-//!   attempt is suspended.
+//! * The other reports end with the grant of their attempt, with these exceptions. A warning stays with the result that
+//!   it is about. The output of a cancelled task and the cause of a task's failure stay with the task's record. The
+//!   progress stays when an attempt is suspended.
 
 use std::time::Duration;
 
@@ -36,7 +40,7 @@ pub enum AttemptReport {
     Checkpoint(Bytes),
     /// The progress.
     Progress(Progress),
-    /// The oldest task for whose end the attempt waits. Since [`Version::V8`](crate::version::Version::V8).
+    /// The oldest of the tasks that the attempt waits for. Since [`Version::V8`](crate::version::Version::V8).
     Awaits(Option<TaskId>),
     /// A warning about the result that the attempt reports next. Since [`Version::V8`](crate::version::Version::V8).
     Warning(String),

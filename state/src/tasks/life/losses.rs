@@ -44,11 +44,13 @@ impl AttemptLoss {
 }
 
 impl Tasks {
-    /// Excuses a lost attempt: stops counting it as a worker death, and returns the retry that it has used.
+    /// Excuses a lost attempt: stops counting it as a worker death, and gives back the retry that it has used.
     pub(crate) fn excuse(&mut self, id: TaskId, fence: Fence, step: &mut Step<'_>) {
         let Some(record) = self.records.read(id).filter(|it| !it.state().is_final() && it.deaths > 0) else { return };
+        // The line of the task's history that blames this attempt's loss on the death of its worker.
         let Some(line) = record.death_line(fence) else { return };
         // If a task freezes one machine after another, it is the likely cause, even though all of them recover.
+        // `spared` is the number of its lost attempts that did not count against it.
         if record.failure_history(&self.runners).is_some_and(|it| it.spared >= EXCUSED_MAX && it.lost_on.len() > 1) {
             return;
         }

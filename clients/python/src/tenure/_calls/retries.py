@@ -51,8 +51,8 @@ def verdict(error: BaseException, retry_on: tuple[type[BaseException], ...] | No
     A group of exceptions allows another attempt if each of its members does, and asks for their longest delay.
     """
     # If `retry_on` names the class of the error itself, which may be a group, its members need not be named, too.
-    is_named = retry_on is not None and isinstance(error, retry_on)
-    verdicts = [_single_verdict(member, None if is_named else retry_on) for member in members_of(error)]
+    is_listed_itself = retry_on is not None and isinstance(error, retry_on)
+    verdicts = [_single_verdict(member, None if is_listed_itself else retry_on) for member in members_of(error)]
     if not all(may_retry for may_retry, _ in verdicts):
         return False, None
     return True, max((delay for _, delay in verdicts if delay is not None), default=None)
@@ -75,7 +75,8 @@ def message_of(error: BaseException, *, is_qualified: bool = False) -> str:
         message = f"{type(error).__name__}: {_text(error)}"
         if isinstance(error, Fatal):
             message = getattr(error, "message", message)  # A dataclass does not call the constructor of its base.
-    # The text of a group only counts its members. A fatal one decides about the task, so it comes first.
+    # The text of a group only counts its members. So append the message of one member, preferably a fatal one,
+    # because that member decides the outcome of the task.
     cause = min(members_of(error), key=lambda member: not isinstance(member, Fatal))
     if cause is not error:
         message = f"{message}: {message_of(cause)}"

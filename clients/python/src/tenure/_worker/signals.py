@@ -19,40 +19,47 @@ def draining(stop: Callable[[], None], *, owns_process: bool) -> Iterator[None]:
     closes sends it twice.
     """
     defaults = (signal.SIG_DFL, signal.default_int_handler)
-    before = {kind: signal.getsignal(kind) for kind in _ending() if owns_process or signal.getsignal(kind) in defaults}
+    previous_handlers = {
+        kind: signal.getsignal(kind) for kind in _ending_signals() if owns_process or signal.getsignal(kind) in defaults
+    }
 
     def drain() -> None:
-        for kind, handler in before.items():
+        # The next SIGTERM or SIGINT ends the program: directly, or through the handler that was installed before.
+        for kind, handler in previous_handlers.items():
             if kind in ENDING:
                 signal.signal(kind, _die if owns_process or handler == signal.SIG_DFL else handler)
         stop()
 
     try:
-        for kind in before:
+        for kind in previous_handlers:
             _handle(kind, drain)
     except ValueError:  # This is not the main thread. Under eventlet, `threading` cannot tell.
-        before.clear()
+        previous_handlers.clear()
     try:
         yield
     finally:
-        for kind, handler in before.items():
+        for kind, handler in previous_handlers.items():
             signal.signal(kind, handler or signal.SIG_DFL)
 
 
 def leave_to_supervisor() -> None:
     """Ignore the signals in a child. systemd sends them to all processes of a service."""
-    for kind in _ending():
+    for kind in _ending_signals():
         _handle(kind, lambda: None)
 
 
-def _ending() -> tuple[signal.Signals, ...]:
+def _ending_signals() -> tuple[signal.Signals, ...]:
     """Return the signals that end a worker. Under ``nohup``, SIGHUP stays ignored."""
     hangup = getattr(signal, "SIGHUP", None)
     return (*ENDING, hangup) if hangup and signal.getsignal(hangup) != signal.SIG_IGN else ENDING
 
 
 def _handle(kind: int, action: Callable[[], None]) -> None:
-    """Handle a signal in this process. A fork of it still ends, which ``Pool.terminate`` relies on."""
+    """Call ``action`` when this process gets the signal.
+
+    A forked process inherits the handler, but dies of the signal as usual. ``Pool.terminate`` of ``multiprocessing``
+    relies on that.
+    """
     own = process()
     signal.signal(kind, lambda *_: action() if process() == own else _die(kind))
 

@@ -73,7 +73,7 @@ class Primitive:
 
     def read(self) -> Any:
         """Return the state with all holders."""
-        return self._completed(self.first_page())
+        return self._with_all_holders(self.first_page())
 
     def changed(self, known: Mapping[str, Any], end: float) -> Any:
         """Return the state as soon as it differs from the known one, or ``None`` at the time ``end``."""
@@ -104,9 +104,9 @@ class Primitive:
 
     def _next_view(self, poller: Poller, known: Mapping[str, Any]) -> Generator[Pending, None, Any]:
         page = yield from poller.changed(self.path, known, "holders")
-        return page and (yield from poller.retry(lambda: self._completed(page)))
+        return page and (yield from poller.retry(lambda: self._with_all_holders(page)))
 
-    def _completed(self, view: Any) -> Any:
+    def _with_all_holders(self, view: Any) -> Any:
         """Add the holders of the remaining pages. Starts again if the primitive has changed in the meantime."""
         end = time.monotonic() + OUTAGE_TIMEOUT
         while view["more"]:

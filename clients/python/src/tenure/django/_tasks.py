@@ -1,5 +1,9 @@
 """The tasks that a project declares, and the functions with which a worker runs them.
 
+A Django project defines its tasks with Django's ``@task``, but a Tenure worker runs a ``TaskFunction``. ``declare``
+registers a Django task, and ``function_of`` wraps it in such a function. The wrapper unpacks the input, keeps Django's
+``TaskResult`` (``result`` in this module) up to date, and sends Django's signals.
+
 The input of a task from ``enqueue`` is an *envelope*: the arguments together with Django's data about the call (see
 ``_results.py``). Other submissions, such as the runs of a schedule, have *bare* arguments. *Claims* are the caller's
 statements about which arguments match their annotations.
@@ -211,6 +215,7 @@ def _received(
 def _start(task: Any, envelope: Envelope) -> Any:
     attempt, interface, now = current(), interface_of(task), timezone.now()
     result = new_result(task, envelope)
+    # Django counts the attempts by the length of `worker_ids`. The workers of earlier attempts are unknown here.
     workers = [""] * attempt.repeats + [f"{socket.gethostname()}:{os.getpid()}"]
     update(result, status=interface.Status.RUNNING, started_at=now, last_attempted_at=now, worker_ids=workers)
     announce("task_started", result)
@@ -229,7 +234,10 @@ def _restart(attempt: Attempt, task: Any, envelope: Envelope, /, *args: Any, **k
 
 
 def _sendable(task: Any, prepare: Callable[..., Any], *values: Any) -> Any:
-    """Return values in the form to encode. If they have none, a task with steps pauses."""
+    """Return ``prepare(task, *values)``, which converts the values into a form that can be encoded.
+
+    If that fails in a task with steps, the error becomes a ``Mistake``, so that the task pauses instead of failing.
+    """
     try:
         return prepare(task, *values)
     except (TypeError, ValueError) as error:

@@ -1,4 +1,8 @@
-//! The requests of one member of a set of shards. They run beside its commands, so a slow cluster delays no signal.
+//! The HTTP requests of `tenure shards`, which joins a set of shards as a member and runs one command for each shard
+//! that it is granted.
+//!
+//! The module `holder` runs these requests concurrently with its supervision of the commands. So a slow cluster never
+//! delays the signal that stops a command.
 
 use std::convert::Infallible;
 use std::time::Duration;

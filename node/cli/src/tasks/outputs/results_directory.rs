@@ -92,7 +92,8 @@ impl ResultsDirectory {
     /// Returns the files of a saved line, unless `N.err` has only the end of a stderr that could not be read.
     pub(crate) async fn whole_files(&self, line: u64, is_done: bool, command: &CommandOutput) -> Option<Vec<PathBuf>> {
         let stderr = ResultFileName { line, ending: Ending::Err };
-        let is_whole = command.files.stderr_file.is_none() || self.is_up_to_date(stderr, command).await.unwrap_or(false);
+        let is_whole =
+            command.files.stderr_file.is_none() || self.is_up_to_date(stderr, command).await.unwrap_or(false);
         is_whole.then(|| names_of(line, is_done, command).into_iter().map(|name| self.path_of(name)).collect())
     }
 

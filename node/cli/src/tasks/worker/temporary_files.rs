@@ -28,6 +28,7 @@ pub(super) async fn await_usable(output: &Output) {
         }
     };
     loop {
+        // A probe that hangs cannot be cancelled. So it is reported and then awaited, and no second probe starts.
         let mut probe = spawn_blocking(|| tempfile::tempfile().map(drop));
         let probed = match timeout(HUNG_AFTER, &mut probe).await {
             Ok(probed) => probed,

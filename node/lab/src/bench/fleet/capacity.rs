@@ -1,4 +1,7 @@
 //! The number of nodes that a machine can hold.
+//!
+//! The fleet benchmark starts many nodes on one machine. This estimate lets it refuse a size that would exhaust the
+//! machine's memory, CPUs or open files.
 
 use api::diagnostic::{Code, Diagnostic};
 
@@ -48,6 +51,7 @@ const NODES_PER_CPU: u64 = 150;
 /// A voter has this many open files for each node on its own machine.
 const FILES_PER_NODE: u64 = 4;
 
+/// The open files that are set aside for everything other than the nodes.
 const FILES_SPARE: u64 = 128;
 
 #[cfg(test)]

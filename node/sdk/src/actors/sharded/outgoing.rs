@@ -43,7 +43,7 @@ pub(super) struct OutgoingMessages {
     /// Notified when messages have left the buffers.
     progress: Notify,
     /// Notified when the sender has an earlier deadline.
-    awake: Notify,
+    deadline_changed: Notify,
     buffered_metric: Gauge,
     dropped_metric: Counter,
 }
@@ -58,7 +58,7 @@ struct OutgoingState {
     /// The reason why the cluster does not name the hosts at the moment.
     refusal: Option<Error>,
     /// The number of buffered messages that this sender has added to the metric.
-    shown_messages: usize,
+    reported_messages: usize,
     /// The number of messages that have failed without an error for the code that has sent them.
     dropped: u64,
     /// The keys whose dropped messages were logged in the present interval of `drop_log`.
@@ -97,7 +97,7 @@ impl OutgoingMessages {
             port,
             state: Mutex::new(OutgoingState { sender: ShardSender::new(version), ..OutgoingState::default() }),
             progress: Notify::new(),
-            awake: Notify::new(),
+            deadline_changed: Notify::new(),
             buffered_metric: metrics::gauge!("tenure_sharded_buffered_messages", &labels),
             dropped_metric: metrics::counter!("tenure_sharded_dropped_total", &labels),
         });
@@ -125,7 +125,7 @@ impl OutgoingMessages {
         self.wait_until(|sender| sender.messages() == 0 || sender.has_no_host()).await;
     }
 
-    /// Waits in the same way, but only for the messages that are buffered at this moment.
+    /// Waits like `flush_if_hosted`, but only for the messages that are buffered at this moment.
     pub(super) async fn flush_present(&self) {
         self.state.lock().sender.mark();
         self.wait_until(|sender| !sender.has_marked_messages() || sender.has_no_host()).await;
@@ -161,7 +161,7 @@ impl OutgoingMessages {
         let submission = MessageToSend { body, call_depth, timeout: timeout.min(WAIT_MAX) };
         let id = state.sender.submit(actors::now(), key, submission, &mut orders);
         if state.sender.next_deadline() != deadline {
-            self.awake.notify_one();
+            self.deadline_changed.notify_one();
         }
         state.callers.extend(caller.map(|caller| (id, caller)));
         self.carry_out(&mut state, orders);
@@ -216,8 +216,8 @@ impl OutgoingMessages {
         let mut state = self.state.lock();
         let error = self.explain(&state, key, failure, waited);
         // These variants have no field for the key.
-        let is_anonymous = matches!(error, Error::ActorUnavailable { .. } | Error::NoReply { .. });
-        if is_anonymous && state.timeout_log.is_due(Instant::now(), LOG_INTERVAL) {
+        let lacks_key = matches!(error, Error::ActorUnavailable { .. } | Error::NoReply { .. });
+        if lacks_key && state.timeout_log.is_due(Instant::now(), LOG_INTERVAL) {
             tracing::warn!(kind = &*self.set.name, ?key, ?waited, "a sharded actor has not responded");
         }
         error
@@ -253,6 +253,7 @@ impl OutgoingMessages {
             state.has_ended || is_met(&state.sender)
         };
         while !is_done() {
+            // Check again after subscribing, or a notification between the check and the wait would be missed.
             let progress = self.progress.notified();
             if !is_done() {
                 progress.await;
@@ -273,7 +274,7 @@ impl OutgoingMessages {
                     deadline = None;
                     self.step([SenderInput::Tick]);
                 }
-                () = self.awake.notified() => {}
+                () = self.deadline_changed.notified() => {}
             }
             let next = self.step(arrived.drain(..).filter_map(|delivery| match delivery {
                 RouterDelivery::Frame(from, ShardFrame::Responses(responses), _) => {
@@ -339,8 +340,8 @@ impl OutgoingMessages {
 
     /// Updates the gauge of buffered messages by the difference, because several clients of a process may share it.
     fn update_metric(&self, state: &mut OutgoingState) {
-        let shown = std::mem::replace(&mut state.shown_messages, state.sender.messages());
-        self.buffered_metric.increment(state.shown_messages as f64 - shown as f64);
+        let previous = std::mem::replace(&mut state.reported_messages, state.sender.messages());
+        self.buffered_metric.increment(state.reported_messages as f64 - previous as f64);
     }
 }
 

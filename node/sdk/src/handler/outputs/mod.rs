@@ -7,8 +7,8 @@
 //! # Invariants
 //!
 //! * A result names a file only after the file is complete and durable.
-//! * A copy gets its name only after its length and hash were checked.
-//! * No file is written into the space that the log and the history need.
+//! * A copy of another node's file gets its final name only after its length and hash were checked.
+//! * No file is written into the disk space that the replicated log and the task history need.
 
 mod bounds;
 mod dirs;

@@ -22,9 +22,10 @@ pub(super) async fn read(client: &Client, key: &str, present: &Value) -> Result<
     while after < present.modified {
         match client.changes(key, after, client.call_timeout()).await {
             Ok(page) => {
-                let own =
+                // `changes` treats the key as a prefix, so it may also return changes of longer keys.
+                let of_this_key =
                     page.changes.iter().filter(|change| &*change.key == key && change.revision < present.modified);
-                earlier.extend(own.map(watch::change));
+                earlier.extend(of_this_key.map(watch::change));
                 after = page.next;
             }
             Err(Error::Compacted { oldest }) => {

@@ -141,7 +141,8 @@ impl<'a> ErasureProgress<'a> {
         let belonging_to_erased = |tasks: BTreeMap<TaskId, TaskId>| -> Vec<TaskId> {
             tasks.into_iter().filter(|(_, named)| !self.kept.contains(named)).map(|(task, _)| task).collect()
         };
-        let (mut remaining, replays, mut last_progress) = (belonging_to_erased(parts), belonging_to_erased(replays), Instant::now());
+        let (mut remaining, replays, mut last_progress) =
+            (belonging_to_erased(parts), belonging_to_erased(replays), Instant::now());
         self.replays.extend(replays);
         loop {
             let tasks = std::mem::take(&mut remaining);

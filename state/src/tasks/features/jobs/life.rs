@@ -3,6 +3,9 @@
 //! Suppose that a client cancels a job with a million members. The command only changes the job's status, after which
 //! no member is granted. Later `Expire` commands cancel the members, a limited number at a time. A removal stops the
 //! job in the same way, and also frees its name. `Expire` removes the members once the job has finished.
+//!
+//! The *members* of a job are its tasks. `Expire` is the command that the master proposes when work in the state is
+//! due, and `maintain_jobs` is its part for jobs. Codes such as J9 name rules in `docs/internals/rules.md`.
 
 use super::records::{Job, MaintenanceStep, MemberPhase, Status};
 use super::{JobStop, Jobs, PORTION};
@@ -61,12 +64,13 @@ impl Tasks {
         // this one would start too early.
         let is_deferred =
             status.counts.total() == 0 && status.stop.is_none() && !self.jobs.records[&id].awaited.is_empty();
-        let is_over = (status.is_closed || status.is_cancelled()) && status.counts.unfinished() == 0 && !is_deferred;
-        if !is_over && self.jobs.records[&id].settings.max_failures.is_some_and(|most| status.failures >= most) {
+        let is_finished =
+            (status.is_closed || status.is_cancelled()) && status.counts.unfinished() == 0 && !is_deferred;
+        if !is_finished && self.jobs.records[&id].settings.max_failures.is_some_and(|most| status.failures >= most) {
             status.stop.get_or_insert(JobStop::Failures);
         }
-        let is_ending = is_over && status.ended.is_none();
-        if is_ending {
+        let finishes_now = is_finished && status.ended.is_none();
+        if finishes_now {
             status.ended = Some(step.time);
             status.hook_task = self.report_failure(id, step).or(status.hook_task);
             status.has_new_failure = false;
@@ -74,7 +78,7 @@ impl Tasks {
         }
         self.jobs.edit(id, |stored| *stored = status);
         self.share_room_with_limits(id);
-        if let Some(parent) = self.jobs.owner(id).filter(|_| is_ending) {
+        if let Some(parent) = self.jobs.owner(id).filter(|_| finishes_now) {
             self.on_children_ended(parent, id, step);
         }
     }
@@ -100,6 +104,7 @@ impl Tasks {
         };
         let (failed, total) = (status.counts.dead(), status.counts.total());
         let kind = cause.task.and_then(|task| self.kind_of(task));
+        // The hook may read the failed task only if that task's kind has the prefix that was stored with the hook.
         let may_read = kind.zip(job.hook_prefix.as_ref()).is_some_and(|(kind, prefix)| kind.starts_with(prefix));
         Some(self.fire(hook, FailureNotice { job: Some(job.name.clone()), failed, total, may_read, ..cause }, step))
     }

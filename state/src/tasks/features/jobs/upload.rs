@@ -109,6 +109,8 @@ impl Jobs {
         require(tasks == expected, RefusalCode::JOB_TOTAL, expected)
     }
 
+    /// Closes a job: its client has sent all `total` members, so the rest of the reserve is freed. Refuses a `total`
+    /// that differs from the announced or the received number of members.
     pub(super) fn close(&mut self, id: JobId, total: u64) -> Result<(), Refused> {
         let (job, status) = (Job::clone(&self.records[&id]), self.statuses[&id]);
         for known in job.expected.into_iter().chain([status.counts.total()]) {
@@ -127,7 +129,8 @@ impl Jobs {
         if of_prefix.is_ok() && bytes <= allowance.free() {
             return Ok(());
         }
-        // A job without a name is being removed, and will free its space soon. The client is then told to try again.
+        // A job that is in neither index of names is being removed, and will free its space soon. If there is such a
+        // job, the client is told to try again.
         let is_removing = self.names.len() + self.owned.len() < self.records.len();
         require(!is_removing, RefusalCode::JOB_BUSY, 0)?;
         of_prefix?;
@@ -138,7 +141,7 @@ impl Jobs {
 }
 
 impl Tasks {
-    /// Adds the members that the job does not have yet, all or none.
+    /// Adds the members that the job does not have yet, all or none. `first` is the member number of the first task.
     pub(super) fn add_members(
         &mut self,
         (id, first): MemberKey,
@@ -161,7 +164,8 @@ impl Tasks {
         self.check_drains(&members, allowance.pauses)?;
         let charge = job.charge(count, fresh.iter().map(JobTask::weight).sum()) + self.bytes_of_queues(&members);
         self.jobs.check_room(charge.saturating_sub(status.reserve), allowance)?;
-        // A task counts by its kind, which may have another prefix than the job.
+        // A task counts against the quota of its kind's prefix. The job's prefix was checked above, so this checks the
+        // kinds with another prefix.
         let growth = fresh.iter().map(|task| (task.definition.spec.kind.as_str(), job.charge(1, task.weight())));
         let is_foreign = |kind: &str| allowance.of_job.is_none_or(|ceiling| !ceiling.covers(kind));
         allowance.ceilings.check(&*self, growth.filter(|&(kind, _)| is_foreign(kind)))?;

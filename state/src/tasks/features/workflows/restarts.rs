@@ -1,11 +1,12 @@
-//! Restarts: a task begins a new **round** under its id and key, without its steps (W19 in `docs/internals/rules.md`).
+//! Restarts: a task begins a new **round** with the same id and idempotency key, but without its steps (W19 in
+//! `docs/internals/rules.md`).
 //!
 //! For example, a subscription may restart after each month's payment, with the next month as its input. So its steps
 //! do not accumulate, however long it runs. Other systems call this continue-as-new.
 //!
 //! # Invariants
 //!
-//! * A restart loses no signal that a wait has not taken.
+//! * A signal that no wait has taken yet stays available in the next round.
 //! * The steps of an earlier round are never undone. Its unfinished children are cancelled, and undo themselves.
 //! * A restart that is refused changes nothing, and the task pauses.
 //! * The record of a child, or of another member of a job, keeps its first input, because the job recognises the member
@@ -50,6 +51,7 @@ impl Tasks {
         metadata: &mut Metadata<'_>,
         step: &mut Step<'_>,
     ) -> Result<(), StepPause> {
+        // The reason for the pause is stored, so its text must be the same in all releases that speak a version.
         if self.check_new_input(id, &restart.input).is_err() {
             return Err(StepPause::at_restart(if self.version >= Version::V10 {
                 "a command must keep its input"
@@ -150,6 +152,7 @@ impl Tasks {
             while self.workflows.inbox.discard_one(id).is_some() {}
             return;
         }
+        // Put the untaken signals back, in their old order, as the first steps of the new round.
         steps.retain(|stored| stored.record.untaken_signal().is_some());
         steps.order_by_key(|stored| stored.record.number);
         for (number, signal) in (1..).zip(steps) {

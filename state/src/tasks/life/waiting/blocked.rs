@@ -20,7 +20,8 @@ pub(super) struct BlockedTasks {
     /// The tasks by their kind, labels and resources. Only a task's record has its complete requirements, because its
     /// depth can change.
     tasks: OrdSet<(Arc<Requirements>, TaskId)>,
-    /// The records of all tasks. Empty if `tasks` is, because a copy makes each change of a record more expensive.
+    /// A copy of the state's map of all task records, which shares its memory with the original. While such a copy
+    /// exists, each change of a record is more expensive. So this is empty if no task is blocked.
     records: OrdMap<TaskId, StoredTask>,
 }
 

@@ -25,7 +25,7 @@ class Owner(Protocol):
     """The receiver of the events of an attempt."""
 
     def write(self, run: Run, data: bytes) -> None:
-        """Take output."""
+        """Take a piece of what the attempt has printed."""
 
     def request(self, run: Run, request: Request, answer: Callable[[Answer], None]) -> None:
         """Send a request to the node."""
@@ -51,7 +51,8 @@ class Run:
     is_suspended: bool = False
     #: The reason why the worker has stopped it, if it is to be handed back.
     recalled: str | None = None
-    #: The number of the worker's moves when a node ordered its stop. A later node does not know of that order.
+    #: The number of moves that the worker had made when a node ordered the attempt to stop. If the worker has moved
+    #: again since then, its new node does not know of that order.
     moves_at_stop: int | None = None
     #: True if it was stopped because the worker's lease ended. Its outcome is not reported.
     is_given_up: bool = False
@@ -64,21 +65,23 @@ class Run:
     has_outcome: bool = False
     #: The time in seconds that the function has run, once it has ended.
     duration: float = 0.0
-    #: The outcome that is held back until its child, and the programs that it has left running, have ended.
+    #: The outcome that is held back until its child process, and the programs that it has left running, have ended.
     withheld: Outcome | None = None
     #: The outcome with which a step or the worker has ended the attempt, if the function had to be stopped.
     ending: Outcome | None = None
-    #: True if it has a result, and a failure in its place could undo steps.
+    #: True if the function has returned a result and the task has stored steps. Reporting a failure instead of that
+    #: result could then undo the steps.
     has_steps: bool = False
     #: The tasks that it waited for at the last heartbeat, oldest first.
     awaited: tuple[str, ...] = ()
     #: True once it was asked to stop.
     is_stopped: bool = False
-    #: True if it was stopped and has lent its slot, because only other attempts in its process delay the kill.
+    #: True if it was stopped, but its process cannot be killed yet because other attempts still run there. It lends its
+    #: slot meanwhile.
     is_set_aside: bool = False
     #: True if its process has ended before its function.
     has_lost_process: bool = False
-    #: True if the cluster may drop its result early.
+    #: True if the cluster may evict its result early when the quota is short.
     gives_way: bool = False
 
     @property
