@@ -44,12 +44,8 @@ enum Goal {
 }
 
 impl<'a> CheckedRead<'a> {
-    /// Decides if a client may read this. Also returns the objects whose names the caller must still check, like
-    /// [`judge`].
-    ///
-    /// # Errors
-    ///
-    /// [`Forbidden`] if the client may not read it.
+    /// Decides if a client may read this. Like `judge`, it also returns the objects that the query identifies only by
+    /// an id. The caller must look up their names, and check these against the prefix.
     pub fn begin(access: &'a Access, mut query: Query) -> Result<(Self, Vec<Unnamed>), Forbidden> {
         let goal = if access.prefix.is_empty() { Goal::Answer } else { narrow(&mut query, &access.prefix) };
         let unnamed = match goal {
@@ -93,10 +89,11 @@ impl<'a> CheckedRead<'a> {
     }
 
     fn take_page(&mut self, page: Answer, limit: usize) -> Option<Answer> {
-        let (next, all) = (query_after(&page, &self.access.prefix), rows(&page));
-        let own = self.access.visible(page);
-        let is_shortened = rows(&own) < all;
-        let found = joined(self.found.take(), own, limit);
+        let (next, unfiltered_rows) = (query_after(&page, &self.access.prefix), rows(&page));
+        let visible_page = self.access.visible(page);
+        let is_shortened = rows(&visible_page) < unfiltered_rows;
+        let found = joined(self.found.take(), visible_page, limit);
+        // If filtering has made the page shorter than the client has asked for, the next page fills it up.
         match next {
             Some(next) if is_shortened && rows(&found) < limit => {
                 (self.query, self.found) = (next, Some(found));
@@ -106,6 +103,8 @@ impl<'a> CheckedRead<'a> {
         }
     }
 
+    /// Filters a list of nodes. If the visible part still has the checksum `known`, it waits for the next change
+    /// instead.
     fn take_nodes(&mut self, answer: Answer, known: u64) -> Option<Answer> {
         let Answer::Nodes(all) = &answer else { return Some(self.access.visible(answer)) };
         self.query = Query::AwaitNodes { known: WorkerView::sum(all) };
@@ -211,7 +210,7 @@ fn rows(page: &Answer) -> usize {
     }
 }
 
-/// Returns the first rows of two pages, at most `limit`.
+/// Appends `page` to the `earlier` pages, and keeps the first `limit` rows.
 fn joined(earlier: Option<Answer>, mut page: Answer, limit: usize) -> Answer {
     match (earlier, &mut page) {
         (Some(Answer::Schedules(earlier)), Answer::Schedules(rows)) => drop(rows.splice(..0, earlier)),

@@ -13,6 +13,9 @@
 //!
 //! # Invariants
 //!
+//! In this file, `since` is the log index at which a configuration begins, and `noop` is the index of the empty entry
+//! with which a leader begins its epoch. Codes such as C2 name rules in `docs/internals/rules.md`.
+//!
 //! * One change is in progress at a time: a joint configuration is left before the next one is entered.
 //! * A leader begins a change only after an entry of its own epoch is committed (C2). So an unfinished change of an
 //!   older leader can no longer be committed beside it.
@@ -62,8 +65,8 @@ pub(super) fn enter(conf: &ConfState, target: &TargetConfig) -> Result<ConfState
         return Err(ChangeRefusal::UnderWay);
     }
     let target = TargetConfig { voters: sorted(&target.voters), learners: sorted(&target.learners) };
-    let is_twice = target.learners.iter().any(|node| target.voters.contains(node));
-    if conf.voters.is_empty() || is_twice || !(1..=VOTERS_MAX).contains(&target.voters.len()) {
+    let has_voter_as_learner = target.learners.iter().any(|node| target.voters.contains(node));
+    if conf.voters.is_empty() || has_voter_as_learner || !(1..=VOTERS_MAX).contains(&target.voters.len()) {
         return Err(ChangeRefusal::Malformed);
     }
     let (learners_next, learners) = target.learners.into_iter().partition(|node| conf.voters.contains(node));
@@ -128,9 +131,9 @@ impl Consensus {
             return Err(Drop::Change(ChangeRefusal::UnderWay));
         }
         let joint = enter(conf, target).map_err(Drop::Change)?;
-        let late = joint.voters.iter().find(|node| !conf.voters.contains(node) && !self.is_caught_up(conf, **node));
-        if let Some(late) = late {
-            return Err(Drop::Change(ChangeRefusal::Behind(*late)));
+        let lagging = joint.voters.iter().find(|node| !conf.voters.contains(node) && !self.is_caught_up(conf, **node));
+        if let Some(lagging) = lagging {
+            return Err(Drop::Change(ChangeRefusal::Behind(*lagging)));
         }
         let new = ConfState { voters: joint.voters.clone(), ..ConfState::default() };
         // The leader's own disk may hang, because a quorum of others commits without it (R9a).
@@ -139,16 +142,16 @@ impl Consensus {
             false => self.keeps_up(node, within),
         };
         // Each voter counts as 1 if it keeps up, so `reached` returns 0 unless a quorum does.
-        let of_quorum = |node: NodeId| u64::from(keeps_up(node, self.profile.election_timeout));
-        if quorum::reached(&new, of_quorum) == 0 && !is_on(Bug::ChangesTooEarly) {
+        let one_if_keeping_up = |node: NodeId| u64::from(keeps_up(node, self.profile.election_timeout));
+        if quorum::reached(&new, one_if_keeping_up) == 0 && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(ChangeRefusal::Unheard));
         }
         // With one or two voters left, one dead node or dead disk would keep the cluster in the joint configuration
         // forever (D4). A voter that is far behind would delay it for a long time, and may die in the meantime.
         let shrinks = new.voters.len() < conf.voters.len() && new.voters.len() < VOTERS_SAFE;
         let lately = self.profile.heartbeat * 2;
-        let is_sound = |node| keeps_up(node, lately) && (node == self.node || self.is_close(node));
-        if shrinks && !new.voters.iter().all(|node| is_sound(*node)) && !is_on(Bug::ChangesTooEarly) {
+        let is_healthy = |node| keeps_up(node, lately) && (node == self.node || self.is_close(node));
+        if shrinks && !new.voters.iter().all(|node| is_healthy(*node)) && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(ChangeRefusal::Unheard));
         }
         #[cfg(feature = "mutants")]
@@ -190,7 +193,7 @@ impl Consensus {
     /// Returns true if a follower holds all but the newest entries.
     fn is_close(&self, node: NodeId) -> bool {
         let end = self.log.last().index.0;
-        self.peers.iter().any(|peer| peer.node == node && peer.matched.0 + CATCH_UP >= end)
+        self.peers.iter().any(|peer| peer.node == node && peer.matched.0 + CAUGHT_UP_LAG_MAX >= end)
     }
 
     /// Returns true if a follower has answered a message that this leader sent within this time.
@@ -230,8 +233,8 @@ impl Consensus {
     /// entries any more.
     fn tell_leavers(&self, effects: &mut Vec<Effect>) {
         let [.., (_, old), (_, new)] = &self.confs[..] else { return };
-        let left = quorum::members(old).into_iter().filter(|node| *node != self.node && !quorum::holds(new, *node));
-        for node in left {
+        let removed = quorum::members(old).into_iter().filter(|node| *node != self.node && !quorum::holds(new, *node));
+        for node in removed {
             self.say_not_member(node, effects);
         }
     }
@@ -308,7 +311,7 @@ const VOTERS_MAX: usize = 7;
 const VOTERS_SAFE: usize = 3;
 /// The number of entries that a learner may lack and still count as caught up. These entries are usually in flight
 /// (C2).
-const CATCH_UP: u64 = 64;
+const CAUGHT_UP_LAG_MAX: u64 = 64;
 
 #[cfg(test)]
 mod oracle_tests;

@@ -45,6 +45,7 @@ struct ReadIndexRequest {
     number: u64,
     leader: NodeId,
     reads: Vec<u64>,
+    /// True if all its reads allow the leader to answer from its lease, without asking a quorum.
     may_lease: bool,
     first_sent: Nanos,
     last_sent: Nanos,
@@ -62,18 +63,18 @@ struct Confirmed {
 impl FollowerReads {
     /// Returns the next time at which the request must be repeated or a confirmed read given up.
     pub(super) fn due(&self, heartbeat: std::time::Duration) -> Nanos {
-        let again = self.asked.as_ref().map_or(Nanos::NEVER, |question| question.last_sent + heartbeat);
+        let again = self.asked.as_ref().map_or(Nanos::NEVER, |request| request.last_sent + heartbeat);
         again.min(self.confirmed.front().map_or(Nanos::NEVER, |oldest| oldest.until))
     }
 
     /// Returns true if the pending request may have been lost.
     fn is_late(&self, now: Nanos, heartbeat: std::time::Duration) -> bool {
-        self.asked.as_ref().is_some_and(|question| now >= question.last_sent + heartbeat)
+        self.asked.as_ref().is_some_and(|request| now >= request.last_sent + heartbeat)
     }
 
     /// Removes and returns the reads that are not confirmed.
     fn take_unconfirmed(&mut self) -> Vec<u64> {
-        let asked = self.asked.take().map(|question| question.reads).unwrap_or_default();
+        let asked = self.asked.take().map(|request| request.reads).unwrap_or_default();
         let waiting = self.waiting.drain(..).map(|(context, _)| context);
         let all: Vec<u64> = asked.into_iter().chain(waiting).collect();
         self.count -= all.len();
@@ -115,11 +116,11 @@ impl Consensus {
 
     fn send_read_index(&mut self, effects: &mut Vec<Effect>) {
         let now = self.now;
-        let Some(question) = &mut self.follower_reads.asked else { return };
-        question.last_sent = now;
+        let Some(request) = &mut self.follower_reads.asked else { return };
+        request.last_sent = now;
         let message =
-            Message::ReadIndex { epoch: self.hard.epoch, number: question.number, may_lease: question.may_lease };
-        let to = question.leader;
+            Message::ReadIndex { epoch: self.hard.epoch, number: request.number, may_lease: request.may_lease };
+        let to = request.leader;
         effects.push(Effect::Send { to, message, after: self.hard_pending() });
     }
 
@@ -130,11 +131,11 @@ impl Consensus {
             return;
         }
         let (heartbeat, timeout) = (self.profile.heartbeat, self.profile.election_timeout);
-        let is_hopeless = match &self.follower_reads.asked {
+        let must_give_up = match &self.follower_reads.asked {
             Some(asked) => self.leader != Some(asked.leader) || self.now >= asked.first_sent + timeout,
             None => self.leader.is_none(),
         };
-        if is_hopeless || self.role != Role::Follower {
+        if must_give_up || self.role != Role::Follower {
             for context in self.follower_reads.take_unconfirmed() {
                 effects.push(Effect::Dropped { context, why: Drop::NotLeader });
             }
@@ -193,18 +194,19 @@ impl Consensus {
         if epoch > self.hard.epoch {
             return self.follow(epoch, None, effects);
         }
-        let is_any = is_on(Bug::ReadsByOldAnswers);
-        let Some(question) = self.follower_reads.asked.take_if(|question| is_any || question.number == number) else {
+        let accepts_any_number = is_on(Bug::ReadsByOldAnswers);
+        let Some(request) = self.follower_reads.asked.take_if(|request| accepts_any_number || request.number == number)
+        else {
             return;
         };
         match index {
             Some(index) => {
                 let until = self.now + self.profile.election_timeout;
-                self.follower_reads.confirmed.push_back(Confirmed { index, reads: question.reads, until });
+                self.follower_reads.confirmed.push_back(Confirmed { index, reads: request.reads, until });
             }
             None => {
-                self.follower_reads.count -= question.reads.len();
-                for context in question.reads {
+                self.follower_reads.count -= request.reads.len();
+                for context in request.reads {
                     effects.push(Effect::Dropped { context, why: Drop::NotLeader });
                 }
             }

@@ -13,6 +13,10 @@
 //!
 //! # Invariants
 //!
+//! A *bid* is one attempt of a founder to collect the promises for a ballot. The message `Found` requests a promise,
+//! and the answer `Clean` gives it. A `place` is a position in the join list, and a *guest* is a linked node that has
+//! not confirmed the genesis.
+//!
 //! * Two geneses never both reach a majority, if fewer than a majority of the initial voters lose their disk or are
 //!   replaced at their address. The length of the rest of the list does not matter. With the promises of a majority
 //!   instead of all addresses, one wiped disk would be enough for two clusters (see `docs/internals/protocol.md`).
@@ -230,7 +234,7 @@ impl Founding {
         }
         match message {
             Message::Found { name, list, voters, ballot } => {
-                self.on_found(from, &name, &list, voters, ballot, effects);
+                self.on_promise_request(from, &name, &list, voters, ballot, effects);
             }
             Message::FoundReply { ballot, answer } => self.on_answer(now, from, ballot, answer, effects),
             Message::Genesis(genesis) => self.on_genesis(from, genesis, false, effects),
@@ -253,7 +257,8 @@ impl Founding {
         self.genesis.as_ref()
     }
 
-    fn on_found(
+    /// Answers a founder's request for a promise. The default ballot asks for none, and only compares the join lists.
+    fn on_promise_request(
         &mut self,
         from: NodeId,
         name: &str,
@@ -271,6 +276,7 @@ impl Founding {
                 voters: self.config.voters,
             }
         } else if ballot != Ballot::default() && self.declines(effects) {
+            // The new cluster might make this node a voter, although it must never vote.
             return;
         } else if ballot < self.promised {
             FoundAnswer::Promised(self.promised)
@@ -282,15 +288,17 @@ impl Founding {
     }
 
     fn on_answer(&mut self, now: Nanos, from: NodeId, ballot: Ballot, answer: FoundAnswer, effects: &mut Vec<Effect>) {
-        let is_of_bid = self.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
+        let answers_current_bid = self.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
         match answer {
-            FoundAnswer::Clean(node) if is_of_bid && node == from => self.on_clean(now, from, effects),
-            FoundAnswer::Promised(higher) if is_of_bid || self.spreads_under(ballot) => self.on_outbid(now, higher),
+            FoundAnswer::Clean(node) if answers_current_bid && node == from => self.on_promise(now, from, effects),
+            FoundAnswer::Promised(higher) if answers_current_bid || self.spreads_under(ballot) => {
+                self.on_outbid(now, higher)
+            }
             // This node has promised a higher ballot of a rival in the meantime.
-            FoundAnswer::Member { .. } if is_of_bid && ballot < self.promised => {
+            FoundAnswer::Member { .. } if answers_current_bid && ballot < self.promised => {
                 self.yield_to_rival(now, self.promised.node)
             }
-            FoundAnswer::Member { genesis, .. } if is_of_bid => self.on_member(now, from, genesis, effects),
+            FoundAnswer::Member { genesis, .. } if answers_current_bid => self.on_member(now, from, genesis, effects),
             FoundAnswer::Mismatch { name, list, voters } => {
                 self.on_mismatch(from, ballot, &name, &list, voters, effects);
             }
@@ -299,11 +307,11 @@ impl Founding {
         }
     }
 
-    fn on_clean(&mut self, now: Nanos, from: NodeId, effects: &mut Vec<Effect>) {
+    fn on_promise(&mut self, now: Nanos, from: NodeId, effects: &mut Vec<Effect>) {
         if let Some(bid) = &mut self.bid {
             bid.clean.insert(from);
         }
-        self.found_if_all_are_clean(now, effects);
+        self.propose_if_all_have_promised(now, effects);
     }
 
     /// Handles a refusal because of a higher ballot. Only a founder can react, with a ballot above that one.
@@ -319,9 +327,9 @@ impl Founding {
     /// this node. This node passes on exactly that genesis.
     fn on_member(&mut self, now: Nanos, from: NodeId, genesis: Genesis, effects: &mut Vec<Effect>) {
         match &self.genesis {
-            Some(own) if own.cluster == genesis.cluster => return self.on_clean(now, from, effects),
+            Some(own) if own.cluster == genesis.cluster => return self.on_promise(now, from, effects),
             Some(_) => return,
-            None if mutants::is_on(Bug::FoundsBesideMember) => return self.on_clean(now, from, effects),
+            None if mutants::is_on(Bug::FoundsBesideMember) => return self.on_promise(now, from, effects),
             None => {}
         }
         // The leader of that cluster, if there is one, will send the genesis to this node.
@@ -362,10 +370,10 @@ impl Founding {
     /// identity waits twice as long, so that the two do not collide again.
     fn yield_to_rival(&mut self, now: Nanos, rival: NodeId) {
         // This node waits one retry interval, or two if its id is the smaller one.
-        let spread = self.config.retry * (1 + u32::from(self.config.node < rival));
+        let delay = self.config.retry * (1 + u32::from(self.config.node < rival));
         self.withdraw();
         self.is_outbid = true;
-        self.deadline = now + spread;
+        self.deadline = now + delay;
     }
 
     /// Withdraws a ballot and a proposal that this node has not accepted. The next attempt finds out if other nodes
@@ -374,18 +382,20 @@ impl Founding {
         (self.bid, self.proposal) = (None, None);
     }
 
+    /// Handles an offered genesis, and replies with the one that this node has accepted. `is_established` is true if
+    /// the offer comes from an elected leader.
     fn on_genesis(&mut self, from: NodeId, genesis: Genesis, is_established: bool, effects: &mut Vec<Effect>) {
         if self.genesis.is_none() {
             let is_initial = genesis.voters.contains(&self.config.node);
             let is_promised = genesis.ballot >= self.promised || mutants::is_on(Bug::AcceptsBelowPromise);
-            let is_taken = is_established || is_initial && is_promised;
-            if !is_taken && is_initial {
+            let accepts = is_established || is_initial && is_promised;
+            if !accepts && is_initial {
                 // The founder must try again with a higher ballot, even if the rival that this node has promised
                 // disappeared long ago.
                 let answer = FoundAnswer::Promised(self.promised);
                 effects.push(Effect::Send(from, Message::FoundReply { ballot: genesis.ballot, answer }));
             }
-            if !is_taken {
+            if !accepts {
                 return;
             }
             self.accept(genesis, effects);
@@ -442,7 +452,7 @@ impl Founding {
             effects.push(Effect::Send(node, self.promise_request(bid.ballot)));
         }
         // If the list has only this node, no response is needed.
-        self.found_if_all_are_clean(now, effects);
+        self.propose_if_all_have_promised(now, effects);
     }
 
     /// Compares the join list with the list of the node that should create the cluster.
@@ -466,7 +476,7 @@ impl Founding {
         Message::Found { name: name.clone(), list: list.clone(), voters: *voters, ballot }
     }
 
-    fn found_if_all_are_clean(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
+    fn propose_if_all_have_promised(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let Some(bid) = &self.bid else { return };
         let is_enough = if mutants::is_on(Bug::FoundsOnMajority) {
             bid.clean.len() * 2 > self.listed().count()
@@ -503,6 +513,7 @@ impl Founding {
         self.spread_genesis(now, false, effects);
     }
 
+    /// Accepts the proposal of this founder if that completes a majority of its initial voters, and starts an election.
     fn accept_if_it_decides(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         let Some(proposal) = self.proposal.as_ref().filter(|_| self.genesis.is_none()) else { return };
         let holders = proposal.voters.iter().filter(|node| self.confirmed.contains(node)).count();
@@ -520,15 +531,15 @@ impl Founding {
     /// Sends the genesis to every initial voter that has not confirmed it. A leader sends it to every node.
     fn spread_genesis(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
         let Some(genesis) = self.genesis_to_spread() else { return };
-        let mut missing = false;
+        let mut has_unconfirmed_voter = false;
         let is_initial = self.proposal.is_some() || genesis.voters.contains(&self.config.node);
         let voters = genesis.voters.iter().filter(|_| is_initial || leads);
         for &node in voters.filter(|node| !self.confirmed.contains(node)) {
-            missing = true;
+            has_unconfirmed_voter = true;
             let message = if leads { Message::Established(genesis.clone()) } else { Message::Genesis(genesis.clone()) };
             effects.push(Effect::Send(node, message));
         }
-        self.deadline = if missing { now + self.config.retry } else { Nanos::NEVER };
+        self.deadline = if has_unconfirmed_voter { now + self.config.retry } else { Nanos::NEVER };
         if leads {
             self.offer_to_guests(now, effects);
         }

@@ -36,13 +36,14 @@ impl Master {
     /// `sent` is the time at which the worker sent its `Hello`, if the worker is waiting for a welcome.
     pub(super) fn record_offer(&mut self, now: Nanos, node: NodeId, sent: Option<Nanos>) {
         let Some(worker) = self.workers.get(&node) else { return };
+        // `greeted` is the process that has sent a `Hello` on the current link.
         let Some(incarnation) = worker.greeted else { return };
         let is_latest =
             |it: &WorkerOffer| *it == worker.offer || it.without_failing() == worker.offer.without_failing();
         let is_recorded = worker.session_of(incarnation).is_some_and(|session| is_latest(&session.offer));
         // A pending opening with an older offer would overwrite the recorded one.
-        let stays = self.openings.get(&node).is_none_or(|opening| is_latest(&opening.offer));
-        if is_recorded && (stays || is_on(Bug::OverlooksPendingOffer)) {
+        let has_no_older_opening = self.openings.get(&node).is_none_or(|opening| is_latest(&opening.offer));
+        if is_recorded && (has_no_older_opening || is_on(Bug::OverlooksPendingOffer)) {
             return;
         }
         let (offer, outside, at) = (worker.offer.clone(), worker.outside(), self.clock.time(now));
@@ -53,8 +54,8 @@ impl Master {
     /// end.
     pub(super) fn correct_offer(&mut self, now: Nanos, node: NodeId) {
         let session = self.workers.get(&node).and_then(|worker| worker.present(self.clock.time(now)));
-        let is_staying = session.is_some_and(|session| self.endings.get(&session.session).is_none());
-        if is_staying && !is_on(Bug::OverlooksPendingOffer) {
+        let is_not_ending = session.is_some_and(|session| self.endings.get(&session.session).is_none());
+        if is_not_ending && !is_on(Bug::OverlooksPendingOffer) {
             self.record_offer(now, node, None);
             self.correct_ttl(now, node);
         }
@@ -80,7 +81,9 @@ impl Master {
         }
     }
 
-    /// Records in the log which workers have failing places, and which no longer do.
+    /// Updates `failing` in the recorded offers: sets it for each worker on which, or on whose GPUs, tasks keep
+    /// failing, and clears it for those that have recovered. The *scope* of such a report names the job or the tenant
+    /// of the tasks.
     pub(super) fn record_failing(&mut self, now: Nanos, effects: &mut Effects) {
         if !self.has_faults_to_note || now < self.note_faults_at {
             return;
@@ -109,18 +112,18 @@ impl Master {
             }
             let offer = WorkerOffer { failing, failing_scope, failing_submitter, ..session.offer.without_failing() }
                 .as_stored();
-            let line = offer.failing_in_words().unwrap_or_else(|| format!("{} gets all tasks again", offer.label));
+            let log_line = offer.failing_in_words().unwrap_or_else(|| format!("{} gets all tasks again", offer.label));
             if check_offer(&offer).is_ok() && self.openings.get(&node).is_none() {
                 let (incarnation, outside) = (session.incarnation, worker.outside());
                 changed.push((
                     node,
                     SessionChange { incarnation, offer, outside, sent: None, at },
-                    format!("{node}: {line}"),
+                    format!("{node}: {log_line}"),
                 ));
             }
         }
-        for (node, opening, line) in changed {
-            effects.note(line);
+        for (node, opening, log_line) in changed {
+            effects.note(log_line);
             self.decide_opening(node, opening);
         }
     }

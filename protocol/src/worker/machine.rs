@@ -8,6 +8,10 @@
 //! is *held* while it runs, and until the log has *judged* (recorded or rejected) its result. It is then *gone*. A
 //! *survivor* is an attempt that may continue for a while without a session.
 //!
+//! A session *lapses* when it ends by the clock of this worker while survivors are running; the cluster may still
+//! confirm it later. To *hand back* an attempt is to return its grant to the master. A handler that waits for other
+//! tasks *lends* its slot to another attempt. With *prefetching*, the master sends short tasks before a slot is free.
+//!
 //! # Invariants
 //!
 //! * `seen` is the highest fence dispatched since the last hello. The master dispatches new grants in the order of
@@ -72,6 +76,7 @@ pub struct Worker {
     held_by_old_sessions: Resources,
     /// The GPUs that the offer lists as taken.
     taken_gpus: GpuSet,
+    /// The highest fence that was dispatched since the last hello.
     seen: Fence,
     /// The time of the next `Hello` or `Renew`.
     next_request_at: Nanos,
@@ -114,6 +119,7 @@ enum RunState {
     /// Only tasks that are deeper than the waiting parents start. `Goodbye` is sent when nothing is held any more, or
     /// at this time. The time is set when the handlers are told to stop, or when nothing is held.
     Draining(Nanos),
+    /// The worker has left the cluster.
     Gone,
 }
 
@@ -325,14 +331,17 @@ impl Worker {
                 self.next_request_at = self.next_request_at.min(now + self.renewal());
                 // End the session early here: by an allowance for clock drift, and by the time that handlers get to
                 // return.
-                let span = shortened(ttl).saturating_sub(GRACE);
-                self.on_welcome(now, WorkerSession { id: session, end: sent + span }, effects);
+                let local_ttl = shortened(ttl).saturating_sub(GRACE);
+                self.on_welcome(now, WorkerSession { id: session, end: sent + local_ttl }, effects);
             }
+            // The master does not know the session.
             ToWorker::Unknown { .. } => self.lose_session(now, effects),
             ToWorker::Refused { why, .. } => self.on_refused(why, effects),
             ToWorker::Dispatch { grant, .. } => self.on_dispatch(now, grant, PackedOptions::default(), effects),
             ToWorker::DispatchWith { grant, options, .. } => self.on_dispatch(now, grant, options, effects),
             ToWorker::Cancel { attempt, fence, .. } => self.on_cancel(attempt, fence, effects),
+            // Unlike `Cancel`, this asks for a confirmation. It is sent here if no such handler is still stopping, and
+            // otherwise when the handler returns.
             ToWorker::Stop { attempt, fence, .. } => {
                 self.on_cancel(attempt, fence, effects);
                 if !self.attempts.await_stop(fence) || is_on(Bug::ConfirmsStopEarly) {
@@ -411,9 +420,11 @@ impl Worker {
         let has_handler = self.has_handler(&grant.kind);
         // The master may have granted it before it heard that the program for this kind is gone, or that the kind is
         // withheld.
-        let was_offered = (!has_handler && self.shares.is_some()) || self.withheld.contains(&grant.kind);
-        let is_wanted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);
-        let may_start = is_wanted && self.has_room(grant.delivery, options.depth()) && !is_known && !was_offered;
+        let is_kind_withdrawn = (!has_handler && self.shares.is_some()) || self.withheld.contains(&grant.kind);
+        // A worker that is shutting down accepts only tasks that its waiting parents may need.
+        let is_depth_accepted = self.min_depth().is_some_and(|min_depth| options.depth().as_parent() >= min_depth);
+        let may_start =
+            is_depth_accepted && self.has_room(grant.delivery, options.depth()) && !is_known && !is_kind_withdrawn;
         let gpus = options.gpus_of(attempt.number);
         let Some(allocation) = self.find_allocation(&options, gpus).filter(|_| may_start) else {
             self.review_gpus(now, gpus);
@@ -440,7 +451,7 @@ impl Worker {
         if never_started && self.prefetch.is_expected() {
             self.prefetch.pause(now);
             // The master considers this worker full until its next request.
-            self.next_request_at = self.next_request_at.min(now + FULL_PAUSE);
+            self.next_request_at = self.next_request_at.min(now + HAND_BACK_PAUSE);
         }
     }
 
@@ -483,8 +494,9 @@ impl Worker {
             self.prefetch.on_result(now, self.running(), self.config.offer.slots);
         }
         if let Some(&Running { attempt, is_late: true, .. }) = self.attempts.running().get(&fence) {
-            let has_noticed = matches!(outcome, Outcome::Faulted { cause: FailureCause::TimedOut, .. });
-            let outcome = if has_noticed { bounded(outcome) } else { failure("it ran longer than it may", true) };
+            let has_reported_timeout = matches!(outcome, Outcome::Faulted { cause: FailureCause::TimedOut, .. });
+            let outcome =
+                if has_reported_timeout { bounded(outcome) } else { failure("it ran longer than it may", true) };
             return self.report(fence, attempt, outcome, effects);
         }
         if self.is_stopping() && matches!(outcome, Outcome::Failed { .. } | Outcome::Faulted { .. }) {
@@ -493,6 +505,7 @@ impl Worker {
         if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.on_returned(fence) {
             self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
         }
+        // The flag is true if the handler was told to stop.
         match self.attempts.reporting_attempt(fence) {
             Some((attempt, false)) => self.report(fence, attempt, bounded(outcome), effects),
             Some((attempt, true)) if matches!(outcome, Outcome::Done { .. }) => {
@@ -618,8 +631,8 @@ impl Worker {
         }
         let RunState::Draining(until) = self.run_state else { return };
         // With a master, wait for its welcome even without a session: a `Hello` in flight may open one.
-        let is_heard = if self.reachable_master().is_some() { self.is_welcome } else { self.session.is_none() };
-        if now < until && !(self.attempts.is_empty() && is_heard) {
+        let needs_no_welcome = if self.reachable_master().is_some() { self.is_welcome } else { self.session.is_none() };
+        if now < until && !(self.attempts.is_empty() && needs_no_welcome) {
             return;
         }
         self.run_state = RunState::Gone;
@@ -686,7 +699,7 @@ fn bounded(mut outcome: Outcome) -> Outcome {
 pub const LAST_WORDS: Duration = Duration::from_secs(2);
 
 /// The time from a hand-back to the next request, at a worker that prefetches. Several hand-backs share that request.
-const FULL_PAUSE: Duration = Duration::from_millis(20);
+const HAND_BACK_PAUSE: Duration = Duration::from_millis(20);
 
 /// The maximum length of a failure message, in bytes.
 const MESSAGE_MAX: usize = 4096;

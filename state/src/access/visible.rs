@@ -2,6 +2,9 @@
 //!
 //! For example, a client with the prefix `photos/` that lists tasks sees only the kinds that begin with `photos/`.
 //!
+//! `covers` tests if a name begins with the prefix. Each `hide_in_…` function filters the names within one type of
+//! object.
+//!
 //! # Invariants
 //!
 //! * The match that filters names has no wildcard arm. So a new variant of an answer does not compile until its names
@@ -33,19 +36,19 @@ impl Access {
         match &mut answer {
             Answer::Task(task) => self.hide_once_key(&mut task.once_key),
             Answer::TaskOutcome(outcome) => self.hide_once_key(&mut outcome.view.once_key),
-            Answer::Tasks(tasks) => self.keep_own(tasks),
+            Answer::Tasks(tasks) => self.keep_visible_tasks(tasks),
             Answer::Found { tasks, tenants, .. } => {
-                self.keep_own(tasks);
+                self.keep_visible_tasks(tasks);
                 *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
             }
             Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
             Answer::ScheduleDetails(found) => {
                 for details in found {
-                    let whole = details.schedule.clone();
-self.hide_in_task(&mut details.schedule.task);
+                    let unfiltered = details.schedule.clone();
+                    self.hide_in_task(&mut details.schedule.task);
                     details.schedule.on_failure.iter_mut().for_each(|hook| self.hide_in_task(&mut hook.task));
-// The edition is a fingerprint of the whole schedule, so it could confirm a guess of a hidden part.
-details.edition = details.edition.filter(|_| details.schedule == whole);
+                    // The edition is a fingerprint of the whole schedule, so it could confirm a guess of a hidden part.
+                    details.edition = details.edition.filter(|_| details.schedule == unfiltered);
                 }
             }
             Answer::Descriptions(found) => found.iter_mut().for_each(|found| self.hide_in_description(found)),
@@ -146,7 +149,7 @@ details.edition = details.edition.filter(|_| details.schedule == whole);
         answer
     }
 
-    fn keep_own(&self, tasks: &mut Vec<TaskView>) {
+    fn keep_visible_tasks(&self, tasks: &mut Vec<TaskView>) {
         tasks.retain(|task| self.covers(&task.kind));
         tasks.iter_mut().for_each(|task| self.hide_once_key(&mut task.once_key));
     }

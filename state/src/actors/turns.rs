@@ -4,6 +4,10 @@
 //! A message in a mailbox is called a *letter*. The *stamp* of a mailbox identifies its current batch of letters, and a
 //! host fetches a mailbox again only when it has a new stamp.
 //!
+//! A *turn* is the handling of one message. A host runs a batch of turns and reports them together as `Turns`: one
+//! result for each letter, the final state, and all effects. `step` is the context of the command that is being
+//! applied.
+//!
 //! # Invariants
 //!
 //! * Turns are checked as a whole before anything changes (H6 in `docs/internals/rules.md`).
@@ -116,11 +120,13 @@ impl Actors {
         let stored = self.states.get(actor);
         // There must be at least one result, and at most one for each letter. A failure that is not a caller's reply
         // ends the run of turns, so no result may follow it.
-        let ends_run = |(result, (_, letter)): (&TurnResult, (_, &Letter))| {
+        let is_final_failure = |(result, (_, letter)): (&TurnResult, (_, &Letter))| {
             result.as_ref().is_err_and(|failure| !retry.is_reply(letter.message.is_call, failure))
         };
-        let end = results.iter().zip(self.letters_of(actor)).position(ends_run);
-        if !(1..=end.map_or(self.waiting(actor) as usize, |end| end + 1)).contains(&results.len()) {
+        let failure_index = results.iter().zip(self.letters_of(actor)).position(is_final_failure);
+        if !(1..=failure_index.map_or(self.waiting(actor) as usize, |failure_index| failure_index + 1))
+            .contains(&results.len())
+        {
             return Err(Refused::Invalid("the turns do not fit the mailbox".into()));
         }
         if let Some(newer) = stored.filter(|stored| stored.version > version && *state != StateChange::Keep) {
@@ -160,9 +166,9 @@ impl Actors {
             return Ok(());
         }
         // If a timer has sent the first letter, this turn uses that timer up, so it does not count.
-        let firing = self.letters_of(actor).next().and_then(|(_, letter)| letter.timer.as_ref());
+        let fired_timer = self.letters_of(actor).next().and_then(|(_, letter)| letter.timer.as_ref());
         let mut names: BTreeSet<_> = self.timers_of(actor).map(|(name, _)| name).collect_tree();
-        names.retain(|name| Some(*name) != firing);
+        names.retain(|name| Some(*name) != fired_timer);
         for effect in effects {
             match effect {
                 TurnEffect::SetTimer { name, .. } => drop(names.insert(name)),
@@ -174,6 +180,8 @@ impl Actors {
         check_count(names.len(), MAX_TIMERS, "timers of one actor")
     }
 
+    /// Applies turns that have passed all checks. `tasks` has one element for each `Submit` effect: the task that an
+    /// `Await` would wait for, or its outcome if that is known already.
     fn apply_turns(
         &mut self,
         actor: &ActorId,
@@ -196,6 +204,7 @@ impl Actors {
 
     /// Applies the effects of turns. Their tasks were submitted before.
     fn apply_effects(&mut self, actor: &ActorId, effects: &[TurnEffect], tasks: &[AnswerSource], step: &mut Step<'_>) {
+        // `source` is the last task or message, which an `Await` after it waits for.
         let (mut tasks, mut source) = (tasks.iter(), None);
         for effect in effects {
             match effect {

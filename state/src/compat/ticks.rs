@@ -46,22 +46,23 @@ impl NextTick {
     ) -> Option<ScheduleOperation> {
         let expected = self.next;
         let tick = |ticks, next| ScheduleOperation::Tick { name: self.name.clone(), expected, ticks, next };
-        let after = |date| self.timing.after(date, &cron);
+        let tick_after = |date| self.timing.after(date, &cron);
         if expected > now {
             let latest = UnixTime(now.0.saturating_add(AHEAD_MS));
-            // The stored tick is too far ahead if another tick lies between three hours from the present and it.
-            let is_ahead = expected > latest && after(latest)? < expected;
-            return if is_ahead { Some(tick(Vec::new(), after(now)?)) } else { None };
+            // The stored tick is too far ahead if the schedule has an earlier tick that is also more than three hours
+            // away.
+            let is_ahead = expected > latest && tick_after(latest)? < expected;
+            return if is_ahead { Some(tick(Vec::new(), tick_after(now)?)) } else { None };
         }
         let week_ago = UnixTime(now.0.saturating_sub(WEEK_MS));
         let mut ticks = VecDeque::from([expected]);
-        let mut next = after(self.timing.skip_to(week_ago, expected))?;
+        let mut next = tick_after(self.timing.skip_to(week_ago, expected))?;
         while next <= now {
             if ticks.len() == MAX_TICKS {
                 ticks.pop_front();
             }
             ticks.push_back(next);
-            next = after(next)?;
+            next = tick_after(next)?;
         }
         // With `Missed::Skip`, even the newest due tick is dropped if it is too late.
         let last = ticks.back().copied().filter(|last| self.missed != Missed::Skip || now.0 - last.0 <= LATE_MS);
@@ -80,7 +81,7 @@ impl Schedules {
         &mut self,
         name: &str,
         (expected, ticks, mut next): (UnixTime, &[UnixTime], UnixTime),
-        to: &mut TickSubmitter<'_, '_>,
+        submitter: &mut TickSubmitter<'_, '_>,
     ) -> Result<Vec<Submitted>, Refused> {
         let mut record = self.record(name)?;
         let ticks_twice = is_on(Bug::TicksTwice);
@@ -92,17 +93,17 @@ impl Schedules {
             return Err(Refused::Invalid(format!("the ticks {ticks:?} are not between {expected} and {next}")));
         }
         let mut submitted = Vec::new();
-        for (place, &tick) in ticks.iter().enumerate() {
+        for (index, &tick) in ticks.iter().enumerate() {
             let overlap = match record.schedule.overlap {
                 // The earlier task belongs to another missed tick, and has had no time to run.
                 Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
                 overlap => overlap,
             };
-            match record.submit(name, tick, overlap, to) {
+            match record.submit(name, tick, overlap, submitter) {
                 Ok(Some(task)) => submitted.push(task),
                 Ok(None) => record.skipped += 1,
                 // The cluster has become full. This tick and those after it remain due.
-                Err(_) if place > 0 => {
+                Err(_) if index > 0 => {
                     next = tick;
                     break;
                 }

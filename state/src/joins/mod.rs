@@ -9,7 +9,7 @@
 //! * A token admits the first key that uses it, and no other one. The same key gets the same answer again, because the
 //!   first answer may have been lost.
 //! * A worker never gets a vote or the log. `State::change_roster` refuses to promote it, and the leader leaves it out
-//!   when it chooses voters (`KnownNodes::picture` in the crate `protocol`).
+//!   when it chooses voters (`KnownNodes::facts` in the crate `protocol`).
 //! * The token itself is not stored, only its hash.
 //! * If the list is full, an absent worker is evicted for a new one. A worker with a session is never evicted. An
 //!   evicted worker is not in the list, so it needs a new token, as a removed one does.
@@ -172,7 +172,7 @@ impl Joins {
     ) -> Result<u64, Refused> {
         check_size(join.name.len(), MAX_KIND)?;
         let Some(hash) = join.token else {
-            self.joined(join)?;
+            self.certificate_start(join)?;
             return Ok(self.set_joined(join, self.next_deadline(join.node, now.time, version)));
         };
         let is_valid = |token: &TokenRecord| !self.dates.left(&hash, token.until, now).is_zero();
@@ -181,7 +181,7 @@ impl Joins {
         };
         match token.used_by {
             // The worker did not get the answer to its first request.
-            Some(user) if user == join.node => self.joined(join),
+            Some(user) if user == join.node => self.certificate_start(join),
             Some(_) => Err(Refused::Invalid("another worker has used the join token".into())),
             // The id is a short hash of the key, so an attacker could find another key with the same id.
             None if self.workers.get(&join.node).is_some_and(|worker| worker.key != join.key) => {
@@ -196,7 +196,7 @@ impl Joins {
     }
 
     /// Returns the beginning of the certificate of a worker that has joined with this key.
-    fn joined(&self, join: &Join) -> Result<u64, Refused> {
+    fn certificate_start(&self, join: &Join) -> Result<u64, Refused> {
         match self.workers.get(&join.node).filter(|worker| worker.key == join.key) {
             Some(worker) if worker.is_removed => Err(Refused::Invalid("an operator has removed this worker".into())),
             Some(worker) => Ok(worker.since),
@@ -259,8 +259,10 @@ impl Joins {
             })
             .peekable();
         let first = absent.peek().copied();
-        // True if the deadline was set to `kept` from then, less than `START_TIME` ago.
-        let is_recent = |until: ClusterTime, kept: Duration| until <= now + kept && until + START_TIME > now + kept;
+        // A deadline is always the time of the last write plus a retention period. This tests if a deadline with the
+        // given retention was written less than `START_TIME` ago.
+        let is_recent =
+            |until: ClusterTime, retention: Duration| until <= now + retention && until + START_TIME > now + retention;
         let long_absent =
             absent.find(|&(until, _)| !is_recent(until, WORKER_KEEP) && !is_recent(until, TRANSIENT_KEEP));
         long_absent.or(first).map(|(_, node)| node)

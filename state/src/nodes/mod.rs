@@ -1,5 +1,8 @@
 //! Node sessions: the node processes and the external workers that can hold attempts.
 //!
+//! A worker opens such a session through the master, and announces its *offer* in it: its task types, labels, slots and
+//! resources. In the identifiers, a *run* is one process of a worker, and *outside* stands for an external worker.
+//!
 //! # Invariants
 //!
 //! * A node has at most one session, which belongs to its newest known process.
@@ -58,8 +61,8 @@ pub(super) struct NodeRun {
 }
 
 impl Nodes {
-    /// Refuses a process or time to live that is invalid, or for which there is no space. The offers of all nodes may
-    /// take `most_offered` bytes.
+    /// Refuses a process with an invalid offer or time to live, or one for which the cluster has no space. The offers
+    /// of all nodes together may take `most_offered` bytes.
     pub(super) fn check(&self, run: &NodeRun, ttl: Duration, most_offered: usize) -> Result<(), Refused> {
         self.check_within(run, ttl, MAX_NODES, most_offered)
     }
@@ -78,15 +81,15 @@ impl Nodes {
         if known.is_some_and(|known| known.outside.is_some() != run.outside.is_some()) {
             return Err(Refused::Invalid(format!("the id {} is in use", run.node)));
         }
-        let (totals, most, most_offered, what) = match &run.outside {
+        let (totals, count_max, most_offered, what) = match &run.outside {
             None => (self.of_nodes, most_nodes, most_offered, "nodes"),
             Some(outside) => {
                 outside.program.check()?;
                 (self.of_outside, MAX_OUTSIDE, MAX_OFFERED_OUTSIDE, "outside workers")
             }
         };
-        if totals.count >= most && known.is_none() {
-            return Err(Refused::Quota(format!("the cluster is full: it has {most} {what}")));
+        if totals.count >= count_max && known.is_none() {
+            return Err(Refused::Quota(format!("the cluster is full: it has {count_max} {what}")));
         }
         if totals.offered - known.map_or(0, |known| known.offer.size()) + run.offer.size() > most_offered {
             let words = format!("kinds and labels of all {what} may take");
@@ -114,7 +117,7 @@ impl Nodes {
     /// Opens a session for a process that has none. The revision becomes the session's id.
     pub(super) fn open(&mut self, revision: Revision, now: ClusterTime, run: NodeRun, ttl: Duration) -> SessionId {
         let (id, node) = (SessionId::from(revision), run.node);
-        self.count(id, &run);
+        self.add_to_totals(id, &run);
         self.sessions.open(id, ttl, now, run);
         let earlier = self.by_node.insert(node, id);
         assert!(earlier.is_none(), "node {node} has two sessions");
@@ -124,10 +127,10 @@ impl Nodes {
     /// Replaces the description of a process that has a session already, and renews the session.
     pub(super) fn update(&mut self, id: SessionId, now: ClusterTime, run: NodeRun, ttl: Duration) {
         self.sessions.revive(id, ttl, now);
-        self.count(id, &run);
+        self.add_to_totals(id, &run);
         let known = self.sessions.holder_mut(id).expect("the caller has found it");
         let old = std::mem::replace(known, run);
-        self.uncount(id, &old);
+        self.subtract_from_totals(id, &old);
     }
 
     /// Ends a session and returns its process.
@@ -135,7 +138,7 @@ impl Nodes {
         let run = self.sessions.close(id)?.holder;
         self.by_node.remove(&run.node);
         self.defaults.remove(&id);
-        self.uncount(id, &run);
+        self.subtract_from_totals(id, &run);
         Some(run)
     }
 
@@ -159,7 +162,7 @@ impl Nodes {
     /// Adds a session from a snapshot image. Returns false if it is invalid, or contradicts the sessions that exist.
     pub(super) fn restore(&mut self, id: SessionId, ttl: Duration, deadline: ClusterTime, run: NodeRun) -> bool {
         let is_sound = check_offer(&run.offer).is_ok() && run.outside.iter().all(|it| it.program.check().is_ok());
-        self.count(id, &run);
+        self.add_to_totals(id, &run);
         let is_first = self.by_node.insert(run.node, id).is_none();
         let has_room = self.of_nodes.count <= MAX_NODE_SESSIONS
             && self.of_outside.count <= MAX_OUTSIDE
@@ -191,13 +194,13 @@ impl Nodes {
         self.digest.value().wrapping_add(self.sessions.digest().value()).wrapping_add(self.defaults.digest())
     }
 
-    fn count(&mut self, id: SessionId, run: &NodeRun) {
+    fn add_to_totals(&mut self, id: SessionId, run: &NodeRun) {
         self.digest.add(run.digest(id));
         let totals = self.totals_of(run);
         (totals.count, totals.offered) = (totals.count + 1, totals.offered + run.offer.size());
     }
 
-    fn uncount(&mut self, id: SessionId, run: &NodeRun) {
+    fn subtract_from_totals(&mut self, id: SessionId, run: &NodeRun) {
         self.digest.remove(run.digest(id));
         let totals = self.totals_of(run);
         (totals.count, totals.offered) = (totals.count - 1, totals.offered - run.offer.size());

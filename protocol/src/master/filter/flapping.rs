@@ -65,6 +65,7 @@ impl Flapping {
         // For a paused worker, even an orderly end counts as a loss. An idle external worker that stops responding
         // seems to leave in an orderly way, because its node ends the session for it.
         let Some(process) = WorkerProcess::of(session).filter(|_| is_lost || was_paused) else { return };
+        // The first loss costs no pause. A loss during a pause repeats that pause, and a loss after its end doubles it.
         let pause = match self.losses.get(&process) {
             None if self.losses.len() >= MAX_NODES => return,
             None => Duration::ZERO,
@@ -86,7 +87,7 @@ impl Flapping {
 
     /// Ends the pauses that are due, and forgets old losses. Returns true if a pause has ended.
     pub(in crate::master) fn expire(&mut self, now: ClusterTime) -> bool {
-        self.losses.retain(|_, loss| now < loss.at + loss.pause + MEMORY);
+        self.losses.retain(|_, loss| now < loss.at + loss.pause + LOSS_RETENTION);
         self.paused.extract_if(.., |_, until| *until <= now).count() > 0
     }
 
@@ -123,4 +124,4 @@ impl WorkerProcess {
 const PAUSE_MAX: Duration = Duration::from_secs(15 * 60);
 
 /// The time after its pause for which a lost session is remembered.
-const MEMORY: Duration = Duration::from_secs(15 * 60);
+const LOSS_RETENTION: Duration = Duration::from_secs(15 * 60);

@@ -9,7 +9,7 @@
 //!
 //! # Invariants
 //!
-//! * At most [`QUESTIONS_MAX`] queries wait, each for half an election timeout at most.
+//! * At most [`WAITING_QUERIES_MAX`] queries wait, each for half an election timeout at most.
 
 use crate::client::Denied;
 use crate::effects::{Effects, Role};
@@ -38,7 +38,7 @@ impl Replica {
         if self.consensus.role() != Role::Leader {
             return self.respond(waiter, Ok(Answer::Roster(Box::new(view))), effects);
         }
-        if self.roll_calls.len() >= QUESTIONS_MAX {
+        if self.roll_calls.len() >= WAITING_QUERIES_MAX {
             return self.respond(waiter, Err(Denied::Busy), effects);
         }
         self.roll_calls.push(RollCall { waiter, view, since: self.now });
@@ -70,8 +70,8 @@ impl Replica {
     }
 
     fn end_roll_call(&mut self, now: Nanos, RollCall { waiter, mut view, since }: RollCall, effects: &mut Effects) {
-        // An operator may have promised a vote to a node that another one has replaced since. Show the promise under
-        // the id of that successor, which may be the node that asks.
+        // `preferred` lists the nodes that an operator has promoted. Another node may have replaced such a node since,
+        // and inherits its promotion. So the list shows the id of that successor, which may be the node that asks.
         view.roster.preferred = self.known_nodes.inherited(&view.roster).preferred;
         (view.seats, view.waits_for) = self.known_nodes.seats(
             now,
@@ -97,4 +97,4 @@ impl Replica {
 }
 
 /// The number of queries that may wait. Operators and starting nodes ask for the roster a few times per second.
-const QUESTIONS_MAX: usize = 1024;
+const WAITING_QUERIES_MAX: usize = 1024;

@@ -8,6 +8,9 @@
 //! its messages. The *depth* of a call counts the handlers that wait for it, and a fencing token is *spent* when an
 //! instance that had it has failed; see `shard`.
 //!
+//! An *order* is an instruction to the driver, which runs the actors. The host *quiesces* before its node shuts down:
+//! it refuses new work from other nodes, so that the running handlers can finish.
+//!
 //! # Invariants
 //!
 //! * An instance starts only under a grant that the host has not released, and only when the key's previous instance
@@ -44,21 +47,28 @@ use crate::types::{Fence, Nanos, NodeId};
 #[derive(Debug)]
 pub struct ShardHost {
     settings: HostSettings,
-    seen: Grants,
+    /// The grants in the latest holding.
+    known_grants: Grants,
     shards: BTreeMap<Fence, HostedShard>,
     actors: BTreeMap<Arc<str>, HostedActor>,
-    /// The keys without an instance. They wait for a new token, or for the end of a pause.
+    /// The keys without an instance. They wait for a new fencing token, or for the end of the pause after a failed
+    /// start.
     waiting: BTreeSet<Arc<str>>,
     responses: Responses,
     /// The id of this node, between [`ShardHostInput::Quiesce`] and [`ShardHostInput::Reopen`].
     quiescing_node: Option<NodeId>,
+    /// True once the host gives up all its shards, including those that it is granted later.
     is_closed: bool,
+    /// The size of all unsettled batches.
     bytes: usize,
+    /// The time of the next *sweep*, the periodic search for actors that are idle, stuck or too slow to stop.
     sweep_at: Nanos,
+    /// The time at which the `waiting` keys are tried again.
     retry_at: Option<Nanos>,
     /// One of the actors that made no progress at the last sweep.
     trouble: Option<(Arc<str>, Trouble)>,
     orders: Vec<ShardHostOrder>,
+    /// The grants that the next order releases.
     released: Vec<Fence>,
     /// True if a token was spent. The host then writes a release, even an empty one, because the new revision of its
     /// holding becomes the next token.
@@ -71,7 +81,7 @@ impl ShardHost {
     pub fn new(settings: HostSettings, now: Nanos) -> Self {
         Self {
             settings,
-            seen: Grants::default(),
+            known_grants: Grants::default(),
             shards: BTreeMap::new(),
             actors: BTreeMap::new(),
             waiting: BTreeSet::new(),
@@ -171,7 +181,7 @@ impl ShardHost {
 
     fn on_holding(&mut self, now: Nanos, holding: &Holding) {
         let mut revoked = BTreeSet::new();
-        for event in self.seen.update(holding) {
+        for event in self.known_grants.update(holding) {
             match event {
                 GrantEvent::Granted(grant) => {
                     self.shards.insert(grant.fence, HostedShard::new(grant.shard, grant.fence));
@@ -186,8 +196,8 @@ impl ShardHost {
             }
         }
         self.revoke(now, &revoked);
-        let held_at = self.seen.revision().into();
-        self.shards.values_mut().for_each(|shard| shard.renew_token(held_at));
+        let next_token = self.known_grants.revision().into();
+        self.shards.values_mut().for_each(|shard| shard.renew_token(next_token));
         self.start_waiting(now);
     }
 
@@ -196,6 +206,7 @@ impl ShardHost {
         self.revoke(now, &self.shards.keys().copied().collect_tree());
     }
 
+    /// Begins to give up these shards. Each is released as soon as it has no keys left.
     fn revoke(&mut self, now: Nanos, grants: &BTreeSet<Fence>) {
         if grants.is_empty() {
             return;
@@ -204,6 +215,7 @@ impl ShardHost {
             shard.revoked_at.get_or_insert(now);
         }
         let keys = self.actors.iter().filter(|(_, actor)| grants.contains(&actor.grant)).map(|(key, _)| key.clone());
+        // Even without a change, `update` lets each actor react to the revocation.
         Vec::from_iter(keys).iter().for_each(|key| self.update(now, key, |_, _| {}));
         grants.iter().for_each(|grant| self.release_if_empty(*grant));
     }
@@ -237,10 +249,10 @@ impl ShardHost {
         let HostSettings { shards, version, max_actors, .. } = self.settings;
         let number = shard_of(batch.key.as_bytes(), shards);
         let is_refused = self.is_new_work(from, depth) && !is_on(Bug::TakesWorkWhileQuiescing);
-        let is_welcome = self.has_room_for(batch) && !is_refused;
+        let may_accept = self.has_room_for(batch) && !is_refused;
         let shard =
             self.shards.get_mut(&batch.fence).filter(|shard| shard.number == number && shard.takes(depth, None));
-        let shard = shard.filter(|_| is_welcome).ok_or(Response::Retry(batch.id))?;
+        let shard = shard.filter(|_| may_accept).ok_or(Response::Retry(batch.id))?;
         if batch.version != version {
             return Err(Response::Rejected(batch.id, DeliveryFailure::OtherVersion { host: version }));
         }
@@ -268,9 +280,10 @@ impl ShardHost {
         self.bytes < TOTAL_BYTES || (has_no_backlog() && self.bytes < TOTAL_BYTES + reserves() * RESERVE_BYTES)
     }
 
-    /// Returns true if the host is quiescing, and such a batch does not belong to work that is in progress.
+    /// Returns true if the host is quiescing, and such a batch does not belong to work that is in progress: it comes
+    /// from another node, and no handler waits for it.
     fn is_new_work(&self, from: Endpoint, depth: u8) -> bool {
-        depth == 0 && self.quiescing_node.is_some_and(|own| own != from.node)
+        depth == 0 && self.quiescing_node.is_some_and(|own_node| own_node != from.node)
     }
 
     /// Tells a sender which of its batches and calls the host does not know. A waiting sender asks four times per
@@ -297,7 +310,7 @@ impl ShardHost {
         let (was_spent, responses, orders) = (shard.is_token_spent, &mut self.responses, &mut self.orders);
         let cx = &mut HostContext { now, key, settings: &self.settings, shard, responses, orders };
         change(actor, cx);
-        cx.shard.renew_token(self.seen.revision().into());
+        cx.shard.renew_token(self.known_grants.revision().into());
         // A revoked shard needs a token, too, because its handlers may still call its other keys.
         self.needs_revision |= cx.shard.is_token_spent && !was_spent && !self.is_closed;
         actor.advance(cx);

@@ -145,12 +145,16 @@ impl Handout {
             // here even if the program never got it.
             (_, Some(false)) if self.is_stopping && (self.has_begun() || self.has_resources) => Some(self.lose(LOST)),
             _ if self.is_stopping => None,
+            // The program lists the attempt, so it has it.
             (_, Some(true)) => self.step(HandoutInput::Named),
+            // The node has refused its report, and the program has moved on without sending a valid one.
             (HandoutStage::Begun { refusal: Some(why) }, _) => {
                 let message = format!("the report of the worker was refused: {why}");
                 Some(Unreported { retry: false, ..self.fail(&message) })
             }
+            // The program had the attempt, and has dropped it without a report.
             (HandoutStage::Begun { .. }, Some(false)) => Some(self.fail(DROPPED)),
+            // The attempt was fetched but never named, and this poll does not ask for the same response again.
             (_, Some(false)) if !self.is_unanswered(key) => Some(self.lose(DROPPED)),
             _ => None,
         }

@@ -18,7 +18,7 @@ use crate::table::Row;
 use crate::types::{ClusterTime, TaskId};
 use crate::{TaskSearch, TaskStage, key_hash};
 
-/// The entry of a bundle in the catalog.
+/// The summary of a bundle in the *catalog*, the replicated table of all bundles.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bundle {
     pub(super) number: u64,
@@ -36,8 +36,9 @@ pub struct Bundle {
     pub(super) bytes: u64,
     /// The longest common prefix of the kinds of its tasks.
     pub(super) prefix: String,
-    /// A Bloom filter of the kinds of its tasks, with one bit for each kind.
+    /// A Bloom filter of the kinds of its tasks: each kind sets one of the 64 bits.
     kinds: u64,
+    /// True if a schedule has submitted one of its tasks.
     has_schedules: bool,
 }
 
@@ -182,6 +183,8 @@ impl Term {
     /// Returns a retention that satisfies both, if there is one.
     pub(super) fn merged_with(self, other: Self) -> Option<Self> {
         let (keep_until, delete_by) = (self.keep_until.max(other.keep_until), self.delete_by.min(other.delete_by));
+        // Chosen and default retention periods are never mixed. Two chosen ones fit together if no task must be kept
+        // beyond the time by which another must be deleted.
         let is_alike = self.delete_by.is_some() == other.delete_by.is_some();
         (is_alike && delete_by.is_none_or(|time| keep_until <= time)).then_some(Self { keep_until, delete_by })
     }

@@ -17,6 +17,7 @@ use crate::version::Version;
 /// A record of a snapshot image, or a frame of an archived task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum ArchiveItem {
+    /// The settings and the counters of the archive.
     Head(Head),
     Bundle(Box<Bundle>),
     /// A frame of the bundle with this number.
@@ -77,11 +78,11 @@ impl Tasks {
             }
             ArchiveItem::Run(run) => {
                 let ids = run.first..=run.last;
-                let is_in = |bundle: &Bundle| bundle.ids.0 <= run.first && run.last <= bundle.ids.1;
+                let covers_run = |bundle: &Bundle| bundle.ids.0 <= run.first && run.last <= bundle.ids.1;
                 let is_sound = run.is_within_block()
                     && run.place.stage.is_final()
                     && run.last <= self.records.last_id()
-                    && catalog.bundle(run.place.bundle).is_some_and(is_in)
+                    && catalog.bundle(run.place.bundle).is_some_and(covers_run)
                     && catalog.index.runs(ids.clone()).next().is_none()
                     && self.records.range(ids).next().is_none();
                 if is_sound {

@@ -1,7 +1,8 @@
 //! The unmet dependencies of dead tasks, which their replays need to keep the order.
 //!
-//! Suppose that t2 waits for t1, and fails because t1 has failed. Its plan ends with it. But when both are replayed,
-//! the replay of t2 must wait for the replay of t1. So this table remembers that t2, the *follower*, still needed t1.
+//! Suppose that t2 waits for t1, and fails because t1 has failed. The plan of t2, which lists its dependencies, is
+//! removed when t2 ends. But when both are replayed, the replay of t2 must wait for the replay of t1. So this table
+//! remembers that t2, the *follower*, still needed t1.
 //!
 //! # Invariants
 //!
@@ -55,7 +56,7 @@ impl UnmetNeeds {
         }
     }
 
-    /// Returns true if a dead task has waited for this one.
+    /// Returns true if `task` is an unmet dependency of some dead task.
     pub(in crate::tasks) fn names(&self, task: TaskId) -> bool {
         self.followers_of(task).next().is_some()
     }
@@ -103,6 +104,7 @@ impl Tasks {
     /// Returns the dead tasks without a replay that waited, directly or indirectly, for this task or for an earlier
     /// task that it replays. The search is bounded, so the list may be incomplete.
     pub(in crate::tasks) fn dead_followers(&self, id: TaskId) -> Vec<TaskId> {
+        // `visits` is the budget for the whole search: each visited follower takes one of its elements.
         let (mut found, mut needs, mut visits) = (BTreeSet::new(), vec![id], 0..VISITS_MAX);
         while let Some(need) = needs.pop() {
             let followers =

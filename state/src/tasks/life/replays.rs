@@ -2,7 +2,7 @@
 //!
 //! Suppose that t2 has failed because t1, which it waited for, has failed. If both are replayed, the replay of t2 waits
 //! for the replay of t1. In general, a replay waits for the unmet dependencies of its dead task, which are called its
-//! *needs*, or for their successors.
+//! *needs*, or for their successors. A task, its replay, the replay of that replay and so on form a *lineage*.
 
 use std::collections::BTreeSet;
 
@@ -114,28 +114,29 @@ impl Tasks {
         let tasks = request.tasks.get(request.answered as usize..).unwrap_or_default();
         tasks.iter().try_for_each(|&dead| self.check_replay(dead, request))?;
         let (mut room, mut share) = (allowance.quota.left(allowance.taken), allowance.share);
-        let (mut results, mut work) = (Vec::new(), 0);
+        let (mut results, mut handled_bytes) = (Vec::new(), 0);
         for &dead in tasks {
             let unmet = self.unmet_of(dead).unwrap_or_default();
-            work += NEED_BYTES as usize * unmet.after.iter().flat_map(|need| self.lineages.on_from(*need)).count();
+            handled_bytes +=
+                NEED_BYTES as usize * unmet.after.iter().flat_map(|need| self.lineages.on_from(*need)).count();
             let result = match self.replay_of(dead, &unmet, request) {
                 Ok((task, lacks)) => {
-                    work += task.size() + self.workflows.bytes_of(dead);
+                    handled_bytes += task.size() + self.workflows.bytes_of(dead);
                     let fits = self.check_ceiling(&task, allowance.ceilings);
                     fits.and_then(|()| {
                         self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
                     })
                     .map(|replay| Replayed::new(replay, lacks))
                 }
-                Err(instead) => Ok(instead),
+                Err(result_without_replay) => Ok(result_without_replay),
             };
             match result {
                 Ok(result) => results.push(result),
                 Err(refused) if results.is_empty() => return Err(refused),
                 Err(_) => break,
             }
-            // `work` estimates the bytes that this command has handled. A longer command would delay heartbeats (F28).
-            if work > MAX_PAGE_BYTES {
+            // A command that handles more bytes would delay heartbeats (F28).
+            if handled_bytes > MAX_PAGE_BYTES {
                 break;
             }
         }
@@ -158,8 +159,8 @@ impl Tasks {
     /// Returns true if the client may use the limits of a task, its hook, and the schedule or the job whose hook it is.
     fn is_within_prefix(&self, task: TaskId, request: &Replay) -> bool {
         let record = self.records[&task].record();
-        let (own, hook) = (self.permits.named_by(task), record.options.on_failure());
-        let limits = hook.iter().map(|hook| &hook.task.plan.limits).chain([&own]);
+        let (own_limits, hook) = (self.permits.named_by(task), record.options.on_failure());
+        let limits = hook.iter().map(|hook| &hook.task.plan.limits).chain([&own_limits]);
         let owners = record.options.hook_for().into_iter().flat_map(|notice| notice.names());
         let mut names = limits.flat_map(|it| it.names.iter().chain(&it.one_per)).chain(owners);
         names.all(|name| name.starts_with(&request.prefix))
@@ -203,6 +204,7 @@ impl Tasks {
         unmet: &PlanView,
         request: &Replay,
     ) -> Result<(BTreeSet<TaskId>, Option<TaskId>), Replayed> {
+        // Decides if a needed task that has neither a result nor a replay prevents this replay (see `ReplayChoice`).
         let is_obstacle = |need: TaskId| match request.choice {
             ReplayChoice::Named => false,
             ReplayChoice::Listed => request.tasks.contains(&need),
@@ -211,8 +213,8 @@ impl Tasks {
         let (mut after, mut lacks) = (BTreeSet::new(), None);
         for &need in &unmet.after {
             let is_visible = self.kind_of(need).is_some_and(|kind| kind.starts_with(&request.prefix));
-            let end = if is_visible { self.last_of_lineage(need) } else { (need, None) };
-            match end {
+            let last_in_lineage = if is_visible { self.last_of_lineage(need) } else { (need, None) };
+            match last_in_lineage {
                 (_, Some(TaskStage::Done)) => {}
                 // The replay of a needed task is awaited even if it has failed already, so that the outcome does not
                 // depend on how fast it failed.

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 use crate::types::TaskId;
 use crate::{TaskStage, TaskState};
 
-/// Numbers of tasks, results and attempts. The first four and `cancelled` count the existing records; the others only
-/// grow.
+/// Numbers of tasks, results and attempts. The fields that are named after a state count the existing records. The
+/// others are totals, which only grow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub(in crate::tasks) struct Counts {
     pub(in crate::tasks) pending: u64,

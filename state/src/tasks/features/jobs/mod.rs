@@ -73,7 +73,7 @@ pub(in crate::tasks) struct Jobs {
     names: OrdMap<Arc<str>, JobId>,
     /// The jobs that hold the children of workflow steps, by name, except jobs that are being removed.
     owned: OrdMap<Arc<str>, JobId>,
-    /// The unfinished jobs of removed steps, each with the task that owned it.
+    /// The jobs of removed workflow steps that still have unfinished children, each with the task that owned the job.
     leftovers: OrdSet<(TaskId, JobId)>,
     /// The jobs that are awaited, each with a job that waits for it.
     dependents: OrdSet<(JobId, JobId)>,
@@ -159,7 +159,8 @@ impl Jobs {
         self.records[&id].settings.max_running
     }
 
-    /// Returns true if the task's job lets no further member start (J4, J5, J15, J17).
+    /// Returns true if the task's job lets no further member start: it has reached its concurrency limit, is paused or
+    /// stopped, or waits for another job.
     pub(in crate::tasks) fn holds_back(&self, task: TaskId) -> bool {
         self.of(task).and_then(|id| self.room.get(&id)).is_some_and(|room| *room <= 0)
     }

@@ -2,7 +2,8 @@
 //! `docs/internals/rules.md`).
 //!
 //! For example, if member 7 has failed as task t42, a retry submits a new task t90 and makes it member 7. A large retry
-//! is done in *portions*: the client repeats its request until the answer names no further member.
+//! is done in *portions*: the client repeats its request until the answer names no further member. `after` is the
+//! number of the last member that the earlier requests have handled, and zero in the first request.
 //!
 //! # Invariants
 //!
@@ -66,6 +67,7 @@ impl Tasks {
         let (portion, rest) = numbers.split_at(tasks.len());
         self.check_growth(id, portion, &tasks, &changes, allowance)?;
 
+        // A job that is not closed is resumed even without members to retry, because it may get new ones.
         let has_work = !portion.is_empty() || !status.is_closed;
         // The first request of a retry resumes the job. A later one does so only if the job has finished in between.
         if has_work && (retry.after == 0 || status.ended.is_some()) {
@@ -97,6 +99,7 @@ impl Tasks {
         }
     }
 
+    /// Submits `next` in place of the task `old`, and removes the old record unless it must stay.
     fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
         self.mark_retry(old, &mut next);
         self.run_again(old, next, step);
@@ -136,7 +139,7 @@ impl Jobs {
     /// more follow.
     fn next_to_retry(&self, id: JobId, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
         if let Some(numbers) = &retry.numbers {
-            return self.ended_among(id, numbers, retry);
+            return self.finished_among(id, numbers, retry);
         }
         let mut phases = vec![MemberPhase::Failed, MemberPhase::Cancelled];
         phases.extend(retry.with_lost.then_some(MemberPhase::Lost));
@@ -145,7 +148,7 @@ impl Jobs {
 
     /// Returns the finished members among `numbers` that the retry has not handled yet. Refuses a number that does not
     /// exist, and a lost member unless the retry includes lost ones.
-    fn ended_among(&self, id: JobId, numbers: &BTreeSet<u64>, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
+    fn finished_among(&self, id: JobId, numbers: &BTreeSet<u64>, retry: &JobRetry) -> Result<Vec<u64>, Refused> {
         check_size(numbers.len(), PORTION)?;
         let mut ended = Vec::new();
         for &number in numbers.iter().filter(|&&number| retry.after == 0 || number > retry.after) {

@@ -2,6 +2,9 @@
 //!
 //! The usual path is `Planned`, `InLine`, `Admitted` and `Running`. The other stages keep a task that cannot start from
 //! blocking the lines; the parent module `permits` has an overview.
+//!
+//! A *line* is the queue of the tasks that wait for the permits of one limit. A *key* is a `one_per` key: only one task
+//! with that key may run at a time.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -65,7 +68,8 @@ pub(super) type KeyPosition = (Reverse<(KeyRank, i32)>, TaskId);
 /// The stage of a task that names limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub(crate) enum PermitStage {
-    /// It is in no line yet: its plan or an in-doubt mark holds it back, it sleeps, or it is new.
+    /// It is in no line yet: it is new, it sleeps, its plan holds it back, or it waits for an operator after a restore
+    /// or a recovery.
     Planned,
     /// It joins the lines for its next attempt at this time.
     Later(ClusterTime),
@@ -153,6 +157,7 @@ impl PermitStage {
         matches!(self, Self::InLine | Self::Parked | Self::Behind(_) | Self::Collecting)
     }
 
+    /// Returns true if a limit may keep a permit reserved for a task in this stage (see `claims`).
     pub(super) fn may_have_claim(self) -> bool {
         matches!(self, Self::InLine | Self::Behind(_) | Self::Collecting | Self::Admitted)
     }
