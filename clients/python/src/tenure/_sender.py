@@ -4,6 +4,9 @@
 batches, and passes their ids to :mod:`._ends`, which waits for the results. The thread also *acknowledges* each
 received result, which allows the cluster to evict the task's record early. If the cluster is full, the thread waits and
 retries.
+
+To *withdraw* a task is to cancel it only if it has not started. A *description* is the JSON object with which a task is
+submitted.
 """
 
 from __future__ import annotations
@@ -122,8 +125,10 @@ class Sender:
         self._ends = ends
         #: Warns about tasks that no worker can run.
         self._unserved = Unserved()
+        #: Called by the thread when it ends.
         self._on_end = on_end
         self._is_forked = is_forked
+        #: Identifies the process that has created this object, so that a forked child can tell that it is not its own.
         self._process = process()
         self._changed = threading.Condition()
         #: The futures whose tasks wait to be submitted, each with the description of its task.
@@ -154,7 +159,7 @@ class Sender:
                 sys.modules["multiprocessing.util"].Finalize(self, self._flush, exitpriority=0)
             self._thread.start()
 
-    def add(self, new: dict[str, Any], function: TaskFunction[Any, Any] | None) -> TaskFuture[Any]:
+    def add(self, description: dict[str, Any], function: TaskFunction[Any, Any] | None) -> TaskFuture[Any]:
         """Return the future of a new task. The annotation of its function gives the result its types."""
         with self._changed:
             if self._is_closed:
@@ -162,8 +167,8 @@ class Sender:
             if not self._queued:  # Otherwise the thread is awake.
                 self.start()
                 self._changed.notify_all()
-            future: TaskFuture[Any] = TaskFuture(self, new["kind"], function)
-            self._queued.append((future, new))
+            future: TaskFuture[Any] = TaskFuture(self, description["kind"], function)
+            self._queued.append((future, description))
             self._unfinished[future] = None
         return future
 
@@ -335,14 +340,14 @@ class Sender:
         batch: dict[TaskFuture[Any], dict[str, Any]] = {}
         size = 0
         while self._queued and len(batch) < GROUP_MAX:
-            future, new = self._queued[0]
-            size += _size(new)
+            future, description = self._queued[0]
+            size += _size(description)
             # The tasks of a request have one parent.
             if batch and (size > BATCH_BYTES or future._parent != next(iter(batch))._parent):
                 break
             self._queued.popleft()
             if not future._wants_cancel:
-                future._is_sent, batch[future] = True, new
+                future._is_sent, batch[future] = True, description
         return batch
 
     def _submit(self, batch: dict[TaskFuture[Any], dict[str, Any]]) -> None:
@@ -360,11 +365,11 @@ class Sender:
                     tell_submitted(batch[future], id)
                 return self._watch_submitted(futures)
             except Exception as error:
-                if not _is_full(error):
+                if not _is_busy_or_full(error):
                     return self._fail_or_split(batch, error)
                 self._wait_for_quota(error, begin)
                 to_cancel = {future for future in batch if future._wants_cancel}
-                batch = {future: new for future, new in batch.items() if future not in to_cancel}
+                batch = {future: description for future, description in batch.items() if future not in to_cancel}
                 for future in to_cancel:
                     future._mark_cancelled()
         return None
@@ -383,8 +388,8 @@ class Sender:
         if isinstance(error, Unavailable) or len(batch) == 1:
             _fail(batch, error)
         else:  # The error may concern a single task.
-            for future, new in batch.items():
-                self._submit({future: new})
+            for future, description in batch.items():
+                self._submit({future: description})
 
     def _watch_submitted(self, futures: dict[str, TaskFuture[Any]]) -> None:
         """Give the futures the ids of their recorded tasks, and start to wait for the results."""
@@ -410,13 +415,13 @@ def _wait_for(changed: threading.Condition, is_met: Callable[[], bool], timeout:
         changed.wait(min(left, SIGNAL_DELAY_MAX))
 
 
-def _size(new: dict[str, Any]) -> int:
+def _size(description: dict[str, Any]) -> int:
     """Return the bytes of the input and the headers of a task."""
-    texts = [new["payload_text"], *chain.from_iterable(new.get("headers", {}).items())]
+    texts = [description["payload_text"], *chain.from_iterable(description.get("headers", {}).items())]
     return len("".join(texts).encode("utf-8", "replace"))
 
 
-def _is_full(error: Exception) -> bool:
+def _is_busy_or_full(error: Exception) -> bool:
     return isinstance(error, TenureError) and (error.code == "busy" or is_cluster_full(error))
 
 

@@ -65,6 +65,7 @@ class Task(Generic[R_co]):
         of: TaskFunction[Any, Any] | None = None,
         function: TaskFunction[Any, Any] | None = None,
     ) -> None:
+        #: The function whose task type the task must have, if the caller expects one.
         self._of = of
         #: The function whose annotation applies to the result. Unlike ``of``, it does not refuse another kind.
         self._function = of or function
@@ -248,6 +249,7 @@ class Task(Generic[R_co]):
     def _end(self, timeout: float | None) -> Steps[Any]:
         """Yield the status of the task when it has ended."""
         self._check_kind()
+        # `unserved` logs a warning if no worker can run the task.
         unserved, awaited = Unserved(), {"": self.id}
         unserved.check(self._http, awaited)  # The first check sends no request.
 

@@ -1,4 +1,8 @@
-"""The options of a task, and the fields of the request that each one sets."""
+"""The options of a task, and the fields of the request that each one sets.
+
+The typed dictionaries describe the keyword arguments of the public functions. Each set of options extends the previous
+one: ``PolicyOptions``, ``RunOptions``, ``TaskOptions`` and ``SubmitOptions``.
+"""
 
 from __future__ import annotations
 

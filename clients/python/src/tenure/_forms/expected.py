@@ -106,28 +106,29 @@ class ExpectedArguments:
     """The annotations of all parameters of a function."""
 
     def __init__(self, owner: str, signature: inspect.Signature, scope: Scope, *, is_certain: bool) -> None:
+        # The annotations of `*args` and `**kwargs`.
         self._more_positional = self._more_named = Expected(f"an argument of `{owner}`")
         self._positional: dict[str, Expected] = {}
         self._named: dict[str, Expected] = {}
-        for name, one in signature.parameters.items():
-            shape = (reader := Reader()).shape_of(one.annotation, scope)
-            shape = shape.or_none() if one.default is None else shape
+        for name, parameter in signature.parameters.items():
+            shape = (reader := Reader()).shape_of(parameter.annotation, scope)
+            shape = shape.or_none() if parameter.default is None else shape
             expected = Expected(f"the argument `{name}` of `{owner}`", shape, is_certain=is_certain)
-            expected.text, expected.is_resolved = text_of(one.annotation), not reader.unresolved
-            if one.kind in (one.POSITIONAL_ONLY, one.POSITIONAL_OR_KEYWORD):
+            expected.text, expected.is_resolved = text_of(parameter.annotation), not reader.unresolved
+            if parameter.kind in (parameter.POSITIONAL_ONLY, parameter.POSITIONAL_OR_KEYWORD):
                 self._positional[name] = expected
-            if one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY):
+            if parameter.kind in (parameter.POSITIONAL_OR_KEYWORD, parameter.KEYWORD_ONLY):
                 self._named[name] = expected
-            if one.kind is one.VAR_POSITIONAL:
+            if parameter.kind is parameter.VAR_POSITIONAL:
                 self._more_positional = expected
-            if one.kind is one.VAR_KEYWORD:
+            if parameter.kind is parameter.VAR_KEYWORD:
                 self._more_named = expected
         self._by_position = [*self._positional.values()]
         self._unchanged = [expected.shape.unchanged for expected in self._by_position]
         everything = (*self._by_position, *self._named.values(), self._more_positional, self._more_named)
         self.shapes = shapes = [it.shape for it in everything]
         self.is_resolved = all(it.is_resolved for it in everything)
-        #: True if any parameter has an annotation, and true if any is annotated as a scalar.
+        #: True if any parameter has an annotation.
         self.is_annotated = any(shape is not ANY for shape in shapes)
         self._has_scalar = any(shape.is_scalar for shape in shapes)
         #: True if a decorator may supply the first arguments, so that others would get the wrong annotations.
@@ -185,11 +186,11 @@ class ExpectedArguments:
         self, apply: Callable[[str, Expected, Any], Any], args: Sequence[Any], kwargs: Mapping[str, Any]
     ) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments after ``apply``, which gets each with its position or name, and its annotation."""
-        known, more = self._by_position, self._more_positional
+        by_position, more = self._by_position, self._more_positional
         # The positions count only if no parameter is left for a decorator to supply.
-        if self._may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(known):
-            known, more = [], _Unplaced(more.subject)
-        positional = [apply(str(n), known[n] if n < len(known) else more, it) for n, it in enumerate(args)]
+        if self._may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(by_position):
+            by_position, more = [], _Unplaced(more.subject)
+        positional = [apply(str(n), by_position[n] if n < len(by_position) else more, it) for n, it in enumerate(args)]
         return positional, {key: apply(key, self._named.get(key, self._more_named), it) for key, it in kwargs.items()}
 
 

@@ -65,6 +65,7 @@ class Follower:
         self._directory = directory
         #: The process and the id of its cluster, which change together.
         self._known: tuple[Dev | None, str | None] = dev, None
+        #: The time at which :meth:`refresh` last found ``_known`` to be current.
         self._confirmed_at = -math.inf
 
     @property
@@ -81,7 +82,8 @@ class Follower:
 
         ``ask_for_id`` requests the id of the cluster from the nodes at the given addresses.
 
-        An earlier one is never chosen. It may belong to another project, and the client would stay there.
+        A ``tenure dev`` that was started before the followed one is never chosen. It may belong to another project,
+        and the client would stay there.
         """
         dev, id = self._known
         if now() < self._confirmed_at + RESTART_MIN:

@@ -56,7 +56,7 @@ class _Reader:
         status = 100
         # Skips interim responses, such as `100 Continue`.
         while status < 200:
-            first, *lines = self._until(b"\r\n\r\n").split("\r\n")
+            first, *lines = self._read_until(b"\r\n\r\n").split("\r\n")
             if not _STATUS.match(first):
                 raise ConnectionError("the answer is not valid HTTP")
             status = int(first[9:12])
@@ -65,31 +65,31 @@ class _Reader:
         if status in (204, 304):
             body = b""
         elif "chunked" in headers.get("transfer-encoding", "").lower():
-            body = self._chunks()
+            body = self._read_chunked_body()
         elif "content-length" in headers:
             body = self._take(_number(headers["content-length"], 10))
         else:
-            body, is_reusable = self._rest(), False
+            body, is_reusable = self._read_until_closed(), False
         return Response(status, headers, body, is_reusable and not self._buffer)
 
-    def _chunks(self) -> bytes:
+    def _read_chunked_body(self) -> bytes:
         body = bytearray()
-        while size := _number(self._until(b"\r\n").partition(";")[0].strip(), 16):
+        while size := _number(self._read_until(b"\r\n").partition(";")[0].strip(), 16):
             body += self._take(size)
-            if self._until(b"\r\n") or len(body) > BODY_MAX:
+            if self._read_until(b"\r\n") or len(body) > BODY_MAX:
                 raise ConnectionError("the answer is too large, or its chunked encoding is invalid")
-        while self._until(b"\r\n"):
+        while self._read_until(b"\r\n"):
             pass  # A trailer.
         return bytes(body)
 
-    def _rest(self) -> bytes:
+    def _read_until_closed(self) -> bytes:
         while data := self._connection.recv(READ_MAX):
             self._buffer += data
             if len(self._buffer) > BODY_MAX:
                 raise ConnectionError("the answer is too large")
         return self._take(len(self._buffer))
 
-    def _until(self, end: bytes) -> str:
+    def _read_until(self, end: bytes) -> str:
         while (at := self._buffer.find(end)) < 0:
             if len(self._buffer) > HEAD_MAX:
                 raise ConnectionError("the answer is not valid HTTP")

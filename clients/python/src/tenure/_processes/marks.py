@@ -34,7 +34,7 @@ class Janitor:
 
     def finish(self) -> None:
         """Kill the descendants, wait for their ends, and end the janitor."""
-        _sweep(self._mark)
+        _kill_descendants(self._mark)
         self._process.kill()
         self._process.wait()
 
@@ -48,7 +48,7 @@ def give_mark(pid: int) -> int | None:
     # A large even number, so that `mark + 1` is no other mark.
     mark = 1 << 62 | int.from_bytes(os.urandom(7), "big") << 1
     set_mark(pid, mark)
-    return mark if has_proc() and _runs_with(pid, {mark}) else None
+    return mark if has_proc() and _is_running_with_mark(pid, {mark}) else None
 
 
 def set_mark(pid: int, mark: int) -> None:
@@ -62,7 +62,7 @@ def set_mark(pid: int, mark: int) -> None:
 
 def marked(*marks: int) -> Iterator[int]:
     """Yield the ids of the running processes with these marks."""
-    return (pid for pid in process_ids() if _runs_with(pid, marks))
+    return (pid for pid in process_ids() if _is_running_with_mark(pid, marks))
 
 
 def has_proc() -> bool:
@@ -83,8 +83,10 @@ def process_ids() -> Iterator[int]:
         yield from map(int, new)
 
 
-def _sweep(mark: int) -> None:
+def _kill_descendants(mark: int) -> None:
     """Kill the descendants of an ended process, and wait for them. Resource trackers first get time to exit."""
+    # `sum` is used instead of `any`, so that each pass visits every process. Both loops end when a pass finds nothing
+    # to kill or to wait for.
     while sum(_kill(pid) for pid in marked(mark, mark + 1) if not _is_tracker(pid)):
         time.sleep(PAUSE)
     end = time.monotonic() + TRACKER_TIME
@@ -99,7 +101,7 @@ def _is_tracker(pid: int) -> bool:
     return False
 
 
-def _runs_with(pid: int, marks: Collection[int]) -> bool:
+def _is_running_with_mark(pid: int, marks: Collection[int]) -> bool:
     """Return true if a process runs and has one of these marks."""
     with suppress(OSError, ValueError, IndexError), open(f"/proc/{pid}/limits", "rb") as limits:
         if int(limits.read().partition(b"Max file locks")[2].split()[0]) in marks:
@@ -121,9 +123,9 @@ def _watch(pid: int, mark: int) -> None:
     """Run the janitor: wait until the marked process has ended, and then kill its descendants."""
     for kind in (signal.SIGTERM, signal.SIGINT):
         signal.signal(kind, signal.SIG_IGN)
-    while _runs_with(pid, {mark, mark + 1}):
+    while _is_running_with_mark(pid, {mark, mark + 1}):
         time.sleep(PAUSE)
-    _sweep(mark)
+    _kill_descendants(mark)
 
 
 #: The number of the limit, which the module ``resource`` lacks, and its value without a mark.

@@ -38,7 +38,7 @@ class Submission:
 
 
 class Followed(dict[str, Any]):
-    """The description of a task, with the argument for the hooks of :func:`on_submitted`."""
+    """The JSON object that submits a task, with the ``Submission`` that the hooks of :func:`on_submitted` get."""
 
     submission: Submission
 
@@ -102,12 +102,12 @@ def around_attempt(hook: AttemptHook) -> AttemptHook:
 def tell_submitted(new: Mapping[str, Any], id: str) -> None:
     """Call the hooks for a described task that the cluster has recorded."""
     if isinstance(new, Followed):
-        _tell(SUBMITTED_HOOKS, id, new.submission, id)
+        _call_logging_errors(SUBMITTED_HOOKS, id, new.submission, id)
 
 
 def tell_aborted(attempt: Attempt, error: TaskFailed) -> None:
     """Call the hooks of :func:`on_abort`."""
-    _tell(ABORT_HOOKS, attempt.task, attempt, error)
+    _call_logging_errors(ABORT_HOOKS, attempt.task, attempt, error)
 
 
 def around(attempt: Attempt) -> AbstractContextManager[object]:
@@ -152,7 +152,7 @@ def _add(hooks: list[Any], hook: object, name: str) -> None:
         hooks.append(hook)
 
 
-def _tell(hooks: Sequence[Callable[..., None]], task: str, *args: object) -> None:
+def _call_logging_errors(hooks: Sequence[Callable[..., None]], task: str, *args: object) -> None:
     for hook in hooks:
         try:
             hook(*args)

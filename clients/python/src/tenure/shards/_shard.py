@@ -27,8 +27,11 @@ class Shard:
         self.number = number
         #: The fencing token. It increases with each holder, so a storage system can reject earlier holders.
         self.fence = fence
+        #: Set when work on the shard must stop.
         self._revoked = Flag()
+        #: Set when this process has stopped holding the shard.
         self._ended = Flag()
+        #: True if the application has learned that the shard is lost, or has released it.
         self._knows_of_end = False
 
     def __repr__(self) -> str:

@@ -92,6 +92,7 @@ class Shape:
     def classes(self) -> Sequence[type]:
         """The classes that the annotation names, without those in the fields of dataclasses and models."""
         shapes = [self]
+        # The list grows during the loop, until it has every nested shape once.
         for shape in shapes:
             shapes += [part for part in dict.fromkeys(shape.parts) if part not in shapes]
         return [cls for shape in shapes for cls in shape.own_classes]

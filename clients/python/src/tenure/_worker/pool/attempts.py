@@ -1,5 +1,10 @@
 """Assigns attempts to the children of a supervisor, and handles their stops and crashes.
 
+A *child* is a process or thread of the worker that runs functions, and its ``State`` lists its attempts, each as a
+``Run``. The children of a task are called child tasks here. A *parent* is an attempt that waits for child tasks and
+lends its slot. If it blocks its process meanwhile, it *holds* that process. A child that is *retired* gets no more
+attempts, and an *orphan* is an attempt whose process has died and which waits to be handed back.
+
 If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They are all
 handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a suspect gets
 its own process, so that only the guilty task fails.
@@ -74,14 +79,15 @@ class Pool:
         self._suspects = Suspects(shares_processes=plan.slots > 1)
         self._lease = Lease(0.0)
         self._is_open = False
-        self._timers = threading.Event()
-        self._processes = Processes(plan, self, self._timers)
+        #: Set to wake the thread of :meth:`_run_timers`.
+        self._timer_wakeup = threading.Event()
+        self._processes = Processes(plan, self, self._timer_wakeup)
         self._environments = Environments(plan, self._processes)
         self._stops = Stops(plan, self._processes, self._retire)
         self._orphans = Orphans(self._processes)
         self._rounds = Rounds(lock)
         self._children = self._processes.states
-        #: The messages that wait for a healthy child. No attempt begins meanwhile, so they are few.
+        #: The calls of ``on_abort`` hooks that wait for a healthy child. No attempt begins meanwhile, so they are few.
         self._aborted: list[Aborted] = []
 
     def open(self, is_stopping: threading.Event) -> None:
@@ -108,7 +114,7 @@ class Pool:
             for child in self._children:
                 child.is_last.set()
             self.changed.wait_for(lambda: not self._children)
-        self._timers.set()
+        self._timer_wakeup.set()
         for aborted in self._aborted:
             self._note(f"{Start(*aborted.start).attempt}: `on_abort` is not called, because no process was ready")
 
@@ -143,7 +149,7 @@ class Pool:
         return [state.runs[fence] for state in self._children.values() for fence in state.holders]
 
     def grow(self, is_needed: bool) -> bool:
-        """Start one more process for the children of blocking parents. Returns false if there are too many already."""
+        """Start one more process for the child tasks of blocking parents. Returns false if there are too many."""
         with self.changed:
             return self._processes.grow(is_needed=is_needed)
 
@@ -153,7 +159,7 @@ class Pool:
 
     def place(self, runs: list[Run]) -> list[Run]:
         """Begin attempts. Returns those that must be handed back, because no process is ready for them."""
-        unplaced = [run for run in runs if not self._stage(run)]
+        unplaced = [run for run in runs if not self._assign_to_child(run)]
         for child in self._children:
             child.send()
         if self._processes.held():
@@ -162,11 +168,12 @@ class Pool:
         return unplaced
 
     def await_round(self) -> None:
-        """Wait a moment for the attempts of the last poll, if one poll can then refill all of their processes."""
+        """Wait a moment until the attempts of the last poll have ended, so that one poll can refill their processes."""
         if self.has_prefetched and self._plan.slots == 1:
             self._rounds.wait()
 
-    def _stage(self, run: Run) -> bool:
+    def _assign_to_child(self, run: Run) -> bool:
+        """Queue an attempt for a child. Returns false if it must be handed back instead."""
         is_suspect = self._plan.has_processes and run.start in self._suspects
         child = self._child_for(run.start, is_suspect)
         if child is None:
@@ -179,17 +186,20 @@ class Pool:
         state.lease = self._lease
         state.runs[run.start.fence] = run
         state.given += 1
+        # The child has reached its maximum number of tasks, or it was started with variables for this suspect.
         if state.given == self._plan.max_tasks or (is_suspect and state.env):
             self._retire(child, state)
         return True
 
     def _child_for(self, start: Start, is_suspect: bool) -> Child | None:
+        """Choose the child for an attempt, and start one if that is needed."""
         if start.env and self._plan.has_processes:
             return self._environments.child_for(start, is_suspect=is_suspect)
         child = self._processes.quarantine_process() if is_suspect else None
         return child or self._processes.least_busy(self._takes_plain) or self._processes.launch()
 
     def _takes_plain(self, state: State) -> bool:
+        """Return true if a child accepts an attempt that needs no environment variables of its own."""
         return state.takes_plain and (not self._plan.isolates or self._processes.room(state) > 0)
 
     def _may_await_process(self, start: Start, child: Child) -> bool:
@@ -200,7 +210,7 @@ class Pool:
             return True
         # The last holder of its GPU may spend that time in the exit handlers of the application.
         wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
-        return not (start.may_repeat and 0 < start.timeout * NEGLIGIBLE < wait)
+        return not (start.may_repeat and 0 < start.timeout * START_WAIT_SHARE_MAX < wait)
 
     def renew(self, lease: Lease) -> None:
         """Pass a new lease on to the functions."""
@@ -217,7 +227,7 @@ class Pool:
         """
         for run in runs:
             self._stops.begin(run, grace, may_wait)
-            self._timers.set()
+            self._timer_wakeup.set()
 
     def kill_by(self, run: Run) -> float:
         """Return the latest time at which the process of a stopped function is killed."""
@@ -273,7 +283,10 @@ class Pool:
                     self._on_status(child, state, message)
 
     def on_child_exit(self, child: Child, end: str) -> None:
-        """Handle the end of a child: report, fail or hand back each of its attempts."""
+        """Handle the end of a child: report, fail or hand back each of its attempts.
+
+        ``end`` says how the process has ended, in words that complete the sentence "its process …".
+        """
         self._children[child].lines.flush()
         with self.changed:
             state = self._children.pop(child)
@@ -289,9 +302,11 @@ class Pool:
             for run in runs:
                 self._stops.forget(run)
                 run.has_lost_process = not run.withheld
+                # The attempt becomes a suspect if its process was shared. If the process was not even ready, the
+                # attempt is noted as innocent.
                 if not run.withheld and (len(runs) > 1 or self._plan.slots > 1 or not state.is_ready):
                     self._suspects.note(run.start.task, state.is_ready)
-            self._timers.set()
+            self._timer_wakeup.set()
             self.changed.notify_all()
         orphans = []
         for run in runs:
@@ -320,13 +335,14 @@ class Pool:
             self._note(f"a process without a task {end}")
 
     def _hand_back_soon(self, runs: list[Run], why: str, *, are_suspects: bool) -> None:
+        """Keep attempts as orphans, which the timer thread hands back once new processes have started."""
         with self.changed:
             for run in runs:
                 self._orphans.add(run, why)
             returning = [run.start for run in runs if run.start.may_repeat and not self._lease.is_draining]
             if are_suspects and self._plan.has_processes and any(start.timeout for start in returning):
                 self._processes.expect_suspects(len(returning))
-        self._timers.set()
+        self._timer_wakeup.set()
 
     def _on_output(self, state: State, output: Output) -> None:
         with self.changed:
@@ -338,6 +354,7 @@ class Pool:
             state.lines.write(output.fence, output.stream, output.data)
 
     def _on_status(self, child: Child, state: State, message: Message) -> None:
+        """Handle a message that only changes the state of the pool. The caller holds ``changed``."""
         if isinstance(message, Ready):
             self.ready = self.ready or message
             self._processes.note_ready(state)
@@ -404,7 +421,7 @@ class Pool:
 
     def _run_timers(self) -> None:
         while True:
-            self._timers.clear()
+            self._timer_wakeup.clear()
             with self.changed:
                 if self._processes.is_closed and not self._children:
                     return
@@ -424,7 +441,7 @@ class Pool:
                 run.owner.hand_back(run, why)
             for run, _ in abandoned:
                 run.end(Failed(run.start.fence, "it did not stop, and its thread cannot be ended"))
-            self._timers.wait(TICK if has_timers else LAUNCH_PAUSE)
+            self._timer_wakeup.wait(TICK if has_timers else LAUNCH_PAUSE)
 
 
 #: Time in seconds from the order to stop a function to the end of its process.
@@ -434,7 +451,7 @@ GRACE = 3.0
 ABORT_WAIT = 5.0
 
 #: The part of its time limit for which an attempt may wait for the start of a process.
-NEGLIGIBLE = 0.01
+START_WAIT_SHARE_MAX = 0.01
 
 #: Time in seconds between two checks of the timers, while there are any.
 TICK = 0.05

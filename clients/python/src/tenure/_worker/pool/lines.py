@@ -1,4 +1,8 @@
-"""Copies the output of a child to the supervisor's streams in whole lines, since ``print`` writes in parts."""
+"""Copies the output of a child to the supervisor's streams in whole lines, since ``print`` writes in parts.
+
+A *child* is a process that runs attempts for the supervisor. Several attempts may print at the same time, and their
+parts would otherwise mix within one line. An attempt is identified by its fencing token, ``fence``.
+"""
 
 from __future__ import annotations
 
