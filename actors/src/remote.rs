@@ -98,7 +98,7 @@ impl Remote {
         self.parts.outbound.links().peers().into_iter().map(|peer| (peer.node, peer.addr)).collect()
     }
 
-    /// Asks about the stored outputs of the node `holder`. Tries that node first if it is linked, and then the other
+    /// Asks about the outputs that the node `holder` stores. Tries that node first if it is linked, and then the other
     /// linked nodes, which pass the request on.
     pub async fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> StoredAnswer {
         let mut why = "this client has no link to a node".to_owned();
@@ -122,6 +122,7 @@ impl Remote {
     }
 }
 
+/// The parts of the client that other threads may use.
 #[derive(Clone)]
 struct RemoteParts {
     outbound: Outbound,
@@ -129,6 +130,7 @@ struct RemoteParts {
     refusal: watch::Sender<Option<String>>,
 }
 
+/// The objects that live on the thread of the client actor.
 struct RemoteThreadParts {
     parts: RemoteParts,
     links: Arc<dyn Links>,

@@ -1,5 +1,5 @@
 //! The feed that carries the changes of the ZooKeeper tree (its *news*) from the replica to the ZooKeeper gateway,
-//! which runs on another thread.
+//! which runs on another thread and is called the *reader* here.
 
 use std::sync::Arc;
 
@@ -28,7 +28,8 @@ struct PendingChanges {
 }
 
 impl TreeFeed {
-    /// Removes and returns the news. They include every step of the replica whose messages have left the node.
+    /// Removes and returns the waiting news. They cover at least every step of the replica whose messages have already
+    /// left the node.
     #[must_use]
     pub fn take(&self) -> Option<TreeNews> {
         self.0.waiting.lock().news.take()
@@ -51,15 +52,15 @@ impl TreeFeed {
 
     /// Takes the news of a step from the replica.
     pub(crate) fn fill(&self, replica: &mut Replica, now: Nanos) {
-        let Some(later) = replica.take_tree_news(now) else { return };
+        let Some(latest_news) = replica.take_tree_news(now) else { return };
         let mut waiting = self.0.waiting.lock();
         replica.follow_tree(waiting.is_eager);
         // `tree` is a new copy of the tree, which the news have if the tree has changed.
-        let is_urgent = (waiting.is_eager && later.tree.is_some())
-            || later.changes.iter().any(|change| matches!(change, TreeChange::Disconnected(_)));
+        let is_urgent = (waiting.is_eager && latest_news.tree.is_some())
+            || latest_news.changes.iter().any(|change| matches!(change, TreeChange::Disconnected(_)));
         let news = waiting.news.get_or_insert_default();
-        news.append(later);
-        let is_urgent = is_urgent || news.has_gap || news.changes.len() > MANY;
+        news.append(latest_news);
+        let is_urgent = is_urgent || news.has_gap || news.changes.len() > URGENT_CHANGES;
         drop(waiting);
         if is_urgent {
             self.0.is_urgent.notify_one();
@@ -69,4 +70,4 @@ impl TreeFeed {
 
 /// The number of waiting changes for which any reader is woken. It is far below the number at which changes are
 /// dropped.
-const MANY: usize = 4_096;
+const URGENT_CHANGES: usize = 4_096;

@@ -130,6 +130,7 @@ impl foca::BroadcastHandler<Identity> for SharedBroadcasts {
     fn receive_item(&mut self, data: &[u8], _: Option<&Identity>) -> Result<Option<BroadcastKey>, Infallible> {
         let mut broadcasts = self.lock();
         let key = broadcasts.post(data);
+        // foca passes an item on to other nodes if this returns its key.
         Ok(key.filter(|key| broadcasts.reserve(*key)))
     }
 }
@@ -141,7 +142,7 @@ impl foca::Invalidates for BroadcastKey {
 }
 
 impl Broadcasts {
-    /// Adds an item. Returns `Some` if it is new.
+    /// Adds an encoded item. Returns its key if the item is new, and so worth passing on.
     pub(crate) fn post(&mut self, data: &[u8]) -> Option<BroadcastKey> {
         match wire::decode(data, MAX_ITEM) {
             Ok(Item::Tags { node, incarnation, .. }) if self.has_tombstone(node, incarnation) => None,

@@ -58,9 +58,9 @@ fn main() -> ExitCode {
     // A node starts faster if only the definition of its own verb is built.
     let is_node = std::env::args_os().nth(1).is_some_and(|verb| verb == "node");
     let command = if is_node { CommandLine::<NodeVerb>::command() } else { Cli::command() };
-    let form = help::HelpLength::from_arguments(std::env::args_os());
+    let help_length = help::HelpLength::from_arguments(std::env::args_os());
     // `forgiving` allows negative numbers and `~` in values. `arguments` normalises lists and expands short forms.
-    let mut command = form.apply(words::forgiving(command));
+    let mut command = help_length.apply(words::forgiving(command));
     let mut words = words::arguments(&command, std::env::args_os());
     let settings = config::EffectiveSettings::load(&command, &words);
     if let Ok(settings) = &settings {

@@ -1,4 +1,8 @@
 //! Writes: each request becomes a transaction of the tree, and its result becomes the reply.
+//!
+//! The gateway calls `Write::plan` for a request, sends the steps to the cluster, and passes the result to
+//! `Write::reply`. A `multi` is a ZooKeeper request with several *parts*, each of which becomes one *step* of the
+//! transaction. Any other write has one part.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -28,13 +32,13 @@ impl Write {
     /// holds. It is not refused here, because an earlier part may fail first, and the reply must then name that one.
     /// Instead, it becomes a last step that the tree always refuses.
     ///
-    /// Returns `None` as soon as the size exceeds `room` bytes. An access rule with the scheme `auth` expands to all
-    /// identities of the caller, so a step can be a thousand times as large as its part of the request.
+    /// Returns `None` as soon as the size exceeds `size_max` bytes. An access rule with the scheme `auth` expands to
+    /// all identities of the caller, so a step can be a thousand times as large as its part of the request.
     pub(crate) fn plan(
         request: Request,
         caller: &Caller,
         session: SessionId,
-        room: usize,
+        size_max: usize,
     ) -> Option<(Self, Vec<TreeStep>, usize)> {
         let (parts, is_multi) = match request {
             Request::Multi(parts) => (parts, true),
@@ -42,7 +46,7 @@ impl Write {
         };
         let (ops, mut invalid) = (parts.iter().map(Request::op).collect(), None);
         let (mut parts, mut steps, mut size) = (parts.into_iter(), Vec::new(), TRANSACTION_BYTES);
-        while let Some(part) = parts.next().filter(|_| invalid.is_none() && size <= room) {
+        while let Some(part) = parts.next().filter(|_| invalid.is_none() && size <= size_max) {
             let step = step(part, caller, session).unwrap_or_else(|code| {
                 invalid = Some((steps.len(), code));
                 // `/` is not a valid key, so this step always fails.
@@ -55,7 +59,7 @@ impl Write {
             .iter()
             .map(|step| matches!(step, TreeStep::Set { key, .. } | TreeStep::SetAccess { key, .. } if key.is_empty()))
             .collect();
-        (size <= room).then_some((Self { ops, at_root, invalid, is_multi }, steps, size))
+        (size <= size_max).then_some((Self { ops, at_root, invalid, is_multi }, steps, size))
     }
 
     /// Returns the reply for the result of the transaction.
@@ -64,7 +68,7 @@ impl Write {
             TreeResult::Done(steps) => steps,
             TreeResult::Refused { step, why } => {
                 let step = step as usize;
-                return self.refusal(self.invalid.filter(|(place, _)| *place == step).unwrap_or((step, code_of(why))));
+                return self.refusal(self.invalid.filter(|(index, _)| *index == step).unwrap_or((step, code_of(why))));
             }
         };
         let mut parts = self.ops.iter().zip(&self.at_root).zip(steps).map(|((&op, &is_root), stepped)| match stepped {
@@ -86,7 +90,7 @@ impl Write {
 
     /// Returns the reply if a step has failed. A `multi` has no error itself, but one for each part.
     fn refusal(&self, (failed, code): (usize, Code)) -> Result<Reply, Code> {
-        let error = |place: usize| match place.cmp(&failed) {
+        let error = |index: usize| match index.cmp(&failed) {
             Ordering::Less => Code::OK,
             Ordering::Equal => code,
             Ordering::Greater => Code::ROLLED_BACK,
@@ -101,11 +105,13 @@ pub(crate) fn has_no_error_code(fault: TreeFault) -> bool {
 }
 
 fn step(request: Request, caller: &Caller, session: SessionId) -> Result<TreeStep, Code> {
+    // In ZooKeeper, the version -1 matches any version.
     let expected = |version: i32| (version != -1).then(|| version.cast_unsigned());
     Ok(match request {
         Request::Create(create) => {
-            let (life, is_numbered) = kind(&create, session).ok_or(Code::BAD_ARGUMENTS)?;
+            let (life, is_numbered) = lifetime_and_sequence(&create, session).ok_or(Code::BAD_ARGUMENTS)?;
             let key = match key(&create.path) {
+                // ZooKeeper's own znodes cannot be created, because they exist already.
                 Err(Code::NO_AUTH) if is_system(&create.path[1..]) => return Err(Code::NODE_EXISTS),
                 key => key?,
             };
@@ -134,7 +140,7 @@ fn key(path: &str) -> Result<String, Code> {
 }
 
 /// Returns the lifetime of a new znode, and true if it is sequential.
-fn kind(create: &Create, session: SessionId) -> Option<(Life, bool)> {
+fn lifetime_and_sequence(create: &Create, session: SessionId) -> Option<(Life, bool)> {
     // The flags are: 0 persistent, 1 ephemeral, 4 container, and 5 with a time to live. 2, 3 and 6 are the sequential
     // forms of 0, 1 and 5.
     let life = match (create.flags, create.ttl_ms) {

@@ -88,7 +88,7 @@ impl Built for ActorThreadParts {
 /// 4. Starts the async tasks that feed the actors, and sends each state machine its first input.
 pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<ActorThreadParts, StartError> {
     let (store, durable) = open_store(&settings)?;
-    let token_worker = worker_of(&settings);
+    let token_worker = token_worker_id(&settings);
     if let Some(expected) = token_worker.filter(|worker| *worker != durable.node) {
         return Err(StartError::OtherWorker { found: durable.node, expected });
     }
@@ -101,6 +101,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         Transport::Tcp { keyring: Some(keyring), .. } => Some(cluster::encryption(keyring.clone(), &identity)),
         Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
     };
+    // The start fails if the other nodes know of another process with this identity, as on a copied data directory.
     let known = known(&settings).await;
     refuse_copy(&settings, &identity, tls.as_ref(), &known).await?;
     // The notes, small files beside the log, cannot be written earlier: until the store was open, the directory could
@@ -108,6 +109,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     settings.notes.at_start.iter().try_for_each(NoteFile::write)?;
     let store = Box::new(Noting { store, at_genesis: settings.notes.at_genesis.clone() });
     let (node, incarnation) = (durable.node, durable.incarnation);
+    // `workers` will have the list of the workers that have joined with a token. The links admit only these, and pass
+    // their requests for certificates on to `admission`.
     let workers = watch::Sender::new(None);
     let (requests, credential_requests) = mpsc::channel(admission::REQUESTS_MAX);
     let (gate, known_workers) = (JoinGate { workers: workers.subscribe(), requests }, workers.subscribe());
@@ -150,10 +153,10 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let is_ephemeral = matches!(settings.storage, Storage::Memory);
     // A node that was in a cluster waits for that cluster and does not create one. But if the operator gives a new join
     // list of several addresses, they may create a cluster if there is none.
-    let was_with_others = had_others && (join.len() <= 1 || is_join_recalled);
+    let expects_existing_cluster = had_others && (join.len() <= 1 || is_join_recalled);
     // True if the directory contains a damaged log that was set aside.
-    let has_given_up = matches!(&settings.storage, Storage::Folder(folder) if store::has_given_up(folder));
-    let has_lost_its_log = durable.genesis.is_none() && (was_with_others || has_given_up);
+    let has_damaged_log = matches!(&settings.storage, Storage::Folder(folder) if store::has_given_up(folder));
+    let has_lost_its_log = durable.genesis.is_none() && (expects_existing_cluster || has_damaged_log);
     let mut replica = Replica::new(
         replica::Config {
             node,
@@ -218,7 +221,12 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let name = child_name(&supervisor, "connector");
     let spawned = Actor::spawn_linked(Some(name), connector::Connector, arguments, parent()).await;
     let (connector, _) = spawned.expect("the name is unique, and the start cannot fail");
-    tokio::spawn(fatal.guard("the watch of this node's part", pass_on_part(mastership.subscribe(), connector.clone())));
+    tokio::spawn(
+        fatal.guard(
+            "the watch of this node's part",
+            report_role_to_connector(mastership.subscribe(), connector.clone()),
+        ),
+    );
     let kind = inbound::ProcessKind::Node(views);
     let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
@@ -277,12 +285,12 @@ pub(super) async fn end(inside: ActorThreadParts) {
 /// and this node was not the only voter. Otherwise the node would create an empty cluster, and the loss would not be
 /// noticed.
 fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), StoreError> {
-    let worker = worker_of(settings);
-    let fresh = || worker.unwrap_or_else(|| NodeId(rand::random_range(1..=u64::MAX)));
+    let worker = token_worker_id(settings);
+    let new_node_id = || worker.unwrap_or_else(|| NodeId(rand::random_range(1..=u64::MAX)));
     match &settings.storage {
         Storage::Folder(folder) if settings.join.len() > 1 || settings.had_others => {
             let (store, durable, replaced) =
-                store::open_or_replace(folder, clock::unix_ms(), settings.join.len() > 1, fresh)?;
+                store::open_or_replace(folder, clock::unix_ms(), settings.join.len() > 1, new_node_id)?;
             if let Some(replaced) = replaced {
                 tracing::error!(
                     target: "actors::host",
@@ -293,12 +301,12 @@ fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), Store
             Ok((Box::new(store), durable))
         }
         Storage::Folder(folder) => {
-            let mut store = DiskStore::open(folder, clock::unix_ms(), fresh())?;
+            let mut store = DiskStore::open(folder, clock::unix_ms(), new_node_id())?;
             let durable = store.load()?;
             Ok((Box::new(store), durable))
         }
         Storage::Memory => {
-            let mut store = MemoryStore::new(fresh(), Incarnation(clock::unix_ms()));
+            let mut store = MemoryStore::new(new_node_id(), Incarnation(clock::unix_ms()));
             let durable = store.load()?;
             Ok((Box::new(store), durable))
         }
@@ -306,7 +314,7 @@ fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), Store
 }
 
 /// Returns the id of this node if it is a worker that has joined with a token. The id then follows from its key.
-fn worker_of(settings: &Settings) -> Option<NodeId> {
+fn token_worker_id(settings: &Settings) -> Option<NodeId> {
     match &settings.transport {
         Transport::Tcp { keyring: Some(keyring), .. } => keyring.worker().map(NodeId),
         Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
@@ -319,7 +327,7 @@ fn identity(settings: &Settings, durable: &Durable) -> links::LinkIdentity {
         cluster: durable.cluster(),
         node: durable.node,
         incarnation: durable.incarnation,
-        role: if worker_of(settings).is_some() { links::LinkRole::Worker } else { links::LinkRole::Node },
+        role: if token_worker_id(settings).is_some() { links::LinkRole::Worker } else { links::LinkRole::Node },
     }
 }
 
@@ -348,7 +356,10 @@ async fn open_links(
 
 /// Tells the actor `Connector` whether this node votes, learns or holds no log. Begins when the node is in a cluster,
 /// and repeats it after each change.
-async fn pass_on_part(mut mastership: watch::Receiver<KnownMaster>, connector: ActorRef<connector::Message>) {
+async fn report_role_to_connector(
+    mut mastership: watch::Receiver<KnownMaster>,
+    connector: ActorRef<connector::Message>,
+) {
     let mut last_sent = None;
     loop {
         let current = *mastership.borrow_and_update();

@@ -3,6 +3,9 @@
 //! Suppose that task logs have nearly filled the disk, and the node must write a snapshot. A failed write of the log
 //! would stop the node. So the node keeps a reserve of free space for the log, and removes old task logs to restore it.
 //!
+//! "The log" is the replicated log. A *task log* is what an attempt has printed, and an *output* is a stored stdout,
+//! stderr or archive of returned files that the result of a command names. `data` is always the data directory.
+//!
 //! Files are evicted in the order of their [`Worth`]. The occasion determines up to which worth:
 //!
 //! 1. A writer of such files calls [`make_room`], and writes nothing if that fails.
@@ -68,7 +71,7 @@ impl DiskShortage {
     }
 
     /// Removes files up to this worth until nothing is missing. Returns true if that has succeeded.
-    fn end(mut self, data: &Path, up_to: Worth) -> bool {
+    fn resolve(mut self, data: &Path, up_to: Worth) -> bool {
         for worth in up_to.evictable_up_to() {
             worth.evict(data, &mut self, Urgency::Short);
         }
@@ -94,15 +97,15 @@ pub(crate) fn evictable_size(data: &Path) -> u64 {
 /// Removes files up to this worth, the least valuable and oldest first, until `adding` bytes fit beside the log's
 /// reserve. Returns true if they do.
 pub fn make_room(data: &Path, adding: u64, up_to: Worth) -> bool {
-    DiskShortage::of(data, adding).end(data, up_to)
+    DiskShortage::of(data, adding).resolve(data, up_to)
 }
 
 /// Does the same as [`make_room`], but removes nothing if the bytes would not fit even then.
 pub fn make_room_if_enough(data: &Path, adding: u64, up_to: Worth) -> bool {
     let shortage = DiskShortage::of(data, adding);
-    let can_end =
+    let can_resolve =
         shortage.bytes == 0 || shortage.bytes <= up_to.evictable_up_to().map(|worth| worth.space(data)).sum::<u64>();
-    can_end && shortage.end(data, up_to)
+    can_resolve && shortage.resolve(data, up_to)
 }
 
 /// Returns the bytes that outputs leave free beside the log's reserve, for the history and for the growth of the log.
@@ -131,13 +134,13 @@ pub fn disk_size(data: &Path) -> Option<u64> {
 /// together they exceed `DRAFTS_MAX`.
 pub fn trim_reports(data: &Path) {
     for directory in reports(data) {
-        let own = [EFFECTS, PROGRESS].map(|name| directory.join(name));
-        for path in &own {
+        let report_files = [EFFECTS, PROGRESS].map(|name| directory.join(name));
+        for path in &report_files {
             // If the file system cannot do this, the space is free when the command has ended.
             let _ = trim(path);
         }
         let mut others = files_below(&directory);
-        others.retain(|(path, _)| !own.contains(path));
+        others.retain(|(path, _)| !report_files.contains(path));
         if others.iter().map(|(_, space)| space).sum::<u64>() > DRAFTS_MAX {
             let _ = fs::remove_file(directory.join(INTACT));
             for (path, _) in others {
@@ -153,16 +156,19 @@ fn files_below(directory: &Path) -> Vec<(PathBuf, u64)> {
     let (mut files, mut pending) = (Vec::new(), vec![directory.to_owned()]);
     while let Some(path) = pending.pop() {
         match fs::symlink_metadata(&path) {
-            Ok(about) if about.is_dir() => {
+            Ok(metadata) if metadata.is_dir() => {
                 pending.extend(fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()))
             }
-            Ok(about) if about.is_file() && about.nlink() == 1 => files.push((path, about.blocks() * BLOCK)),
+            Ok(metadata) if metadata.is_file() && metadata.nlink() == 1 => {
+                files.push((path, metadata.blocks() * BLOCK))
+            }
             _ => {}
         }
     }
     files
 }
 
+/// Frees the disk space of all but the last `REPORT_MAX` bytes of a file.
 fn trim(path: &Path) -> io::Result<()> {
     let file = open(path)?;
     let unused = file.metadata()?.len().saturating_sub(REPORT_MAX);
@@ -194,10 +200,10 @@ pub(super) fn retry_after_eviction(data: &Path, write: impl Fn() -> io::Result<(
         let has_removed = Worth::History.evictable_up_to().any(|worth| {
             // Files of little worth are evicted generously. More valuable ones are evicted in growing steps, because
             // the write may need only a little.
-            let bytes = if worth <= Worth::Log { MARGIN } else { STEP * retry as u64 };
+            let bytes = if worth <= Worth::Log { MARGIN } else { EVICTION_STEP * retry as u64 };
             worth.evict(data, &mut DiskShortage { bytes, files: 0 }, Urgency::Full)
         });
-        if !has_removed && retry >= RETRIES {
+        if !has_removed && retry >= RETRIES_WITHOUT_EVICTION {
             return Err(error);
         }
     }
@@ -223,11 +229,11 @@ fn named(directory: &Path, matches_name: fn(&str) -> bool) -> impl Iterator<Item
 fn open(path: &Path) -> io::Result<File> {
     let file =
         OpenOptions::new().write(true).custom_flags((OFlag::O_NOFOLLOW | OFlag::O_NONBLOCK).bits()).open(path)?;
-    let about = file.metadata()?;
-    if about.is_file() && about.nlink() == 1 { Ok(file) } else { Err(io::ErrorKind::InvalidInput.into()) }
+    let metadata = file.metadata()?;
+    if metadata.is_file() && metadata.nlink() == 1 { Ok(file) } else { Err(io::ErrorKind::InvalidInput.into()) }
 }
 
-/// The directory in the data directory with the output of attempts.
+/// The directory in the data directory with the task logs.
 pub const OUTPUT: &str = "task-logs";
 
 /// The directory in the data directory with the task history.
@@ -275,13 +281,13 @@ const MARGIN_FILES: u64 = 1024;
 const BLOCK: u64 = 512;
 
 /// Number of times that a write is repeated although no file is left to remove. Trimmed reports free space, too.
-const RETRIES: usize = 8;
+const RETRIES_WITHOUT_EVICTION: usize = 8;
 
 /// Maximum number of repetitions while files are being evicted.
 const RETRIES_MAX: usize = 256;
 
 /// Each retry removes this many more bytes of valuable files than the previous one. The first removes none.
-const STEP: u64 = 4 << 20;
+const EVICTION_STEP: u64 = 4 << 20;
 
 #[cfg(test)]
 mod tests {
@@ -319,7 +325,7 @@ mod tests {
     #[test]
     fn the_oldest_output_goes_until_the_shortage_has_ended() {
         let data = with_output(&["notes", "t9-1-0", "t1-1-0", "t5-1-0"]);
-        assert!(DiskShortage { bytes: 1, files: 2 }.end(data.path(), Worth::Log));
+        assert!(DiskShortage { bytes: 1, files: 2 }.resolve(data.path(), Worth::Log));
         assert_eq!(left(&data.path().join(OUTPUT)), ["notes", "t5-1-0"]);
     }
 
@@ -353,7 +359,7 @@ mod tests {
              history/common-2 history/dead-0 history/scheduled-2 copies/t2-1.stdout outputs/t3-1.stdout",
         );
         for step in 1..=6_usize {
-            assert_eq!(DiskShortage { bytes: 0, files: 1 }.end(data.path(), Worth::History), step <= 5);
+            assert_eq!(DiskShortage { bytes: 0, files: 1 }.resolve(data.path(), Worth::History), step <= 5);
             assert_eq!(existing(&paths), &paths[step.min(5)..]);
         }
     }
@@ -374,7 +380,9 @@ mod tests {
     #[test]
     fn only_a_full_disk_costs_output_and_retries() {
         let data = with_output(&["t1-1-0"]);
-        for (kind, tries, files) in [(io::ErrorKind::Other, 1, 1), (io::ErrorKind::StorageFull, RETRIES + 1, 0)] {
+        for (kind, tries, files) in
+            [(io::ErrorKind::Other, 1, 1), (io::ErrorKind::StorageFull, RETRIES_WITHOUT_EVICTION + 1, 0)]
+        {
             let count = Cell::new(0);
             let write = || {
                 count.set(count.get() + 1);

@@ -5,6 +5,9 @@
 //! therefore also asks one voter, the *relay*. It uses foca's own messages, which every release relays. A node whose
 //! probes of workers succeed only indirectly is *confined*. Little gossip reaches it, so it compares its table with the
 //! voters.
+//!
+//! foca is the library that implements SWIM, and the *engine* is our state machine around it. Its field `ping` has the
+//! target, the number and the time of the latest direct probe.
 
 use foca::{Header, Message};
 use protocol::NodeId;
@@ -57,6 +60,7 @@ impl Engine {
             return;
         }
         self.relayed_probes = self.relayed_probes.saturating_add(1);
+        // Copies the member into foca's table, so that foca knows the sender of the response.
         self.load(origin.node);
         let header = Header { src: origin, src_incarnation: 0, dst: *self.me(), message: Message::Ack(number) };
         if let Ok(ack) = codec::compose(&header, &[]) {

@@ -26,11 +26,12 @@ use crate::member::{MemberState, ViewEvent};
 use crate::packet::Message;
 
 impl Engine {
+    /// Handles the news that an active member knows this node.
     pub(super) fn on_joined(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.is_joined = true;
         self.rejoin_at = Nanos::NEVER;
-        // Nodes that start together know little of each other. So the first comparison is soon, and the pauses then
-        // grow.
+        // Nodes that start together know little of each other. So the first exchange of member tables (`sync`) comes
+        // soon, and the pauses between the exchanges then grow.
         self.sync_gap = self.timing.gossip * 4;
         self.sync_at = now + self.jitter(self.timing.gossip * 2);
         if !self.is_connected {
@@ -39,6 +40,7 @@ impl Engine {
         }
     }
 
+    /// Handles the news that no other member is active. The node tries to join again immediately.
     pub(super) fn on_alone(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.is_joined = false;
         self.sync_at = Nanos::NEVER;
@@ -49,6 +51,7 @@ impl Engine {
         }
     }
 
+    /// Handles the renewal of the identity of this node, after the others have declared it down.
     pub(super) fn on_renewed(&mut self, now: Nanos, effects: &mut GossipEffects) {
         self.stats.renewals += 1;
         self.is_joined = false;
@@ -62,6 +65,7 @@ impl Engine {
         }
     }
 
+    /// Begins a graceful shutdown.
     pub(super) fn on_leave(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let me = *self.me();
         self.timers.clear();

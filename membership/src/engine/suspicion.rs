@@ -8,6 +8,9 @@
 //! as down, although it is active here. A doubted member is told to *renew* its identity, that is, to join again under
 //! a greater one. foca is the library that implements SWIM, and a *relay* is a voter that probes for this node.
 //!
+//! A member's *generation* is foca's counter of its refutations, which foca itself calls the incarnation. A suspicion
+//! applies to one generation.
+//!
 //! # Invariants
 //!
 //! * A suspicion is dropped if it was refuted, or if the member has answered a probe since. The node that suspects a
@@ -39,7 +42,8 @@ impl Engine {
         }
     }
 
-    /// Probes a suspected member with packets that carry the suspicion.
+    /// Probes a suspected member with packets that carry the suspicion. `left` is the number of probes that follow this
+    /// one.
     pub(super) fn recheck(&mut self, now: Nanos, name: Identity, left: u32, effects: &mut GossipEffects) {
         let accused = self.peers.get(name.node).filter(|peer| *peer.id == name && self.accused.contains(&name.node));
         let Some(row) = accused.map(MemberRecord::row) else { return };
@@ -83,7 +87,7 @@ impl Engine {
         };
         if !self.is_suspect(suspect, *incarnation) || !self.accused.contains(&suspect.node) {
             self.stats.stale_suspicions += 1;
-        } else if held < HELD_MAX && !self.hears_others(now, suspect) {
+        } else if held < DELAYS_MAX && !self.hears_others(now, suspect) {
             self.stats.held_suspicions += u64::from(held == 0);
             self.timers.set(now + self.suspicion_time() / 4, DueTimer::Suspicion { timer, held: held + 1 });
         } else {
@@ -124,7 +128,8 @@ impl Engine {
         }
     }
 
-    /// Returns the time for a member to renew its identity. It answers directly, so the size matters little.
+    /// Returns the time for a member to renew its identity. It answers directly and not by gossip, so the time grows
+    /// little with the size of the cluster.
     fn doubt_time(&self) -> Duration {
         self.timing.suspicion * self.scale().min(2)
     }
@@ -152,7 +157,7 @@ const RECHECKS: u32 = 4;
 const CONTACTS: usize = 3;
 
 /// Number of times that the end of a suspicion is delayed, each time by a quarter of the suspicion time.
-const HELD_MAX: u32 = 12;
+const DELAYS_MAX: u32 = 12;
 
 /// Number of times that a member is told that its identity is down.
 const DOUBT_TRIES: u32 = 3;

@@ -119,10 +119,12 @@ struct SavedMembers {
 /// A member that gossip knows.
 #[derive(Clone, Copy)]
 struct GossipedMember {
+    /// Its line in the file.
     known: SavedMember,
     /// Its role in the log. `None` until it says that it is in a cluster.
     part: Option<Part>,
     is_active: bool,
+    /// True if it belongs to another cluster with the same name.
     is_foreign: bool,
 }
 
@@ -148,11 +150,12 @@ impl SavedMembers {
     /// other live members as the sample still needs.
     fn update(&mut self, seen: &[GossipedMember]) -> bool {
         let find = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.known.node).ok().map(|at| seen[at]);
-        let ours = || seen.iter().filter(|seen| !seen.is_foreign);
-        let is_taken = |link: SocketAddr| ours().any(|seen| seen.is_active && seen.known.link == link);
-        let mut holders: Vec<&GossipedMember> = ours().filter(|seen| seen.holds_log()).collect();
-        holders.retain(|seen| seen.is_active || !is_taken(seen.known.link));
-        let mut lines: Vec<SavedMember> = holders.iter().map(|seen| seen.known).collect();
+        let of_this_cluster = || seen.iter().filter(|seen| !seen.is_foreign);
+        let is_address_taken =
+            |link: SocketAddr| of_this_cluster().any(|seen| seen.is_active && seen.known.link == link);
+        let mut log_holders: Vec<&GossipedMember> = of_this_cluster().filter(|seen| seen.holds_log()).collect();
+        log_holders.retain(|seen| seen.is_active || !is_address_taken(seen.known.link));
+        let mut lines: Vec<SavedMember> = log_holders.iter().map(|seen| seen.known).collect();
         let mut sample_size = 0;
         for line in &self.lines {
             // An old line is dropped if its node is in another cluster, is listed above already, has lost its address
@@ -164,12 +167,13 @@ impl SavedMembers {
                     lines.push(seen.known);
                 }
                 None if self.without_log.contains(&line.node) => {}
-                _ if is_taken(line.link) => {}
+                _ if is_address_taken(line.link) => {}
                 _ => lines.push(*line),
             }
         }
         let is_listed = |node: NodeId| self.lines.iter().any(|line| line.node == node);
-        let others = ours().filter(|seen| seen.is_active && !seen.holds_log() && !is_listed(seen.known.node));
+        let others =
+            of_this_cluster().filter(|seen| seen.is_active && !seen.holds_log() && !is_listed(seen.known.node));
         lines.extend(others.take(SAMPLE.saturating_sub(sample_size)).map(|seen| seen.known));
         if lines.is_empty() {
             // A line shows that this node was not alone, so it creates no cluster after the loss of its log.

@@ -78,6 +78,7 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
             checks.extend(
                 node.identity().is_observer.then(|| ReadinessCheck::new("zookeeper", zookeeper_failure(node, &status))),
             );
+            // `joining` ends when the node has joined the hosts of each of its actor types, or was refused.
             if let Some(joining) = &node.readiness().actors {
                 checks.push(ReadinessCheck::require(
                     "actors",
@@ -113,8 +114,9 @@ fn quorum(status: &Status) -> ReadinessCheck {
 /// checked that there is a working master.
 async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnostic> {
     let has_been_ready = &node.readiness().has_been_ready;
-    let is_member = status.part == Part::Outside || (status.part == Part::Learner && node.identity().is_observer);
-    let has_final_role = if is_member { has_been_ready.load(Ordering::Relaxed) } else { status.is_seated };
+    // `Part::Outside` is a node that does not hold the log. An observer holds it, but is judged like such a node.
+    let stays_non_voter = status.part == Part::Outside || (status.part == Part::Learner && node.identity().is_observer);
+    let has_final_role = if stays_non_voter { has_been_ready.load(Ordering::Relaxed) } else { status.is_seated };
     if has_final_role {
         has_been_ready.store(true, Ordering::Relaxed);
         return None;
@@ -128,7 +130,7 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
         _ => return Some(unready("the master has not reported the voters yet".into())),
     };
     let (members, own) = (node.members(), node.identity());
-    if !is_member {
+    if !stays_non_voter {
         let message = match status.fetching {
             Some(image) => format!(
                 "this node is becoming a voter: it has received {} of {} chunks of the snapshot",
@@ -140,9 +142,9 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
             None => "this node is becoming a voter: it is catching up with the log".into(),
         };
         let waits = view.waits_for.map(|waits| format!("the cluster waits for {}", named(&waits, &members)));
-        let late = waits.into_iter().fold(unready(message), Diagnostic::cause);
+        let catching_up = waits.into_iter().fold(unready(message), Diagnostic::cause);
         return Some(
-            late.hint(format!(
+            catching_up.hint(format!(
                 "if the cluster waits for more members, start one, or `tenure node promote {}`",
                 own.name
             )),
@@ -197,19 +199,19 @@ fn vacancy(
 ) -> Option<Diagnostic> {
     let roster = &view.roster;
     let present: BTreeSet<NodeId> = view.seats.iter().filter(|seat| seat.is_here).map(|seat| seat.node).collect();
-    let staying: BTreeSet<NodeId> = roster.voters.difference(&roster.excluded).copied().collect();
-    let silent: Vec<NodeId> = staying.difference(&present).copied().collect();
-    let missing = usize::from(roster.target).saturating_sub(staying.len() - silent.len());
+    let staying_voters: BTreeSet<NodeId> = roster.voters.difference(&roster.excluded).copied().collect();
+    let unresponsive_voters: Vec<NodeId> = staying_voters.difference(&present).copied().collect();
+    let vacancies = usize::from(roster.target).saturating_sub(staying_voters.len() - unresponsive_voters.len());
     let is_preferred = roster.preferred.contains(&own.node);
     // If all voters store data on disk, an ephemeral node can become a voter only if an operator promotes it.
     let is_eligible = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
     // The nodes that an operator has promoted (`preferred`) get the vacancies first. An `excluded` node must not vote.
-    let may_fill_vacancy = is_eligible && !roster.excluded.contains(&own.node) && missing > roster.preferred.len();
+    let may_fill_vacancy = is_eligible && !roster.excluded.contains(&own.node) && vacancies > roster.preferred.len();
     if own.never_votes || (!is_preferred && !may_fill_vacancy) {
         return None;
     }
     let unready = Diagnostic::new(Code::NoQuorum, "this node may have to become a voter: not all voters are available");
-    let names: Vec<String> = silent.iter().map(|&node| name_of(members, node)).collect();
+    let names: Vec<String> = unresponsive_voters.iter().map(|&node| name_of(members, node)).collect();
     let unready = names.iter().fold(unready, |unready, name| unready.cause(format!("{name}  does not answer")));
     Some(match names.first() {
         Some(name) => unready.hint(format!(

@@ -1,5 +1,9 @@
 //! Writes that are repeated at another node under a random idempotency key.
 //!
+//! Suppose that a node fails while it handles a write. The client cannot know if the write was executed, so it is *in
+//! doubt*. With an idempotency key, the client can safely try again at another node. `left` is always the time that
+//! remains for the whole request.
+//!
 //! Nodes and clusters of earlier releases ignore the key, and would execute a write twice. So the client first asks
 //! each node if it supports the key. This request also shows that the node is alive and has a quorum.
 //!
@@ -30,32 +34,33 @@ pub(super) struct RecentRevisions(Mutex<BTreeMap<String, (Option<u64>, Instant)>
 pub(super) struct WriteIdentity {
     key: String,
     /// The revision that was sent with a try that may have been executed. `None` if there was no such try with a key.
-    in_doubt: Option<u64>,
+    revision_in_doubt: Option<u64>,
 }
 
 impl WriteIdentity {
     pub(super) fn random() -> Self {
-        Self { key: format!("{:032x}", rand::random::<u128>()), in_doubt: None }
+        Self { key: format!("{:032x}", rand::random::<u128>()), revision_in_doubt: None }
     }
 
     /// Completes the last error of a write whose earlier try may have been executed.
     pub(super) fn explain(&self, error: Diagnostic) -> Diagnostic {
         match error.code {
-            _ if self.in_doubt.is_none() => error,
+            _ if self.revision_in_doubt.is_none() => error,
             // The replicated state returns these codes only after it has looked up the idempotency key, so they are the
             // outcome of the write itself and leave no doubt.
             Code::Conflict | Code::NotFound | Code::Held | Code::Fenced | Code::Settled => error,
             Code::Unreachable | Code::Deadline | Code::Compacted => {
-                Diagnostic { code: Code::Deadline, ..error }.hint(CHECK).maybe_applied(true)
+                Diagnostic { code: Code::Deadline, ..error }.hint(CHECK_FIRST_HINT).maybe_applied(true)
             }
-            Code::NoQuorum if !error.maybe_applied => error.hint(CHECK).maybe_applied(true),
+            Code::NoQuorum if !error.maybe_applied => error.hint(CHECK_FIRST_HINT).maybe_applied(true),
             _ => error.maybe_applied(true),
         }
     }
 }
 
 impl Cluster {
-    /// Sends one try of a write to one node. Sets `is_repeatable` to false if no further try may follow it.
+    /// Sends one try of a write to the node with this index. Sets `is_repeatable` to false if no further try may follow
+    /// it.
     pub(super) async fn ask_with_key(
         &self,
         index: usize,
@@ -64,28 +69,29 @@ impl Cluster {
         is_repeatable: &mut bool,
     ) -> Result<Reply, NodeFailure> {
         let (node, begin) = (&self.nodes[index], Instant::now());
-        let since = self.recent_revision(node, left).await?.map(|recent| identity.in_doubt.unwrap_or(recent));
+        let since = self.recent_revision(node, left).await?.map(|recent| identity.revision_in_doubt.unwrap_or(recent));
         let request = match since {
             Some(since) => request.clone().header(KEY, &identity.key).header(SINCE, &since.to_string()).repeatable(),
-            None if identity.in_doubt.is_some() => {
+            None if identity.revision_in_doubt.is_some() => {
                 return Err(NodeFailure::Unreached(Unreached::new("it is too old to repeat a write".into(), false)));
             }
             None => request.clone(),
         };
         // Without a revision, the request was not given the key, and is only as repeatable as it was before.
         *is_repeatable = request.is_repeatable;
+        // With `awaits_commit`, the client keeps waiting at this node as long as the node reaches the master.
         let client = Self { awaits_commit: since.is_some(), ..self.clone() };
         let failure = match client.ask_if_up(index, &request, left.saturating_sub(begin.elapsed())).await {
             Ok(reply) => return Ok(reply),
             // No try was executed, so the write can begin again with a newer revision.
-            Err(NodeFailure::Final(why)) if why.code == Code::Compacted && identity.in_doubt.is_none() => {
+            Err(NodeFailure::Final(why)) if why.code == Code::Compacted && identity.revision_in_doubt.is_none() => {
                 NodeFailure::Later(why)
             }
             Err(NodeFailure::Final(why)) => return Err(NodeFailure::Final(why)),
             Err(failure) => failure,
         };
         if failure.maybe_applied() {
-            identity.in_doubt = since;
+            identity.revision_in_doubt = since;
         }
         self.revisions.0.lock().remove(node);
         Err(failure)
@@ -113,7 +119,7 @@ impl Cluster {
     /// Returns a recent revision of the cluster, or `None` if this node ignores idempotency keys.
     async fn recent_revision(&self, node: &str, left: Duration) -> Result<Option<u64>, NodeFailure> {
         let known = self.revisions.0.lock().get(node).copied();
-        if let Some((since, _)) = known.filter(|(_, at)| at.elapsed() < RECENT) {
+        if let Some((since, _)) = known.filter(|(_, at)| at.elapsed() < REVISION_AGE_MAX) {
             return Ok(since);
         }
         let since = match self.ask(node, &Request::get(idempotency::GET.path(())), left).await {
@@ -130,9 +136,9 @@ impl Cluster {
 }
 
 /// The time for which a revision is used. A busy cluster forgets keys, and then refuses older revisions.
-const RECENT: Duration = Duration::from_secs(3);
+const REVISION_AGE_MAX: Duration = Duration::from_secs(3);
 
-const CHECK: &str = "check if it was done before you repeat it";
+const CHECK_FIRST_HINT: &str = "check if it was done before you repeat it";
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,7 @@
 //! The record of a test's faults. Each event is printed when it happens, because a test may hang and be interrupted.
+//!
+//! A *schedule* is a seeded random sequence of faults here, and has nothing to do with scheduled tasks. While it runs,
+//! the test calls its *workload* again and again, and numbers these calls.
 
 use std::fmt::Display;
 use std::fs::OpenOptions;
@@ -101,6 +104,7 @@ impl Timeline {
         }
     }
 
+    /// Appends each later event to this log file of a process, too.
     pub(crate) fn mark_in(&self, log: PathBuf) {
         self.0.state.lock().logs.push(log);
     }

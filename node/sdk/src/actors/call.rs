@@ -47,6 +47,7 @@ pub struct Call<R> {
     client: Client,
     actor: ActorId,
     body: Result<Bytes, Error>,
+    /// The idempotency key.
     once: Option<Arc<str>>,
     keep: Duration,
     frees_key: bool,
@@ -69,7 +70,7 @@ pub(crate) struct Received(Mutex<HashMap<SetId, Vec<MessageId>>>);
 
 impl<R> Call<R> {
     pub(super) fn new(client: &Client, actor: ActorId, body: Result<Bytes, Error>, result: ResultSource<R>) -> Self {
-        Self { client: client.clone(), actor, body, once: None, keep: KEEP, frees_key: true, result }
+        Self { client: client.clone(), actor, body, once: None, keep: DEFAULT_KEEP, frees_key: true, result }
     }
 
     pub(super) fn without_reply(self) -> Call<MessageId> {
@@ -118,13 +119,13 @@ impl<R: 'static> IntoFuture for Call<R> {
             if is_call {
                 own_turn::check_call(&actor, &client)?;
             }
-            let exchange = ActorRequests::begin(client, actor);
-            let keep = exchange.keep().max(if has_key { keep } else { Duration::ZERO });
+            let requests = ActorRequests::begin(client, actor);
+            let keep = requests.keep().max(if has_key { keep } else { Duration::ZERO });
             let message = NewMessage { body: check_size(body?)?, is_call, once, keep };
-            let id = exchange.send_one(message).await?;
+            let id = requests.send_one(message).await?;
             match result {
-                ResultSource::Reply(decode) if has_key => decode(exchange.keyed_reply(id, frees_key).await?),
-                ResultSource::Reply(decode) => decode(exchange.reply(id).await?),
+                ResultSource::Reply(decode) if has_key => decode(requests.keyed_reply(id, frees_key).await?),
+                ResultSource::Reply(decode) => decode(requests.reply(id).await?),
                 ResultSource::Accepted(convert) => Ok(convert(id)),
             }
         }
@@ -146,7 +147,7 @@ impl ActorRequests {
 
     /// Returns the time for which a reply must be stored, so that this caller finds it.
     pub(super) fn keep(&self) -> Duration {
-        self.client.call_timeout().min(KEEP)
+        self.client.call_timeout().min(DEFAULT_KEEP)
     }
 
     /// Appends a message, if possible in one request with the messages of other calls.
@@ -245,7 +246,7 @@ fn check_size(body: Bytes) -> Result<Bytes, Error> {
 }
 
 /// The default retention of an idempotency key, and the longest retention of a reply to a call without a key.
-const KEEP: Duration = Duration::from_secs(3600);
+const DEFAULT_KEEP: Duration = Duration::from_secs(3600);
 
 /// The first and the longest pause between two tries.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(10), Duration::from_millis(500));

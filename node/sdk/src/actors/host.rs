@@ -4,6 +4,10 @@
 //! hosts with it. The cluster divides the type's shards among these sessions, and each node runs the actors of its
 //! shards. A node that shuts down first *drains*: it hands its shards over to the other hosts.
 //!
+//! A `HostSession` is one such session, and variables call it `member`. The state machine of a host gives *orders*,
+//! which an `ActorRunner` carries out with the application's code. The cancellation tokens in `HostLifecycle` serve as
+//! one-time signals: for example, `joined.cancel()` announces that the node has joined, and cancels nothing.
+//!
 //! # Invariants
 //!
 //! * Handlers run on the runtime of the application, never on the thread of the control plane.
@@ -77,8 +81,9 @@ pub(super) trait ActorRunner: Send {
 /// The *jobs* of a host: its requests and handlers in progress. An error ends the host.
 pub(super) type HostFutures = JoinSet<Result<(), Error>>;
 
-/// The results of the [`HostFutures`]. Their number is bounded, because each one follows from an order of the host.
-type JobResults = mpsc::UnboundedReceiver<HostInput>;
+/// The inputs for the host, which are the results of its `HostFutures`. Their number is bounded, because each one
+/// follows from an order of the host.
+type HostInputReceiver = mpsc::UnboundedReceiver<HostInput>;
 
 /// A session in the set of hosts of one kind.
 #[derive(Clone)]
@@ -284,7 +289,7 @@ impl Hosted {
         client: &Client,
         node: &Arc<str>,
         signals: &Arc<HostLifecycle>,
-    ) -> Result<(HostSession, JobResults), Error> {
+    ) -> Result<(HostSession, HostInputReceiver), Error> {
         #[cfg(feature = "ractor-0-16")]
         if matches!(self.driver, SessionDriver::Links(_)) && client.backend().router().is_none() {
             return Err(super::sharded::no_links());
@@ -305,16 +310,17 @@ impl Hosted {
     }
 
     /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
-    async fn serve(&self, member: HostSession, inputs: JobResults) -> Error {
+    async fn serve(&self, member: HostSession, inputs: HostInputReceiver) -> Error {
         let mut jobs = HostFutures::new();
-        let (draining, leaving, session) = (member.clone(), member.signals.leaving.clone(), member.session.clone());
+        let (draining_member, leaving, session) =
+            (member.clone(), member.signals.leaving.clone(), member.session.clone());
         jobs.spawn(async move {
             leaving.cancelled().await;
-            draining
+            draining_member
                 .change(ShardAction::Drain)
                 .await
                 .or_else(ignore_if_left)
-                .map(|()| draining.tell(HostInput::Draining))
+                .map(|()| draining_member.tell(HostInput::Draining))
         });
         let no_quorum = member.signals.no_quorum.clone();
         jobs.spawn(async move {
@@ -384,7 +390,7 @@ impl HostSession {
         mut host: ActorHost,
         mut runner: Box<dyn ActorRunner>,
         mut jobs: HostFutures,
-        mut inputs: JobResults,
+        mut inputs: HostInputReceiver,
     ) -> Error {
         let (signals, mut arrived) = (&self.signals, Vec::new());
         loop {

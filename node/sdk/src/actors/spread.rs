@@ -15,7 +15,8 @@ use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
 use crate::error::Error;
 
-/// A singleton that this node offers, with the session under which it runs here, while it does.
+/// A singleton that this node offers: its set of hosts, and the session under which it runs here, or `None` while it
+/// does not run here.
 pub(super) type Offered = (SetId, watch::Receiver<Option<SessionId>>);
 
 /// Gives up one singleton after the other, while this node runs more than its share.

@@ -38,10 +38,10 @@ pub(crate) async fn adapted(client: &Client, mut retry: JobRetry) -> Result<JobR
 pub(crate) async fn submit(
     client: &Client,
     known: &[TaskDetails],
-    wanted: &ReplaySettings,
+    settings: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
     let tasks = oldest_lines_first(client, known).await?;
-    let mut replays = Replays { client, wanted, gathered: Vec::new(), done: BTreeMap::new() };
+    let mut replays = Replays { client, settings, unsubmitted: Vec::new(), done: BTreeMap::new() };
     while replays.done.len() < tasks.len() {
         let rest = &tasks[replays.done.len()..];
         for (&task, known) in rest.iter().zip(details::page(client, rest, TaskPart::Input).await?) {
@@ -55,8 +55,8 @@ pub(crate) async fn submit(
 /// Returns each task once, in the order in which their lines of replays began.
 async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Vec<TaskId>, Error> {
     let origins: Vec<TaskId> = known.iter().filter_map(older).collect();
-    let firsts = line_ends(client, &origins, older).await?;
-    let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| firsts[&origin].task);
+    let line_starts = line_ends(client, &origins, older).await?;
+    let first_of = |known: &TaskDetails| older(known).map_or(known.task, |origin| line_starts[&origin].task);
     let order: BTreeSet<_> = known.iter().map(|known| (first_of(known), known.task)).collect_tree();
     Ok(order.into_iter().map(|(_, task)| task).collect())
 }
@@ -64,10 +64,10 @@ async fn oldest_lines_first(client: &Client, known: &[TaskDetails]) -> Result<Ve
 /// Replays that are submitted together where possible.
 struct Replays<'a> {
     client: &'a Client,
-    wanted: &'a ReplaySettings,
+    settings: &'a ReplaySettings,
     /// The replays that are not submitted yet. Each entry has the dead task, a dependency that its replay lacks, if
     /// any, and the replay.
-    gathered: Vec<((TaskId, Option<TaskId>), TaskDefinition)>,
+    unsubmitted: Vec<((TaskId, Option<TaskId>), TaskDefinition)>,
     /// The result for each dead task that was replayed or left out.
     done: BTreeMap<TaskId, Replayed>,
 }
@@ -75,7 +75,7 @@ struct Replays<'a> {
 impl Replays<'_> {
     /// Builds the replay of a dead task, or records why the task is left out.
     async fn add(&mut self, dead: TaskDetails) -> Result<(), Error> {
-        let (options, choice) = (&dead.definition.options, self.wanted.choice);
+        let (options, choice) = (&dead.definition.options, self.settings.choice);
         // A child, and a task that is still closing, cannot be replayed.
         let child = options.parent.filter(|_| options.is_child).map(|parent| Replayed::Child(parent.task));
         // The cluster would refuse such a replay, and with it the whole batch. So it is left out, unless the user has
@@ -87,8 +87,8 @@ impl Replays<'_> {
             return Ok(());
         }
         let mut replay = dead.definition.into_replay(dead.task);
-        replay.options.from_step.clone_from(&self.wanted.from_step);
-        self.wanted.changes.apply_to(&mut replay);
+        replay.options.from_step.clone_from(&self.settings.from_step);
+        self.settings.changes.apply_to(&mut replay);
         let mut lacks = None;
         // `unmet` has the dependencies that the task still waited for when it died. With `any_end`, a dependency may
         // end in any state, even without a result.
@@ -108,7 +108,7 @@ impl Replays<'_> {
             }
             (replay.plan.after, replay.plan.any_end) = (after, any_end);
         }
-        self.gathered.push(((dead.task, lacks), replay));
+        self.unsubmitted.push(((dead.task, lacks), replay));
         Ok(())
     }
 
@@ -116,13 +116,13 @@ impl Replays<'_> {
     ///
     /// Also returns those that have ended without a result or a replay, have expired, or are hidden from the client.
     async fn successors(&mut self, tasks: &[TaskId]) -> Result<(BTreeSet<TaskId>, Vec<TaskId>), Error> {
-        let mut lasts = line_ends(self.client, tasks, newer).await?;
-        if lasts.values().any(|last| self.gathered.iter().any(|((task, _), _)| *task == last.task)) {
+        let mut latest_replays = line_ends(self.client, tasks, newer).await?;
+        if latest_replays.values().any(|last| self.unsubmitted.iter().any(|((task, _), _)| *task == last.task)) {
             self.submit().await?;
-            lasts = line_ends(self.client, tasks, newer).await?;
+            latest_replays = line_ends(self.client, tasks, newer).await?;
         }
         let (mut after, mut lacking) = (BTreeSet::new(), Vec::new());
-        for (need, last) in lasts {
+        for (need, last) in latest_replays {
             match last.stage {
                 Some(TaskStage::Done) => {}
                 // A replay that has failed is still awaited, so that the outcome does not depend on how fast it failed.
@@ -136,7 +136,7 @@ impl Replays<'_> {
     }
 
     async fn submit(&mut self) -> Result<(), Error> {
-        let (dead, tasks): (Vec<_>, Vec<_>) = self.gathered.drain(..).unzip();
+        let (dead, tasks): (Vec<_>, Vec<_>) = self.unsubmitted.drain(..).unzip();
         if !tasks.is_empty() {
             let submitted = self.client.record(tasks).await?;
             self.done.extend(
@@ -154,7 +154,8 @@ struct LineEnd {
     stage: Option<TaskStage>,
 }
 
-/// Returns the end of the line of each task, in the direction of `next`. One request takes a step in all lines.
+/// Returns the end of the line of each task: its first task if `next` is `older`, and its last one if `next` is
+/// `newer`. One request takes a step in all lines.
 async fn line_ends(
     client: &Client,
     tasks: &[TaskId],

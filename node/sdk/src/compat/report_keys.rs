@@ -95,7 +95,7 @@ pub(crate) async fn all_progress(client: &Client) -> Vec<(Attempt, Progress)> {
     known.collect()
 }
 
-/// Returns true if the cluster has the outputs of cancelled commands in keys.
+/// Returns true if the cluster is older than version 8, so that the outputs of cancelled commands are stored in keys.
 pub(crate) async fn hold_outputs(client: &Client) -> Result<bool, Error> {
     Ok(!client.has_reached(Version::V8).await?)
 }
@@ -104,8 +104,8 @@ pub(crate) async fn store_output(client: &Client, task: TaskId, output: Bytes) -
     client.kv().put(output_key(task), output).ttl(OUTPUT_KEPT).await.map(drop)
 }
 
-/// Returns the output in the key, which outlasts the rise to version 8. A client whose token is restricted to a prefix
-/// cannot read that key, and gets `None`.
+/// Returns the output of a cancelled command from its key. The key may still exist after the upgrade to version 8. A
+/// client whose token is restricted to a prefix cannot read that key, and gets `None`.
 pub(crate) async fn output(client: &Client, task: TaskId) -> Option<Bytes> {
     Some(client.kv().get(output_key(task)).await.ok()??.value)
 }

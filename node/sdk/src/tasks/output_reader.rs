@@ -159,8 +159,8 @@ impl OutputReader {
                     self.offset.saturating_add(part.len() as u64),
                     self.hash.clone().map(|hash| hash.chain_update(&part)),
                 );
-                let differs = end == file.bytes && hash.as_ref().is_some_and(|hash| !file.matches(hash));
-                if part.is_empty() || end > file.bytes || differs {
+                let has_wrong_hash = end == file.bytes && hash.as_ref().is_some_and(|hash| !file.matches(hash));
+                if part.is_empty() || end > file.bytes || has_wrong_hash {
                     return Err(lost(self.task, self.stream, "its file is damaged"));
                 }
                 self.hash = hash;

@@ -8,6 +8,9 @@
 //! client follows the claim with further requests. Any other claim is answered when it is granted, or fails after
 //! `wait_ms`.
 //!
+//! `explained` converts the result of a call like `HttpState::answer`, and adds the name and the holder of the
+//! primitive to an error. `long` sends a query that the cluster answers only when its condition is met.
+//!
 //! # Invariants
 //!
 //! * One response or event shows one page of the holders: at most 1,000, or 1 MiB of their values. If a primitive has
@@ -79,12 +82,13 @@ async fn claim(
     let request = ClaimRequest { right: right.clone(), session, mode, value, timeout };
     let client = state.client(&headers);
     let (claim, claim_state) = if let Some(key) = IdempotencyKey::from_request(&state, &client, &headers).await? {
-        claim_once(&state, (&client, &headers), key, request).await?
+        claim_with_key(&state, (&client, &headers), key, request).await?
     } else if new.stay {
         let (handle, fence) = explained(&state, &client, &right, ClaimHandle::enter(&client, request).await).await?;
         // The response for a waiting claim is sent immediately. A granted one needs another query for the round or the
         // item.
         let grant = if fence.is_some() { handle.granted().await.ok() } else { None };
+        // Without `keep`, dropping the handle would give up the claim.
         (handle.keep(), grant.map_or(ClaimState::Waiting, ClaimState::Held))
     } else {
         let take = ClaimHandle::take(&client, request);
@@ -100,7 +104,7 @@ async fn claim(
 /// Makes a claim with an idempotency key. Another node may have reported the same claim as granted, so this node never
 /// releases it, even if the request is dropped. It withdraws the claim only if the claim is still waiting at the time
 /// limit.
-async fn claim_once(
+async fn claim_with_key(
     state: &HttpState,
     (client, headers): (&Client, &HeaderMap),
     key: IdempotencyKey,
@@ -218,6 +222,7 @@ async fn waiters(state: &HttpState, client: &Client, right: RightId) -> Result<V
     Ok(claims.into_iter().map(waiter).collect())
 }
 
+/// Returns the state of a claim. With `wait`, it first waits for the grant, or with `held_by` for the end of the claim.
 async fn follow(
     state: HttpState,
     headers: HeaderMap,

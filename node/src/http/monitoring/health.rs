@@ -1,5 +1,6 @@
 //! The health checks. `/livez` succeeds if the control plane responds, and `/readyz` if the node is ready.
-//! `readiness.rs` contains the conditions.
+//! The control plane is the thread of the actors that run consensus, the master and the worker. `readiness.rs` contains
+//! the conditions for readiness.
 
 use std::time::Duration;
 

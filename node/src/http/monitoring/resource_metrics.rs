@@ -37,27 +37,28 @@ impl ResourceMetrics {
         self.add(page, "tenure_resources_used", "tenure_worker_resources_used", |worker| &worker.used);
     }
 
-    /// Adds one kind of amount. Each offered resource has a series, even if that amount is zero.
+    /// Adds the offered or the used amounts, as two metrics: the sums, and the amounts of single workers. Each offered
+    /// resource has a series, even if the amount is zero.
     fn add(
         &self,
         page: &mut MetricsPage,
-        of_all: &'static str,
-        of_each: &'static str,
+        sum_metric: &'static str,
+        worker_metric: &'static str,
         amounts: fn(&WorkerResources) -> &Resources,
     ) {
         let offered: Resources = self.0.iter().map(|worker| &worker.offered).sum();
         let sum: Resources = self.0.iter().map(amounts).sum();
-        if page.begin(of_all) {
+        if page.begin(sum_metric) {
             for (resource, _) in offered.iter().take(NAMES_MAX) {
-                page.sample(of_all, &[("resource", resource)], sum.get(resource));
+                page.sample(sum_metric, &[("resource", resource)], sum.get(resource));
             }
         }
-        if page.begin(of_each) {
+        if page.begin(worker_metric) {
             let all =
                 self.0.iter().flat_map(|worker| worker.offered.iter().map(move |(resource, _)| (worker, resource)));
             for (worker, resource) in all.take(SERIES_MAX) {
                 let labels = [("worker", &*worker.id), ("worker_name", &*worker.name), ("resource", resource)];
-                page.sample(of_each, &labels, amounts(worker).get(resource));
+                page.sample(worker_metric, &labels, amounts(worker).get(resource));
             }
         }
     }

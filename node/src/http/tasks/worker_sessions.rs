@@ -1,5 +1,8 @@
 //! The routes `/v1/workers`: the registration of an external worker, its move to another node, and the list of all
 //! workers.
+//!
+//! To *move*, a worker registers at another node with `resume`, and keeps its session and its running attempts. The
+//! response has two ids: `worker` is the secret one for further requests, and `id` is the public one.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -55,7 +58,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
         UsedResources::default()
     };
     let members = state.node.members();
-    let workers = page.workers.into_iter().map(|view| listed(view, &members, &used)).collect();
+    let workers = page.workers.into_iter().map(|view| listed_worker(view, &members, &used)).collect();
     Ok(Workers { schema: Schema, workers, next: page.next.map(|last| last.to_string()) })
 }
 
@@ -83,7 +86,7 @@ async fn register(
     }
     let can_move = can_move || resume.is_some();
     let moved = match resume {
-        Some(resumed) => Some(state.answer(look_up(&client, resumed)).await?.ok_or_else(session_ended_error)?),
+        Some(resumed) => Some(state.answer(look_up_move(&client, resumed)).await?.ok_or_else(session_ended_error)?),
         None => None,
     };
     // In cluster version 3, a worker has no session of its own, and its slots count as the node's.
@@ -100,8 +103,12 @@ async fn register(
         resources,
         ..WorkerOffer::default()
     };
-    let program =
-        Program { host: host.unwrap_or_default(), pid, ttl: ttl_ms.map_or(TTL, Duration::from_millis), can_move };
+    let program = Program {
+        host: host.unwrap_or_default(),
+        pid,
+        ttl: ttl_ms.map_or(DEFAULT_TTL, Duration::from_millis),
+        can_move,
+    };
     let (is_move, ttl) = (moved.is_some(), program.ttl);
     let (token, revocation) = (admission::token(), admission::revocation().boxed());
     let new = RegistrationRequest { offer, gpu_ids, defaults, program, gets_session, moved, token, revocation };
@@ -160,7 +167,7 @@ fn checked_resources(amounts: BTreeMap<String, u64>, ids: Vec<String>) -> Result
 }
 
 /// Returns the attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
-async fn look_up(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>, Error> {
+async fn look_up_move(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>, Error> {
     // `moves` counts the moves of the worker, so that the cluster can tell the newest one.
     let ResumedWorker { worker: id, moves, held: named, last_fence } = resumed;
     if moves == 0 || id.len() != ID_BYTES {
@@ -256,7 +263,7 @@ pub(super) fn add_runners(task: &mut Task, runners: &[(u32, Runner)]) {
     }
 }
 
-fn listed(
+fn listed_worker(
     OutsideView { worker, outside, is_drained }: OutsideView,
     members: &[Member],
     used: &UsedResources,
@@ -287,7 +294,7 @@ fn session_ended_error() -> Diagnostic {
 }
 
 /// Time for which a worker may be silent by default.
-const TTL: Duration = Duration::from_secs(10);
+const DEFAULT_TTL: Duration = Duration::from_secs(10);
 
 /// The shortest interval between two checks for a master during a move.
 const MASTER_CHECK_MIN: Duration = Duration::from_millis(100);

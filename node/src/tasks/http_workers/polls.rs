@@ -3,6 +3,10 @@
 //! A poll is a long-polling request. It is *outdated* if the worker may have abandoned it, and so may never read its
 //! response: either a newer poll has arrived, or the rules in `recent_exchanges` apply. An attempt is *unanswered* if
 //! it was in a response that the worker has not read, which the worker shows by repeating the key of its poll.
+//!
+//! A worker is named by its secret `id`. Its `intake` decides how many attempts it may fetch, and `news` wakes its
+//! polls when the table changes. A `Relayed` is an attempt that this node passes on to a worker. The parent module
+//! defines *stay*.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -65,7 +69,7 @@ impl HttpWorkers {
     ) -> Result<Vec<RelayedAttempt>, Diagnostic> {
         let poll_number = self.begin_poll(id, poll)?;
         let mut open = self.open_poll(id)?;
-        let mut end = pin!(tokio::time::sleep(wait));
+        let mut timeout = pin!(tokio::time::sleep(wait));
         let mut has_waited = false;
         let fetched = loop {
             let mut news = pin!(open.news.notified());
@@ -84,13 +88,14 @@ impl HttpWorkers {
             }
             tokio::select! {
                 () = &mut news => has_waited = true,
-                () = &mut end => break Vec::new(),
+                () = &mut timeout => break Vec::new(),
             }
         };
         open.is_answered = true;
         Ok(fetched)
     }
 
+    /// Notes that a poll is waiting. If the worker counted as away, its slots are offered again.
     fn open_poll<'a>(&'a self, id: &'a str) -> Result<OpenPoll<'a>, Diagnostic> {
         let mut table = self.table.lock();
         let worker = table.workers.get_mut(id).ok_or_else(|| unknown(id))?;
@@ -112,6 +117,7 @@ impl HttpWorkers {
         }
         worker.polls += u64::from(poll.held.is_some());
         worker.intake.has_parents = !poll.parents.is_empty();
+        // The state machine is told once that the worker allows prefetching.
         if let Some(stay) = worker.stay.as_mut().filter(|stay| poll.prefetch && !stay.prefetches) {
             stay.prefetches = true;
             self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
@@ -119,7 +125,7 @@ impl HttpWorkers {
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
         let mut loans: BTreeMap<_, _> = poll.waiting.iter().map(|&fence| (fence, Loan::ToAny)).collect_tree();
         loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
-        for relayed in attempts.of_owner_mut(worker.address()).filter(|one| one.is_running_at(id)) {
+        for relayed in attempts.of_owner_mut(worker.address()).filter(|relayed| relayed.is_running_at(id)) {
             let fence = relayed.fence();
             // Only a worker with a session, whose attempts have an owner, can lend slots.
             let loan = relayed.owner.and(loans.get(&fence).copied()).unwrap_or(Loan::None);
@@ -132,11 +138,14 @@ impl HttpWorkers {
         Ok(worker.polls)
     }
 
-    /// Returns true if an attempt waits that this poll could get.
+    /// Returns true if this poll could get an attempt: a queued one, or one from a response that was not read.
     pub(crate) fn has_offer(&self, id: &str, poll: Poll<'_>) -> Result<bool, Diagnostic> {
         let table = self.table.lock();
         let worker = table.workers.get(id).ok_or_else(|| unknown(id))?;
-        Ok(table.attempts.of_owner(worker.address()).any(|one| one.is_free_for(worker) || one.is_unanswered(id, poll)))
+        Ok(table
+            .attempts
+            .of_owner(worker.address())
+            .any(|relayed| relayed.is_free_for(worker) || relayed.is_unanswered(id, poll)))
     }
 
     /// Returns the response to the poll with the number `poll_number`, or `None` if the poll should wait. An outdated
@@ -149,16 +158,19 @@ impl HttpWorkers {
         if worker.polls != poll_number || worker.recent_exchanges.is_outdated(Instant::now(), abandoning) {
             return Ok(Some(Vec::new()));
         }
-        let runs = |one: &&Relayed| one.is_running_at(id) && one.loan == Loan::None && !one.is_unanswered(id, poll);
-        let taken_slots = if poll.prefetch { 0 } else { attempts.of_owner(worker.address()).filter(runs).count() };
+        let takes_slot = |relayed: &&Relayed| {
+            relayed.is_running_at(id) && relayed.loan == Loan::None && !relayed.is_unanswered(id, poll)
+        };
+        let taken_slots =
+            if poll.prefetch { 0 } else { attempts.of_owner(worker.address()).filter(takes_slot).count() };
         let capacity = poll.max.min((worker.intake.slots as usize).saturating_sub(taken_slots));
         // Attempts from an unread response come first. If one of them did not fit, it would count as dropped at the
         // next poll.
         let (repeated, others): (Vec<_>, Vec<_>) =
-            attempts.of_owner_mut(worker.address()).partition(|one| one.is_unanswered(id, poll));
-        let free = others.into_iter().filter(|one| one.is_free_for(worker));
+            attempts.of_owner_mut(worker.address()).partition(|relayed| relayed.is_unanswered(id, poll));
+        let queued = others.into_iter().filter(|relayed| relayed.is_free_for(worker));
         let (mut taken, mut bytes) = (Vec::new(), 0);
-        for relayed in repeated.into_iter().chain(free).filter(|one| !one.attempt.cx.is_cancelled()) {
+        for relayed in repeated.into_iter().chain(queued).filter(|relayed| !relayed.attempt.cx.is_cancelled()) {
             bytes += relayed.attempt.payload.len() + protocol::state::header_bytes(relayed.attempt.cx.headers());
             if taken.len() == capacity || !taken.is_empty() && bytes > FETCHED_MAX {
                 break;

@@ -1,11 +1,14 @@
 //! Protects attempts from being lost when a worker abandons a poll without reading its response.
 //!
+//! A *poll* is a worker's request for attempts, and lists those that it already has. Its *key* lets the worker ask for
+//! the same response again. A *report* carries the outcome of an attempt.
+//!
 //! A worker may abandon its poll when one of its attempts has ended, and send a new one. `tenure worker exec` of
 //! release 0.3.0 does so. If the poll has no key, attempts in the unread response would count as dropped, and an
 //! at-most-once task would be lost without any fault. So two rules apply to polls without a key:
 //!
-//! * A poll that names an attempt which was just reported gets no attempts. It ends none either, because the next poll
-//!   may have overtaken it.
+//! * A poll that names an attempt which was just reported gets no attempts. Nor do the attempts that it fails
+//!   to list count as dropped, because the next poll may have overtaken it.
 //! * After a poll has got an at-most-once attempt, the response to a report waits for a moment.
 //!
 //! Both rules only avoid losses. Even without them, no attempt would run twice.

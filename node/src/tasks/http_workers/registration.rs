@@ -1,5 +1,8 @@
 //! The registration of an external worker at this node, the renewal of its lease, and its removal. Each request of the
 //! worker is a *sign of life*, which renews the lease. The parent module defines *share* and *stay*.
+//!
+//! A worker's *defaults* are its retry settings and time limits for each task type. Its secret id identifies it in its
+//! requests, and its public id names it in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -56,7 +59,7 @@ pub(super) struct WorkerStay {
     /// Its defaults, until the cluster has recorded them.
     undeclared: KindDefaults,
     /// The number of its signs of life.
-    heard: u64,
+    signs_of_life: u64,
     /// The number of the last sign of life for which the lease was renewed, or the reason why the cluster has refused
     /// the worker.
     renewed: watch::Sender<Result<u64, Refused>>,
@@ -80,6 +83,8 @@ impl HttpWorkers {
         Ok((id, ttl))
     }
 
+    /// Checks a worker and adds it to the table, in place of an earlier stay. Returns its secret id, and the
+    /// registration as its first sign of life.
     fn insert(self: &Arc<Self>, new: RegistrationRequest) -> Result<(String, SignOfLife), Diagnostic> {
         let RegistrationRequest { mut offer, gpu_ids, defaults, mut program, gets_session, moved, token, revocation } =
             new;
@@ -105,10 +110,10 @@ impl HttpWorkers {
             brought: brought.unwrap_or_default(),
             prefetches: false,
             undeclared: defaults,
-            heard: 0,
+            signs_of_life: 0,
             renewed: watch::Sender::new(Ok(0)),
         });
-        let ended = stay.as_ref().map(|stay| stay.renewed.subscribe());
+        let renewals = stay.as_ref().map(|stay| stay.renewed.subscribe());
         let worker = HttpWorkerRecord {
             kinds: offer.kinds.clone(),
             intake,
@@ -121,7 +126,7 @@ impl HttpWorkers {
             has_heartbeats: moved.is_some(),
             stay,
         };
-        let changed = worker.address();
+        let changed_address = worker.address();
         let earlier = table.workers.insert(id.clone(), worker);
         if gets_session {
             table.secrets.insert(address.worker, id.clone());
@@ -135,10 +140,10 @@ impl HttpWorkers {
         if let Some(earlier) = earlier {
             self.hand_back_unserved(&mut table, earlier.address());
         }
-        self.update(&mut table, changed);
+        self.update(&mut table, changed_address);
         let sign = self.record_sign_of_life(&mut table, &id, token)?;
         drop(table);
-        tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation, ended)));
+        tokio::spawn(vital("the watch of an HTTP worker", Arc::clone(self).watch(id.clone(), revocation, renewals)));
         Ok((id, sign))
     }
 
@@ -209,7 +214,7 @@ impl HttpWorkers {
         self.remove_from(&mut table, &id);
     }
 
-    /// Hands back the attempts up to a fencing token that a worker has not fetched.
+    /// Hands back the attempts that a worker has not fetched, and whose fencing tokens are at most `through`.
     fn recall(&self, table: &mut HttpWorkerTable, id: &str, through: Fence) {
         if let Some(HttpWorkerRecord { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
             intake.recall(through);
@@ -227,10 +232,10 @@ impl HttpWorkers {
         let worker = table.workers.get_mut(id).filter(|worker| worker.token == token).ok_or_else(|| unknown(id))?;
         worker.seen = Instant::now();
         let awaited = worker.stay.as_mut().map(|stay| {
-            stay.heard += 1;
+            stay.signs_of_life += 1;
             let renewed = stay.renewed.subscribe();
-            self.tell(Input::Outside(stay.address, OutsideInput::Heard(stay.heard)));
-            (stay.heard, renewed)
+            self.tell(Input::Outside(stay.address, OutsideInput::Heard(stay.signs_of_life)));
+            (stay.signs_of_life, renewed)
         });
         Ok(SignOfLife { ttl: worker.ttl, awaited })
     }
@@ -274,7 +279,8 @@ impl HttpWorkers {
         Ok(())
     }
 
-    /// Drains a worker when its token was revoked, until its stay ends. Removes a share that was silent for too long.
+    /// Watches a worker until its registration ends, and drains it if its token is revoked. A share has no session that
+    /// could expire, so this also removes a share that was silent for too long.
     async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<RenewalReceiver>) {
         // This future never resolves, so that the watch continues after the revocation.
         let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
@@ -303,6 +309,7 @@ impl SignOfLife {
     /// Returns the time to live of the worker, as soon as the response may renew its lease.
     async fn await_renewal(self, id: &str) -> Result<Duration, Diagnostic> {
         let Some((number, mut renewed)) = self.awaited else { return Ok(self.ttl) };
+        // Waits until this sign of life or a later one has renewed the lease, or until the worker is refused.
         let answer = renewed.wait_for(|renewed| !renewed.as_ref().is_ok_and(|&last| last < number)).await;
         match answer.as_deref() {
             Ok(Ok(_)) => Ok(self.ttl),
@@ -333,9 +340,9 @@ pub(super) fn shares<'a>(workers: impl Iterator<Item = &'a HttpWorkerRecord>) ->
     let mut shares: Vec<Share> = Vec::new();
     for worker in workers.filter(|worker| worker.intake.slots > 0 && worker.stay.is_none()) {
         let mut share = Share { kinds: worker.kinds.clone(), slots: worker.intake.slots };
-        let (same, others): (Vec<Share>, Vec<Share>) =
+        let (overlapping, others): (Vec<Share>, Vec<Share>) =
             shares.into_iter().partition(|other| !other.kinds.is_disjoint(&share.kinds));
-        for other in same {
+        for other in overlapping {
             share.kinds.extend(other.kinds);
             share.slots += other.slots;
         }

@@ -38,7 +38,7 @@ pub(super) struct InProcessNode {
     /// `None` if the node was killed or shut down.
     process: Option<NodeProcess>,
     /// The threads of a killed node, which may still be ending.
-    remains: Option<(DyingThreads, JoinHandle<()>)>,
+    dying: Option<(DyingThreads, JoinHandle<()>)>,
 }
 
 /// Everything that the process of a real node would contain. The fields are dropped in this order.
@@ -78,10 +78,10 @@ impl InProcessNode {
         let backend = OfNode { local: LocalBackend::new(&node_runtime), clock: clock.clone(), pause: pause.clone() };
         let client = Client::new(Arc::new(Recording::new(backend, index, &cluster.recorder)), cluster.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
-        let hosts = start_code(cluster, own, &threads, &TestNode { index, client: client.clone() });
+        let hosts = start_application(cluster, own, &threads, &TestNode { index, client: client.clone() });
         let node = node_runtime.node();
         let process = Some(NodeProcess { threads, hosts, frozen: None, node_runtime });
-        Ok(Self { node, clock, client, pause, process, remains: None })
+        Ok(Self { node, clock, client, pause, process, dying: None })
     }
 
     /// Returns the node, unless it is stopped or paused.
@@ -122,7 +122,7 @@ impl InProcessNode {
         if let Some(NodeProcess { threads, hosts, frozen, node_runtime }) = self.process.take() {
             let ending = threads.kill();
             drop((hosts, frozen));
-            self.remains = Some((ending, tokio::task::spawn_blocking(move || drop(node_runtime))));
+            self.dying = Some((ending, tokio::task::spawn_blocking(move || drop(node_runtime))));
         }
         // A guard that the test itself holds now learns that it is lost.
         self.pause.set(false);
@@ -139,7 +139,7 @@ impl InProcessNode {
 
     /// Waits until a killed node has released its data directory.
     pub(super) async fn ended(&mut self) {
-        if let Some((threads, node_runtime)) = self.remains.take() {
+        if let Some((threads, node_runtime)) = self.dying.take() {
             threads.wait().await;
             let _ = node_runtime.await;
         }
@@ -153,7 +153,7 @@ impl Drop for InProcessNode {
 }
 
 /// Starts the actors and the application code of a node on its threads.
-fn start_code(cluster: &TestCluster, own: &NodeSettings, threads: &Threads, node: &TestNode) -> ActorHosts {
+fn start_application(cluster: &TestCluster, own: &NodeSettings, threads: &Threads, node: &TestNode) -> ActorHosts {
     let _inside = threads.handle().enter();
     let name = names(&[node.index]);
     for main in cluster.common.applications.iter().chain(&own.applications).cloned() {

@@ -1,4 +1,7 @@
 //! A test cluster of real processes, each of which runs the application's binary.
+//!
+//! The *testbed* of the crate `harness` owns the processes and carries out the faults. It is wrapped in `Supervised`,
+//! from which each method of `ProcessCluster` borrows it.
 
 mod builder;
 mod directory;
@@ -181,7 +184,7 @@ impl ProcessCluster {
 
     /// Kills a node with SIGKILL, and waits until its process has ended.
     pub fn kill(&mut self, index: usize) {
-        self.noting("kill", index).get().kill(&[index]);
+        self.note_and_borrow("kill", index).get().kill(&[index]);
     }
 
     /// Sends SIGTERM to a node, and waits until its process has ended.
@@ -192,18 +195,18 @@ impl ProcessCluster {
     /// [timeout](ProcessBuilder::timeout), and then it is killed.
     #[doc(alias = "stop")]
     pub async fn shutdown(&mut self, index: usize) -> Result<(), StartError> {
-        self.noting("shut down", index).get().shutdown(index).await.map_err(StartError::new)
+        self.note_and_borrow("shut down", index).get().shutdown(index).await.map_err(StartError::new)
     }
 
     /// Freezes a node with SIGSTOP, until it is [resumed](Self::resume).
     #[doc(alias = "freeze")]
     pub fn pause(&mut self, index: usize) {
-        self.noting("pause", index).get().pause(index);
+        self.note_and_borrow("pause", index).get().pause(index);
     }
 
     /// Lets a paused node continue.
     pub fn resume(&mut self, index: usize) {
-        self.noting("resume", index).get().resume(index);
+        self.note_and_borrow("resume", index).get().resume(index);
     }
 
     /// Kills a node and deletes its data directory, as if its machine were lost. After a [restart](Self::restart), it
@@ -213,7 +216,7 @@ impl ProcessCluster {
     ///
     /// [`StartError`] if the directory cannot be deleted.
     pub fn wipe(&mut self, index: usize) -> Result<(), StartError> {
-        self.noting("wipe", index).get().kill(&[index]);
+        self.note_and_borrow("wipe", index).get().kill(&[index]);
         self.testbed.borrow().get().processes.wipe(index).map_err(failed)
     }
 
@@ -226,7 +229,7 @@ impl ProcessCluster {
     ///
     /// [`StartError`] if the shutdown fails, if a process exits, or if the wait takes too long.
     pub async fn restart(&mut self, index: usize) -> Result<(), StartError> {
-        self.noting("restart", index).get().restart(index).await.map_err(StartError::new)
+        self.note_and_borrow("restart", index).get().restart(index).await.map_err(StartError::new)
     }
 
     /// [Restarts](Self::restart) a node with another binary, to rehearse a deployment. Later restarts use it, too. It
@@ -237,7 +240,10 @@ impl ProcessCluster {
     /// See [`restart`](Self::restart).
     pub async fn restart_with(&mut self, index: usize, program: impl Into<PathBuf>) -> Result<(), StartError> {
         let program = located(program.into());
-        self.noting(&format!("deploy {} to", program.display()), index).get().processes.set_program(index, program);
+        self.note_and_borrow(&format!("deploy {} to", program.display()), index)
+            .get()
+            .processes
+            .set_program(index, program);
         self.restart(index).await?;
         self.testbed.borrow().get().await_stability().await.map_err(StartError::new)
     }
@@ -248,7 +254,7 @@ impl ProcessCluster {
     ///
     /// See [`restart`](Self::restart).
     pub async fn add_node(&mut self) -> Result<usize, StartError> {
-        self.noting("add", self.nodes()).get().add_node().await.map_err(StartError::new)
+        self.note_and_borrow("add", self.nodes()).get().add_node().await.map_err(StartError::new)
     }
 
     /// Interrupts all of Tenure's traffic between these groups of nodes, until [`heal`](Self::heal). Connections stall
@@ -282,7 +288,7 @@ impl ProcessCluster {
     #[track_caller]
     pub fn set_proxies(&mut self, index: usize, state: ProxyState) {
         assert!(self.testbed.with(|testbed| testbed.has_proxies()), "the cluster was started without `.proxy(..)`");
-        self.noting(&format!("set to {state:?} the proxies of"), index).get().set_proxies(index, state);
+        self.note_and_borrow(&format!("set to {state:?} the proxies of"), index).get().set_proxies(index, state);
     }
 
     /// Ends all faults: heals partitions, opens proxies, resumes paused nodes and restarts stopped ones. Waits until
@@ -297,7 +303,7 @@ impl ProcessCluster {
     }
 
     /// Notes an action in the timeline, and returns the testbed that carries it out.
-    fn noting(&mut self, action: &str, index: usize) -> Borrowed<'_> {
+    fn note_and_borrow(&mut self, action: &str, index: usize) -> Borrowed<'_> {
         self.timeline.note(format_args!("{action} {}", names(&[index])));
         self.testbed.borrow()
     }

@@ -2,6 +2,8 @@
 //!
 //! Both read a live tree znode by znode, so the copy is consistent only if no client writes meanwhile. Ephemeral znodes
 //! are left out, because sessions do not move.
+//!
+//! A znode's *key* is its path without the leading slash, so the key of the root is empty.
 
 pub mod client;
 mod export;
@@ -104,9 +106,13 @@ pub(crate) async fn export(verb: ExportTarget, frame: &CommandFrame) -> Result<E
 impl SubtreeArgs {
     /// Opens a session at the first server that responds.
     async fn connect(&self) -> Result<ZooKeeper, Diagnostic> {
-        let own =
+        let client_identity =
             self.tls_cert.clone().zip(self.tls_key.clone()).map(|(certificate, key)| KeyFiles { certificate, key });
-        let tls = self.tls_ca.as_deref().map(|authorities| PortClient::open(authorities, own.as_ref())).transpose();
+        let tls = self
+            .tls_ca
+            .as_deref()
+            .map(|authorities| PortClient::open(authorities, client_identity.as_ref()))
+            .transpose();
         let tls = tls.map_err(|error| Diagnostic::new(Code::Usage, error.to_string()))?;
         let mut opened = Err(Diagnostic::new(Code::Usage, "no ZooKeeper server was given"));
         for server in parse::list(&self.servers) {

@@ -1,4 +1,8 @@
 //! Submits ("records") one task for each line of a run, and waits while the cluster's quota is full.
+//!
+//! A *run* is one execution of `tenure map` without `--job`. Its `backlog` has the lines that are submitted but not
+//! printed yet, and decides when the next line may be submitted. Each task's idempotency key consists of a `prefix`,
+//! which names the session of the run, and the number of its line.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -56,12 +60,12 @@ impl LineSubmitter {
     ) -> Result<(), Diagnostic> {
         let task_overhead = self.settings.definition()?.size() + TASK_OVERHEAD_BYTES;
         loop {
-            let first = async {
+            let next_line = async {
                 let line = lines.recv().await?;
                 self.backlog.wait_for_capacity().await;
                 Some(line)
             };
-            let mut next = self.stopping.run_until_cancelled(first).await.flatten();
+            let mut next = self.stopping.run_until_cancelled(next_line).await.flatten();
             if next.is_none() {
                 return Ok(());
             }
@@ -78,7 +82,7 @@ impl LineSubmitter {
         }
     }
 
-    /// Records another task for a line, and returns its id.
+    /// Records another task for a line, and returns its id. If several lines wait for this, the earliest goes first.
     pub(super) async fn repeat(&self, task: &SubmittedLine) -> Result<String, Diagnostic> {
         while !self.backlog.take_turn(task.line.number) {
             self.check_running()?;
@@ -107,8 +111,8 @@ impl LineSubmitter {
         tasks: &mpsc::UnboundedSender<SubmittedLine>,
     ) -> Result<(), Diagnostic> {
         let prefix = self.presence.prefix().await?;
-        let good = batch.iter().filter(|line| line.refusal.is_none());
-        let specs = good.map(|line| self.spec(line, &prefix)).collect();
+        let accepted_lines = batch.iter().filter(|line| line.refusal.is_none());
+        let specs = accepted_lines.map(|line| self.spec(line, &prefix)).collect();
         let sent = Vec::from_iter(batch.iter().flat_map(|line| &line.sent));
         let mut recorded = self.record_each(specs, &sent).await?.into_iter();
         for mut line in batch {
@@ -199,6 +203,7 @@ impl OpenTasks {
     }
 }
 
+/// Maximum number of lines in a batch.
 const BATCH_MAX: usize = 200;
 
 /// Maximum size of a batch. All of its payloads go into one command of the log.

@@ -61,9 +61,9 @@ impl Receipts {
     /// that have long been unused.
     pub(super) fn path_for(job: Option<&str>, root: &Path) -> io::Result<PathBuf> {
         let day = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs() / (24 * 3600);
-        let owner = job.map_or_else(|| format!("day-{day}"), |job| hex(&Sha256::digest(job)[..16]));
-        let named = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
-        let state = named.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
+        let job_or_day = job.map_or_else(|| format!("day-{day}"), |job| hex(&Sha256::digest(job)[..16]));
+        let xdg_state_home = std::env::var_os("XDG_STATE_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
+        let state = xdg_state_home.or_else(|| Some(std::env::home_dir()?.join(".local/state")));
         let receipts_directory =
             state.ok_or_else(|| io::Error::other("XDG_STATE_HOME is not set"))?.join("tenure/receipts");
         DirBuilder::new()
@@ -71,14 +71,16 @@ impl Receipts {
             .mode(0o700)
             .create(&receipts_directory)
             .map_err(unwritable(&receipts_directory))?;
-        // A directory keeps its receipts when it is renamed, and a new one with the same path has none.
+        // A directory is identified by its inode and its creation time, so it keeps its receipts when it is renamed,
+        // and a new one with the same path has none. Without a creation time, its path is used instead.
         let found = fs::metadata(root)?;
-        let directory = match found.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()) {
-            Some(time) => time.as_nanos().to_le_bytes().to_vec(),
-            None => root.canonicalize()?.as_os_str().as_bytes().to_vec(),
-        };
-        let hash = Sha256::new().chain_update(found.ino().to_le_bytes()).chain_update(directory).finalize();
-        let path = receipts_directory.join(format!("{}.{owner}", hex(&hash[..16])));
+        let directory_identity =
+            match found.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok()) {
+                Some(time) => time.as_nanos().to_le_bytes().to_vec(),
+                None => root.canonicalize()?.as_os_str().as_bytes().to_vec(),
+            };
+        let hash = Sha256::new().chain_update(found.ino().to_le_bytes()).chain_update(directory_identity).finalize();
+        let path = receipts_directory.join(format!("{}.{job_or_day}", hex(&hash[..16])));
         remove_unused(&receipts_directory, &path);
         Ok(path)
     }
@@ -108,10 +110,13 @@ impl Receipts {
         File::options().append(true).create(true).open(path)?.write_all(&receipt.to_line()?)
     }
 
-    /// Passes all receipts for the same directory as those in `own` to `visit`, as far as they can be read.
-    pub(super) fn visit_directory(own: &Path, mut visit: impl FnMut(&Receipt)) {
-        let Some(Ok(entries)) = own.parent().map(fs::read_dir) else { return };
-        for path in entries.flatten().map(|entry| entry.path()).filter(|path| path.file_stem() == own.file_stem()) {
+    /// Passes the receipts of all jobs and days to `visit` that belong to the same local directory as `receipt_file`.
+    /// Files and records that cannot be read are skipped.
+    pub(super) fn visit_directory(receipt_file: &Path, mut visit: impl FnMut(&Receipt)) {
+        let Some(Ok(entries)) = receipt_file.parent().map(fs::read_dir) else { return };
+        for path in
+            entries.flatten().map(|entry| entry.path()).filter(|path| path.file_stem() == receipt_file.file_stem())
+        {
             let Ok(file) = File::open(path) else { continue };
             for text in BufReader::new(file).split(b'\n').map_while(Result::ok) {
                 if let Ok(receipt) = serde_json::from_slice::<Receipt>(&text) {
@@ -167,8 +172,10 @@ impl ReceivedFile {
     }
 }
 
-fn remove_unused(receipts_directory: &Path, needed: &Path) {
-    for entry in fs::read_dir(receipts_directory).into_iter().flatten().flatten().filter(|entry| entry.path() != needed)
+/// Removes the receipt files that have not been opened for `UNUSED_MAX`, except `current_file`.
+fn remove_unused(receipts_directory: &Path, current_file: &Path) {
+    for entry in
+        fs::read_dir(receipts_directory).into_iter().flatten().flatten().filter(|entry| entry.path() != current_file)
     {
         let age = entry.metadata().and_then(|found| found.modified()).ok().and_then(|time| time.elapsed().ok());
         if age.is_some_and(|age| age > UNUSED_MAX) {

@@ -34,7 +34,8 @@ pub(super) fn add(directory: &Path, name: ResultFileName, input: &[u8]) -> io::R
     File::options().create(true).append(true).open(directory.join(NAME))?.write_all(&text)
 }
 
-/// Replaces the index with the last entry for each existing file, in the order of the lines.
+/// Replaces the index with the last entry for each existing file, in the order of the lines. The new index is written
+/// to the temporary file `draft` first.
 pub(super) fn sort(directory: &Path, mut draft: NamedTempFile) -> io::Result<()> {
     let path = directory.join(NAME);
     if fs::metadata(&path)?.len() > SORTED_MAX {

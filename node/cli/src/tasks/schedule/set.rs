@@ -41,7 +41,7 @@ pub struct Args {
     #[arg(alias = "interval", help_heading = headings::TIMES)]
     every: Option<Duration>,
     /// Remove these settings, which are named after their flags, such as `on-failure` or `retries`
-    #[arg(long, value_parser = PossibleValuesParser::new(FLAGS.iter().map(|(flag, _)| *flag)))]
+    #[arg(long, value_parser = PossibleValuesParser::new(CLEARABLE.iter().map(|(flag, _)| *flag)))]
     #[arg(value_delimiter = ',', value_name = "SETTING[,SETTING]", hide_possible_values = true)]
     clear: Vec<String>,
     #[command(flatten)]
@@ -63,7 +63,7 @@ pub struct Args {
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let old = cluster.fetch(schedules::GET.at(&args.name)).await?;
     note_short_keep(args.choices.options.keep, &frame.output);
-    let cleared = FLAGS.iter().filter(|(flag, _)| args.clear.iter().any(|named| named == flag));
+    let cleared = CLEARABLE.iter().filter(|(flag, _)| args.clear.iter().any(|named| named == flag));
     let files = args.command_options.files.upload(Some(&args.name), cluster, &frame.output).await?;
     let request = ConfigureSchedule {
         set: args.settings(&old, files)?,
@@ -116,6 +116,7 @@ impl Args {
         };
         let (options, has_command) = (&self.command_options, !self.command.is_empty());
         let has_default_keep = old.options.as_ref().is_some_and(|it| it.keep_ms == millis(TaskSpec::new("", "").keep));
+        // A schedule that begins to return files gets a longer retention period, unless the user has chosen one.
         if !options.files.returned.is_empty() && old.returned.is_empty() && has_default_keep {
             set.options.get_or_insert_default().keep_ms.get_or_insert(millis(RETURNED_KEEP));
         }
@@ -140,6 +141,7 @@ impl Args {
 }
 
 impl Choices {
+    /// Returns the settings for the flags that this command shares with `schedule add`.
     fn settings(&self) -> Result<ScheduleSettings, Diagnostic> {
         let NewSchedule { overlap, missed, task, on_failure, .. } =
             self.schedule(self.options.task()?, &CommandOptions::default())?;
@@ -187,6 +189,7 @@ fn without_default(flag: clap::Arg) -> clap::Arg {
     }
 }
 
+/// Converts labels or headers into changes that set them. In a change, `None` would remove the name.
 fn additions(texts: BTreeMap<String, String>) -> BTreeMap<String, Option<String>> {
     texts.into_iter().map(|(name, text)| (name, Some(text))).collect()
 }
@@ -200,7 +203,7 @@ fn with_upgrade_hint(error: Diagnostic) -> Diagnostic {
 }
 
 /// The values of `--clear`.
-const FLAGS: &[(&str, ScheduleSetting)] = &[
+const CLEARABLE: &[(&str, ScheduleSetting)] = &[
     ("overlap", ScheduleSetting::Overlap),
     ("missed", ScheduleSetting::Missed),
     ("payload", ScheduleSetting::Payload),
@@ -250,7 +253,7 @@ mod tests {
         for flag in flags(<super::super::AddScheduleArgs as clap::Args>::augment_args(clap::Command::new("add"))) {
             let is_option = !["cron", "tz", "every", "kind", "queue", "at", "export-all"].contains(&flag.as_str())
                 && !flag.starts_with("on-failure-");
-            assert!(own.contains(&flag) && FLAGS.iter().any(|(name, _)| *name == flag) == is_option, "{flag}");
+            assert!(own.contains(&flag) && CLEARABLE.iter().any(|(name, _)| *name == flag) == is_option, "{flag}");
         }
     }
 }

@@ -1,4 +1,7 @@
 //! A file or a directory of this machine, with the name under which it arrives and the hash of its archive.
+//!
+//! `--send PATH` packs the path into a tar file, the *archive*, which is uploaded and then unpacked in the directory of
+//! the command on its worker. An `UnreadPath` only has the name. Its `pack` reads the files, and returns a `SentPath`.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -81,9 +84,10 @@ impl UnreadPath {
                 continue;
             }
             let name = renamed.name();
-            let Some(taken) = rival.origin_of(&name) else { continue };
-            if identity(&taken).is_some_and(|taken| Some(taken) != identity(renamed.path())) {
-                let (first, second, name) = (shown(&taken), shown(renamed.path()), shown(name));
+            let Some(rival_path) = rival.origin_of(&name) else { continue };
+            // The other path brings a file under this name, and it is not the same file.
+            if identity(&rival_path).is_some_and(|rival_path| Some(rival_path) != identity(renamed.path())) {
+                let (first, second, name) = (shown(&rival_path), shown(renamed.path()), shown(name));
                 return Err(usage(format!("`{first}` and `{second}` would both arrive as `{name}`")).hint(
                     "a path outside the current directory keeps only its last part; send a link with another name",
                 ));
@@ -113,10 +117,12 @@ impl UnreadPath {
 
     /// Reads the listed files, and writes their archive.
     pub(crate) fn pack(self, listing: &PackList, out: &mut dyn Write) -> Result<SentPath, Diagnostic> {
-        let (mut archive, mut plain) = (HashingWriter::new(out), HashingWriter::new(io::sink()));
+        let (mut archive, mut without_times) = (HashingWriter::new(out), HashingWriter::new(io::sink()));
         let times = match self.time_for_input(listing) {
             Some(time) => listing.write(&mut archive).map(|()| Times::Input(time)),
-            None => listing.write_both(&mut archive, &mut plain).map(|()| Times::Archive(plain.finish())),
+            None => {
+                listing.write_both(&mut archive, &mut without_times).map(|()| Times::Archive(without_times.finish()))
+            }
         };
         let times = times.map_err(|error| unreadable(self.path(), &error))?;
         if archive.bytes() > Upload::MAX_BYTES {
@@ -141,7 +147,7 @@ impl SentPath {
 
     /// Returns a hash of the names, the modes and the content, without the times. All releases agree on it.
     pub(crate) fn content_hash(&self) -> String {
-        if let Times::Archive(plain) = &self.times { hex(plain) } else { self.hash() }
+        if let Times::Archive(without_times) = &self.times { hex(without_times) } else { self.hash() }
     }
 
     pub(crate) fn source(&self) -> &UnreadPath {

@@ -10,7 +10,7 @@
 //! # Invariants
 //!
 //! * The host is told that an instance has stopped only after its task has ended, and after the outcome of its message.
-//! * When this work is dropped, all its actors are killed, and the messages that they have not taken go back to their
+//! * When the driver is dropped, all its actors are killed, and the messages that they have not taken go back to their
 //!   senders.
 
 use std::collections::HashMap;
@@ -48,14 +48,17 @@ pub fn hosted<A: Actor>(kind: Sharded, make: impl Fn(ActorCx) -> (A, A::Argument
 
 /// Connects a [`ShardHost`] to the links, the cluster and the running actors.
 struct ShardHostDriver {
+    /// This node's session in the set of hosts of the kind.
     member: HostSession,
     code: Arc<dyn ErasedActor>,
     host: ShardHost,
+    /// The connection to the router, through which responses reach the senders.
     port: Port,
     reporter: TroubleReporter,
     instances: HashMap<Arc<str>, ShardedInstance>,
     /// The starts, messages, replies and ends that the host waits for.
     pending: FuturesUnordered<BoxFuture<'static, Option<HostingEvent>>>,
+    /// The requests to the cluster that are in progress.
     requests: HostFutures,
 }
 
@@ -117,7 +120,7 @@ impl ShardHostDriver {
             while let Some(Some(event)) = self.pending.next().now_or_never() {
                 self.on_event(event);
             }
-            self.carry_out();
+            self.carry_out_orders();
             if let Some(receiver) = quiescing.take_request_if(|| self.host.has_quiesced()) {
                 // The shutdown continues when `receiver` is dropped. It must also wait for running callbacks. The host
                 // does not know the handlers of timers, and a slow handler may outlast the time for which the host
@@ -145,7 +148,7 @@ impl ShardHostDriver {
         std::iter::from_fn(|| deliveries.try_recv().ok()).for_each(|delivery| self.receive(delivery));
         let last_responses = async {
             loop {
-                self.carry_out();
+                self.carry_out_orders();
                 if !self.host.owes_responses() {
                     return;
                 }
@@ -153,7 +156,7 @@ impl ShardHostDriver {
                 self.on_event(event);
             }
         };
-        let _ = tokio::time::timeout(LAST_REPLIES, last_responses).await;
+        let _ = tokio::time::timeout(LAST_REPLIES_TIMEOUT, last_responses).await;
     }
 
     /// Kills all actors, and sends the messages that they have not taken back to their senders.
@@ -194,7 +197,7 @@ impl ShardHostDriver {
             Some(HostingEvent::Ended(key, end)) => {
                 self.pass_on_outcome(key.clone());
                 // An order for this instance must not reach the next one.
-                self.carry_out();
+                self.carry_out_orders();
                 self.reporter.ended(usize::from(self.instances.remove(&key).is_some()));
                 if let InstanceEnd::Failed(why) = &end {
                     self.reporter.failed(&key, why);
@@ -219,7 +222,7 @@ impl ShardHostDriver {
         self.host.step(actors::now(), input);
     }
 
-    fn carry_out(&mut self) {
+    fn carry_out_orders(&mut self) {
         for order in self.host.take_orders() {
             match order {
                 ShardHostOrder::Start { key, grant, token, depth } => self.start(key, (grant, token), depth),
@@ -280,4 +283,4 @@ impl Drop for ShardHostDriver {
 }
 
 /// The time to wait for replies after the last actor has stopped.
-const LAST_REPLIES: Duration = Duration::from_secs(1);
+const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);

@@ -70,8 +70,8 @@ impl<A: Actor> ActorRunner for SingletonCandidate<A> {
     fn start(&mut self, fence: Fence, jobs: &mut HostFutures) {
         let (sender, batches) = mpsc::unbounded_channel();
         self.batches = Some(sender);
-        let running = self.ended.insert(CancellationToken::new()).clone().drop_guard();
-        jobs.spawn(run_instance(self.make.clone(), fence, self.member.clone(), batches, running));
+        let end_signal = self.ended.insert(CancellationToken::new()).clone().drop_guard();
+        jobs.spawn(run_instance(self.make.clone(), fence, self.member.clone(), batches, end_signal));
     }
 
     fn run(&mut self, batch: MessageBatch, _: &mut HostFutures) {
@@ -89,13 +89,14 @@ impl<A: Actor> ActorRunner for SingletonCandidate<A> {
     }
 }
 
-/// Runs one instance from its start to its end, and reports that end to the host.
+/// Runs one instance from its start to its end, and reports that end to the host. Dropping `end_signal` tells
+/// `SingletonCandidate::close` that the actor has ended.
 async fn run_instance<A: Actor>(
     make: Make<A>,
     fence: Fence,
     member: HostSession,
     batches: mpsc::UnboundedReceiver<MessageBatch>,
-    running: DropGuard,
+    end_signal: DropGuard,
 ) -> Result<(), Error> {
     member.session.check_validity(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
     let (mut instance, mut task) = member.watch_start(start(make, fence, &member)).await.map_err(Error::Invalid)?;
@@ -106,14 +107,14 @@ async fn run_instance<A: Actor>(
             () = member.after_start(instance.serve(batches)) => task.await.is_ok(),
         }
     };
-    let was_stopped = tokio::select! {
-        was_stopped = serve => was_stopped,
+    let has_stopped_as_ordered = tokio::select! {
+        has_stopped_as_ordered = serve => has_stopped_as_ordered,
         never = watchdog => match never {},
     };
-    drop(running);
+    drop(end_signal);
     member.tell(HostInput::Ending(fence));
-    let _ = tokio::time::timeout(LAST_REPLIES, std::mem::take(&mut instance.replies).join_all()).await;
-    if !was_stopped {
+    let _ = tokio::time::timeout(LAST_REPLIES_TIMEOUT, std::mem::take(&mut instance.replies).join_all()).await;
+    if !has_stopped_as_ordered {
         tracing::warn!(%fence, "{} has stopped on its own, and is being restarted", member.kind);
         member.change(ShardAction::Drain).await?;
     }
@@ -164,7 +165,7 @@ impl<M: Message> SingletonInstance<M> {
         while let Some(MessageBatch { fence, stamp, messages, .. }) = batches.recv().await {
             let began = Instant::now();
             messages.iter().for_each(|message| self.pass(fence, message));
-            self.handled().await;
+            self.await_empty_mailbox().await;
             if self.actor.get_status() < ActorStatus::Draining {
                 let growth = BATCH_TIME.div_duration_f64(began.elapsed()).min(GROWTH_MAX);
                 // Sizes the next batch so that it takes about `BATCH_TIME` at the speed of this one.
@@ -176,7 +177,7 @@ impl<M: Message> SingletonInstance<M> {
             while self.replies.try_join_next().is_some() {}
         }
         // ractor's `drain` is only the fallback, because a draining actor fails when it sends itself a message.
-        if self.handled().await {
+        if self.await_empty_mailbox().await {
             self.actor.stop(None);
         } else {
             let _ = self.actor.drain();
@@ -185,7 +186,7 @@ impl<M: Message> SingletonInstance<M> {
 
     /// Waits until the actor has handled all that is in its mailbox. Returns false immediately if that cannot be
     /// determined.
-    async fn handled(&self) -> bool {
+    async fn await_empty_mailbox(&self) -> bool {
         // The marker is a call that the actor cannot decode. ractor drops it when all earlier messages are handled,
         // which closes its reply channel. So an error from that channel is the expected signal.
         match message_in_flight::mark::<M>(&self.actor.get_cell()) {
@@ -223,4 +224,4 @@ const BATCH_TIME: Duration = Duration::from_millis(50);
 const GROWTH_MAX: f64 = 4.0;
 
 /// The time to wait for replies after the end of an actor, which may have given their ports to other tasks.
-const LAST_REPLIES: Duration = Duration::from_secs(1);
+const LAST_REPLIES_TIMEOUT: Duration = Duration::from_secs(1);

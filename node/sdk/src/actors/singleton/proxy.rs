@@ -66,7 +66,7 @@ impl Client {
             return Ok(proxy.clone().into());
         }
         let proxy = Proxy {
-            sender: ProxyWriter { client: self.unshared(), singleton },
+            writer: ProxyWriter { client: self.unshared(), singleton },
             version: spec.version,
             message: PhantomData,
         };
@@ -83,8 +83,9 @@ async fn has_members(client: &Client, set: &SetId) -> Result<bool, Error> {
     Ok(sets.iter().any(|line| line.name == set.name))
 }
 
+/// The local actor. It only encodes messages, and queues them for its `ProxyWriter`.
 struct Proxy<M> {
-    sender: ProxyWriter,
+    writer: ProxyWriter,
     version: u32,
     message: PhantomData<fn(M)>,
 }
@@ -96,6 +97,7 @@ struct ProxyWriter {
     singleton: ActorId,
 }
 
+/// An encoded message, with the port for its reply if it is a call.
 type ProxyMessage = (NewMessage, Option<EncodedReplyPort>);
 
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
@@ -106,25 +108,26 @@ impl<M: Message> Actor for Proxy<M> {
 
     async fn pre_start(&self, _: ActorRef<M>, _: ()) -> Result<Self::State, ActorProcessingErr> {
         let (queue, queued) = mpsc::channel(MAX_BATCH_MESSAGES);
-        Ok(Some((queue, tokio::spawn(self.sender.clone().run(queued)))))
+        Ok(Some((queue, tokio::spawn(self.writer.clone().run(queued)))))
     }
 
     async fn handle(&self, _: ActorRef<M>, message: M, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
         let Some((queue, _)) = state else { return Ok(()) };
         match envelope::seal(message, self.version, MAX_ACTOR_VALUE) {
             Ok((body, port)) => {
+                // The cluster stores the reply for as long as the caller waits for it.
                 let keep = port.as_ref().and_then(EncodedReplyPort::get_timeout).unwrap_or(REPLY_MAX).min(REPLY_MAX);
                 queue.send((NewMessage { body, is_call: port.is_some(), once: None, keep }, port)).await?;
             }
-            Err(why) => self.sender.report_loss(1, &why),
+            Err(why) => self.writer.report_loss(1, &why),
         }
         Ok(())
     }
 
     async fn post_stop(&self, _: ActorRef<M>, state: &mut Self::State) -> Result<(), ActorProcessingErr> {
-        let Some((queue, sender)) = state.take() else { return Ok(()) };
+        let Some((queue, writer)) = state.take() else { return Ok(()) };
         drop(queue);
-        Ok(sender.await?)
+        Ok(writer.await?)
     }
 }
 
@@ -147,7 +150,7 @@ impl ProxyWriter {
     async fn send(&self, batch: Vec<ProxyMessage>) {
         let messages: Vec<_> = batch.iter().map(|(message, _)| message.clone()).collect();
         let ids = loop {
-            match self.exchange(SEND_MAX).send(messages.clone()).await {
+            match self.requests(SEND_MAX).send(messages.clone()).await {
                 Ok(ids) => break ids,
                 Err(Error::Busy | Error::MailboxFull) => tokio::time::sleep(BUSY_PAUSE).await,
                 Err(why) => return self.report_loss(messages.len(), &why),
@@ -155,9 +158,9 @@ impl ProxyWriter {
         };
         for (id, (message, port)) in ids.into_iter().zip(batch) {
             let Some(port) = port else { continue };
-            let (exchange, singleton) = (self.exchange(message.keep), self.singleton.kind.clone());
+            let (requests, singleton) = (self.requests(message.keep), self.singleton.kind.clone());
             tokio::spawn(async move {
-                match exchange.reply(id).await {
+                match requests.reply(id).await {
                     Ok(reply) => drop(port.send(reply.into())),
                     Err(why) => tracing::warn!(%why, "a call of {singleton} has failed"),
                 }
@@ -165,7 +168,7 @@ impl ProxyWriter {
         }
     }
 
-    fn exchange(&self, timeout: Duration) -> ActorRequests {
+    fn requests(&self, timeout: Duration) -> ActorRequests {
         ActorRequests::begin(self.client.clone().timeout(timeout), self.singleton.clone())
     }
 

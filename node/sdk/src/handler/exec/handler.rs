@@ -1,4 +1,11 @@
 //! The handler of `exec` tasks: it starts the command, and takes its output and effects as the result of the task.
+//!
+//! A command reports back through three files, whose paths it gets in environment variables (`ReportFiles`): the
+//! *effects* on keys and counters that are committed with its result, its progress, and its waits for other tasks. The
+//! handler checks the last two while the command runs, and reads the effects after its end.
+//!
+//! A node *declines* an attempt that it cannot start, which uses no retry. A decline is *optional* if the node could
+//! try to run the command after all, for example without its preferred directory.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -180,8 +187,8 @@ impl ExecHandler {
         let hold = has_resources.then(|| cx.hold_resources());
         let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };
         let work = self.runner.execute(exec, command, io, stop);
-        let end = tokio::select! {
-            end = with_progress_reports(work, files, cx) => end?,
+        let ended_command = tokio::select! {
+            result = with_progress_reports(work, files, cx) => result?,
             never = lend_slot(files) => match never {},
         };
         let effects_read = read_effects(&files.effects, cx.effects());
@@ -189,8 +196,8 @@ impl ExecHandler {
         files.check_intact()?;
         effects_read?;
         match workspace {
-            Some(workspace) => Box::pin(workspace.finish(end.printed, self.store.as_ref(), cx)).await,
-            None => Ok(end.printed.result),
+            Some(workspace) => Box::pin(workspace.finish(ended_command.printed, self.store.as_ref(), cx)).await,
+            None => Ok(ended_command.printed.result),
         }
     }
 }
@@ -285,15 +292,15 @@ fn decline_if_unprepared(error: TaskError, may_pass_on: bool) -> TaskError {
 /// Waits for the end of a command, and forwards its progress reports meanwhile.
 async fn with_progress_reports<T>(work: impl Future<Output = T> + Send, files: &ReportFiles, cx: &TaskCx) -> T {
     let mut work = pin!(work);
-    let mut known = None;
+    let mut last_reported = None;
     loop {
         if let Ok(end) = tokio::time::timeout(PROGRESS_INTERVAL, &mut work).await {
             return end;
         }
-        let now = files.progress();
-        if now != known {
-            now.iter().for_each(|now| cx.report_progress(now.clone()));
-            known = now;
+        let current = files.progress();
+        if current != last_reported {
+            current.iter().for_each(|current| cx.report_progress(current.clone()));
+            last_reported = current;
         }
     }
 }
@@ -365,7 +372,7 @@ pub struct EffectLine {
 impl EffectLine {
     /// Adds this effect to the effects of an attempt.
     pub fn add_to(self, effects: &Effects) -> Result<(), String> {
-        let taken = match self {
+        let added = match self {
             Self { put: Some(key), value: Some(value), value_encoding, delete: None, add: None, by: None } => {
                 effects.put(key, given(value, value_encoding.as_ref())?)
             }
@@ -377,7 +384,7 @@ impl EffectLine {
             }
             _ => return Err("give `put` and `value`, or `delete`, or `add` and `by`".into()),
         };
-        taken.map(drop).map_err(|why| why.to_string())
+        added.map(drop).map_err(|why| why.to_string())
     }
 }
 

@@ -3,6 +3,9 @@
 //! A result has a limited size. If a command prints more, the result keeps the end of the stream, and the node stores
 //! the whole stdout in a file that the result names. The result of a job's *member*, which is one of the job's tasks,
 //! is especially small.
+//!
+//! A `Tail` collects one stream, a `Report` has the exit status and the parts of both streams that go into the result,
+//! and a `Cut` says what the report lacks.
 
 use std::sync::Arc;
 
@@ -86,8 +89,8 @@ impl Written {
     fn small_report(&self, status: CodeOrSignal, usage: Usage, cut: &mut Cut) -> Report {
         // The pairs are limits for stdout and stderr, tried from the largest to the smallest. `NOTE_MAX` is the space
         // for the line that says how much is missing, so a stream with that limit keeps only this line.
-        let shorter = [5, 3, 2].map(|notes| (NOTE_MAX, notes * NOTE_MAX));
-        for stream_limits in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shorter) {
+        let shortened_limits = [5, 3, 2].map(|notes| (NOTE_MAX, notes * NOTE_MAX));
+        for stream_limits in [(MEMBER_RESULT_MAX, MEMBER_RESULT_MAX)].into_iter().chain(shortened_limits) {
             let report = self.report(status, stream_limits, cut);
             let files = usize::from(cut.stdout_bytes > 0) + usize::from(cut.stderr_bytes > 0);
             let limit = self.result_max() - files * FILE_FIELD_MAX;

@@ -113,7 +113,7 @@ impl<'a> Unpacker<'a> {
                 }
             }
             match entry {
-                TarEntry::Replacement(name) => self.make_way(replaced.insert(name)),
+                TarEntry::Replacement(name) => self.remove_earlier_version(replaced.insert(name)),
                 TarEntry::Directory { name, mode, note } => {
                     self.create_directory(&name, mode)?;
                     self.directories.extend(note.map(|note| (name, note.modified_ns)));
@@ -138,17 +138,17 @@ impl<'a> Unpacker<'a> {
     /// Gives the files and directories their times.
     pub(crate) fn finish(self) -> io::Result<Unpacked> {
         let Unpacked { files, created_ns, .. } = &self.unpacked;
-        let (step, mut later) = (resolution_ns(*created_ns), *created_ns);
+        let (resolution, mut next_later_time) = (resolution_ns(*created_ns), *created_ns);
         let sent_times = files.iter().map(|(name, file)| (name, &file.modified_ns)).chain(&self.directories);
         let mut times = BTreeMap::from_iter(sent_times.clone().map(|(_, &time)| (time, time)));
         // Maps each sent time to the time to set, from the newest to the oldest. A time is moved back if that is needed
-        // to keep it before the next later one. The newest time always ends up at least one step before the creation of
-        // the directory.
+        // to keep it before the next later one. The newest time always ends up before the creation of the directory,
+        // by at least the resolution of the file system.
         for time in times.values_mut().rev() {
-            if *time >= later || later == *created_ns {
-                *time = (*time).min(later.saturating_sub(step));
+            if *time >= next_later_time || next_later_time == *created_ns {
+                *time = (*time).min(next_later_time.saturating_sub(resolution));
             }
-            later = *time;
+            next_later_time = *time;
         }
         for (name, time) in sent_times {
             set_modified(&self.root.join(name), times[time]).map_err(with_path(name))?;
@@ -165,7 +165,7 @@ impl<'a> Unpacker<'a> {
     }
 
     /// Removes the earlier version of a name. The empty name stands for `.`.
-    fn make_way(&mut self, name: &Path) -> io::Result<()> {
+    fn remove_earlier_version(&mut self, name: &Path) -> io::Result<()> {
         let Some(top) = name.iter().next() else {
             let names = fs::read_dir(self.root)?.map(|entry| Ok(entry?.file_name()));
             let mut names = names.collect::<io::Result<Vec<_>>>()?;
@@ -225,6 +225,7 @@ impl<'a> Unpacker<'a> {
             (content.copy_to(&mut file)?, None)
         };
         let time_ns = time_ns.map_or_else(|| file.metadata().map(|found| modified_ns(&found)), Ok)?;
+        // A program cannot be started while any process still has it open for writing.
         if mode & EXECUTE_BITS != 0 {
             close_everywhere(file, &path)?;
         }

@@ -141,7 +141,7 @@ impl IntoFuture for Sequencing {
 }
 
 /// Adds the methods for a key's owner and time to live to types with a field `put`.
-macro_rules! ends {
+macro_rules! lifetime_methods {
     ($($name:ident)*) => {$(
         impl $name {
             /// Makes this session the owner of the key. The key is removed when the session ends.
@@ -164,7 +164,7 @@ macro_rules! ends {
         }
     )*};
 }
-ends! { Writing Sequencing }
+lifetime_methods! { Writing Sequencing }
 
 /// A request to remove a key. Await it to execute the removal and get its revision. Dropping the future stops waiting
 /// for the response, but does not cancel the write.

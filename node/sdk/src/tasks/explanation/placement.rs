@@ -58,8 +58,8 @@ pub fn place_names(group: &WorkerGroup, name: impl Fn(&WorkerExample) -> String)
 }
 
 impl ExplanationFacts {
-    /// Asks why the task waits. There is no result if the cluster is too old, the master does not respond, or the wait
-    /// has ended.
+    /// Asks the cluster why the task waits, and stores the reasons in `answer`. That stays empty if the cluster is too
+    /// old, the master does not respond, or the task has stopped waiting.
     pub(super) async fn read_answer(&mut self, client: &Client) -> Result<(), Error> {
         match client.read_if_known::<Vec<TaskWait>>(Query::Waits(vec![self.task.id])).await {
             Ok(Some(mut waits)) => self.answer = waits.pop(),
@@ -77,10 +77,10 @@ impl ExplanationFacts {
         }
         let (wait, mut placement) = (self.wait(), Placement::default());
         placement.is_from_master = wait.is_from_master;
-        placement.holds = wait.holds.iter().map(|hold| word(HOLD_WORDS, hold.code).to_owned()).collect();
+        placement.holds = wait.holds.iter().map(|hold| name_of_code(HOLD_WORDS, hold.code).to_owned()).collect();
         for group in closest_first(&wait) {
             let mut shown = PlacementGroup::default();
-            shown.reason = group.unfit.map_or("fits", |unfit| word(UNFIT_WORDS, unfit)).to_owned();
+            shown.reason = group.unfit.map_or("fits", |unfit| name_of_code(UNFIT_WORDS, unfit)).to_owned();
             shown.count = group.count;
             shown.names = group.examples.iter().map(|it| self.name(it.worker)).collect();
             shown.tasks = blockers(ends(group));
@@ -95,8 +95,8 @@ impl ExplanationFacts {
     pub(super) fn unplaced(&self, may_start: bool) -> Vec<Reason> {
         let wait = self.wait();
         let groups = closest_first(&wait);
-        let able = Vec::from_iter(groups.iter().copied().filter(|group| !needs_operator(group)));
-        let Some(&closest) = able.first() else { return vec![self.without_worker(groups.first().copied())] };
+        let possible_groups = Vec::from_iter(groups.iter().copied().filter(|group| !needs_operator(group)));
+        let Some(&closest) = possible_groups.first() else { return vec![self.without_worker(groups.first().copied())] };
         if !may_start {
             return Vec::new();
         }
@@ -107,7 +107,7 @@ impl ExplanationFacts {
         let mut reasons = Vec::from_iter(wait.holds.iter().map(|hold| self.held(hold)));
         // If the task's grant is in flight, the task itself takes a slot, so the workers' reasons would mislead.
         if closest.unfit.is_some() && wait.holds.iter().all(|hold| hold.code != HoldCode::STARTING) {
-            reasons.extend(able.iter().map(|group| self.refusal(group, &able)));
+            reasons.extend(possible_groups.iter().map(|group| self.refusal(group, &possible_groups)));
             if !wait.earmarked.is_empty() {
                 let names = Vec::from_iter(wait.earmarked.iter().map(|&worker| self.name(worker))).join(", ");
                 reasons.push(reason(ReasonCode::NoSlot, format!("resources on {names} are reserved for it")));
@@ -187,16 +187,17 @@ impl ExplanationFacts {
         }
     }
 
-    /// Says why a group does not take the task now. `able` has all groups that may take it later.
-    fn refusal(&self, group: &WorkerGroup, able: &[&WorkerGroup]) -> Reason {
-        let (need, names, is_alone) = (self.need(), self.names_in(group), able.len() == 1);
+    /// Says why the workers of `group` do not take the task at present. `possible_groups` are all groups that could
+    /// take it later without the help of an operator.
+    fn refusal(&self, group: &WorkerGroup, possible_groups: &[&WorkerGroup]) -> Reason {
+        let (need, names, is_only_group) = (self.need(), self.names_in(group), possible_groups.len() == 1);
         let (asked, others) = (&need.resources, other_tasks(ends(group)));
         let missing = shortage(asked, group);
-        let among = if is_alone { String::new() } else { format!(" among {names}") };
+        let among = if is_only_group { String::new() } else { format!(" among {names}") };
         let text = match group.unfit {
-            Some(Unfit::AVOIDED | Unfit::FAILING) => return self.avoidance(group, able),
+            Some(Unfit::AVOIDED | Unfit::FAILING) => return self.avoidance(group, possible_groups),
             Some(Unfit::SLOTS_TAKEN) => {
-                let nodes = if is_alone { suitable_nodes(&need) } else { names };
+                let nodes = if is_only_group { suitable_nodes(&need) } else { names };
                 match group.slots {
                     1 => format!("the only slot of {nodes} is taken"),
                     slots => format!("all {slots} slots of {nodes} are taken"),
@@ -241,8 +242,8 @@ impl ExplanationFacts {
     }
 
     /// Says that the task avoids the workers of a group, because it or similar tasks have failed there.
-    fn avoidance(&self, group: &WorkerGroup, able: &[&WorkerGroup]) -> Reason {
-        let with_slots = able.iter().filter(|other| other.unfit != Some(Unfit::SLOTS_TAKEN)).count();
+    fn avoidance(&self, group: &WorkerGroup, possible_groups: &[&WorkerGroup]) -> Reason {
+        let with_slots = possible_groups.iter().filter(|other| other.unfit != Some(Unfit::SLOTS_TAKEN)).count();
         let only = if with_slots == 1 { " only" } else { "" };
         let next = ends(group).filter_map(|end| end.time).filter(|time| *time > self.now).min();
         let next = next.map(|time| format!("; the master decides again in {}", self.time_until(time)));
@@ -321,8 +322,9 @@ fn other_tasks<'a>(ends: impl IntoIterator<Item = &'a WaitEnd>) -> String {
     if tasks.is_empty() { "another task".to_owned() } else { tasks.join(", ") }
 }
 
-fn word<T: PartialEq>(words: &[(T, &'static str)], code: T) -> &'static str {
-    words.iter().find(|(known, _)| *known == code).map_or("other", |(_, word)| *word)
+/// Returns the name of a code in JSON, or `other` if this release does not know the code.
+fn name_of_code<T: PartialEq>(words: &[(T, &'static str)], code: T) -> &'static str {
+    words.iter().find(|(known, _)| *known == code).map_or("other", |(_, name)| *name)
 }
 
 /// The name of each reason why a worker does not take a task, from the last rule of the master's filter to the first. A

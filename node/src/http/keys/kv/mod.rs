@@ -99,7 +99,7 @@ async fn read(state: HttpState, headers: HeaderMap, key: Name, query: KeyQuery) 
     for (name, value) in revision_headers(modified) {
         headers.insert(name, value);
     }
-    headers.insert(CREATED_REVISION, digits(created));
+    headers.insert(CREATED_REVISION, revision_value(created));
     // A cache may store the value, but must check the revision every time.
     headers.insert(header::CACHE_CONTROL, const { HeaderValue::from_static("no-cache") });
     headers.insert(header::VARY, const { HeaderValue::from_static("accept") });
@@ -112,34 +112,34 @@ async fn write(
     key: Name,
     Upload { query, bytes }: Upload<PutQuery>,
 ) -> HandlerResult<CustomResponse<WrittenKey>> {
-    let expect = expectation(&headers)?;
+    let expect = precondition(&headers)?;
     let (owner, ttl) = (query.session.as_deref().map(sessions::parse).transpose()?, query.ttl);
     if query.seq && expect != Expect::Any {
         return Err(Diagnostic::new(Code::Usage, "`?seq` always creates a new key, so it has no precondition")
             .hint("send it without `If-Match` and `If-None-Match`"));
     }
-    let put = Put { expect, owner, ttl, sequence: query.seq, ..Put::new(&key, value(bytes?)?) };
+    let put = Put { expect, owner, ttl, sequence: query.seq, ..Put::new(&key, checked_value(bytes?)?) };
     let client = state.client(&headers);
     let idempotency_key = IdempotencyKey::from_request(&state, &client, &headers).await?;
     if idempotency_key.is_none() && expect == Expect::Any && !query.seq {
-        let (revision, is_new) = state.put_any(&client, &put).await?;
-        return Ok(written(&key, revision, is_new));
+        let (revision, is_new) = state.put_unconditionally(&client, &put).await?;
+        return Ok(written_response(&key, revision, is_new));
     }
     let result = idempotency::execute(&client, idempotency_key, IdempotentWrite::Put(put)).await?;
-    Ok(match state.answer(ready(result)).await.map_err(|error| naming_key(&key, error))? {
-        StateAnswer::Sequenced { key, revision } => written(&key, revision, true),
-        StateAnswer::Created(revision) => written(&key, revision, true),
-        response => written(&key, revision_of(response)?, expect == Expect::Absent),
+    Ok(match state.answer(ready(result)).await.map_err(|error| with_key_name(&key, error))? {
+        StateAnswer::Sequenced { key, revision } => written_response(&key, revision, true),
+        StateAnswer::Created(revision) => written_response(&key, revision, true),
+        response => written_response(&key, revision_of(response)?, expect == Expect::Absent),
     })
 }
 
 async fn remove(state: HttpState, headers: HeaderMap, key: Name, (): ()) -> HandlerResult<CustomResponse<WrittenKey>> {
-    let delete = IdempotentWrite::Delete(Delete { key: key.clone(), expect: expectation(&headers)? });
+    let delete = IdempotentWrite::Delete(Delete { key: key.clone(), expect: precondition(&headers)? });
     let client = state.client(&headers);
     let result =
         idempotency::execute(&client, IdempotencyKey::from_request(&state, &client, &headers).await?, delete).await?;
-    let response = state.answer(ready(result)).await.map_err(|error| naming_key(&key, error))?;
-    Ok(written(&key, revision_of(response)?, false))
+    let response = state.answer(ready(result)).await.map_err(|error| with_key_name(&key, error))?;
+    Ok(written_response(&key, revision_of(response)?, false))
 }
 
 fn revision_of(response: StateAnswer) -> Result<Revision, Error> {
@@ -152,10 +152,10 @@ impl HttpState {
     /// The cluster's response to a write does not say if the key existed. So each try has the precondition "absent" or
     /// "present": first the one that this node's state suggests, and after a conflict the opposite. If the key changes
     /// all the time, it is finally written without a precondition, and counts as an existing key.
-    async fn put_any(&self, client: &Client, put: &Put) -> Result<(Revision, bool), Diagnostic> {
+    async fn put_unconditionally(&self, client: &Client, put: &Put) -> Result<(Revision, bool), Diagnostic> {
         let write = |expect| client.write(Operation::Put(Put { expect, ..put.clone() }));
         if let Some(mut is_new) = self.seems_absent(&put.key).await {
-            for _ in 0..TRIES {
+            for _ in 0..CONDITIONAL_TRIES {
                 match write(if is_new { Expect::Absent } else { Expect::Present }).await {
                     Err(Error::Conflict { .. }) => is_new = !is_new,
                     other => return Ok((revision_of(self.answer(ready(other)).await?)?, is_new)),
@@ -178,7 +178,7 @@ impl HttpState {
     }
 }
 
-fn value(value: Bytes) -> Result<Bytes, Diagnostic> {
+fn checked_value(value: Bytes) -> Result<Bytes, Diagnostic> {
     let limit = protocol::wire::MAX_VALUE;
     if value.len() > limit {
         return Err(Error::TooLarge { len: value.len() as u64, limit: limit as u64 }.into());
@@ -205,7 +205,7 @@ fn number(text: &str) -> Result<u64, Diagnostic> {
     text.parse().map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not a number", text.escape_debug())))
 }
 
-fn written(key: &str, revision: Revision, is_new: bool) -> CustomResponse<WrittenKey> {
+fn written_response(key: &str, revision: Revision, is_new: bool) -> CustomResponse<WrittenKey> {
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let answer = WrittenKey { schema: Schema, key: key.to_owned(), revision: revision.0 };
     CustomResponse::new(answer).status(status).headers(revision_headers(revision))
@@ -213,10 +213,13 @@ fn written(key: &str, revision: Revision, is_new: bool) -> CustomResponse<Writte
 
 fn revision_headers(revision: Revision) -> [(HeaderName, HeaderValue); 2] {
     let tag = ["\"", itoa::Buffer::new().format(revision.0), "\""].concat();
-    [(REVISION, digits(revision)), (header::ETAG, HeaderValue::try_from(tag).expect("digits are valid in a header"))]
+    [
+        (REVISION, revision_value(revision)),
+        (header::ETAG, HeaderValue::try_from(tag).expect("digits are valid in a header")),
+    ]
 }
 
-fn digits(revision: Revision) -> HeaderValue {
+fn revision_value(revision: Revision) -> HeaderValue {
     HeaderValue::from_str(itoa::Buffer::new().format(revision.0)).expect("digits are valid in a header")
 }
 
@@ -235,7 +238,8 @@ fn entity_tag_content(tag: &str) -> &str {
     tag.strip_prefix("W/").unwrap_or(tag).trim_matches('"')
 }
 
-fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
+/// Returns the precondition of a write, from the headers `If-Match` and `If-None-Match`.
+fn precondition(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
     let text =
         |name: HeaderName| headers.get(name).map(|value| entity_tag_content(value.to_str().unwrap_or("?")).to_owned());
     match (text(header::IF_MATCH), text(header::IF_NONE_MATCH)) {
@@ -254,7 +258,7 @@ fn expectation(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
     }
 }
 
-fn naming_key(key: &str, diagnostic: Diagnostic) -> Diagnostic {
+fn with_key_name(key: &str, diagnostic: Diagnostic) -> Diagnostic {
     match diagnostic.code {
         Code::NotFound => missing(key),
         Code::Conflict => {
@@ -276,4 +280,4 @@ const CREATED_REVISION: HeaderName = HeaderName::from_static("x-created-revision
 const EXISTENCE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// Number of attempts with a precondition.
-const TRIES: usize = 3;
+const CONDITIONAL_TRIES: usize = 3;

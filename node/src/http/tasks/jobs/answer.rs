@@ -49,7 +49,9 @@ pub(super) fn job(view: JobView, calendar: &Calendar) -> Job {
     }
 }
 
-pub(crate) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
+/// Converts a member of the job with the name `job`. The parts that show its input are left out unless the role of the
+/// client may read inputs. `calendar` converts cluster times into dates.
+pub(crate) fn member(view: MemberView, job: &str, node: &dyn NodeAccess, calendar: &Calendar) -> Task {
     let shown = view.source.as_ref().filter(|_| hooks::sees_inputs());
     let (line_text, line_text_encoding) = shown.map(|line| encoded(&line.text)).unwrap_or_default();
     let mut outcome = TaskOutcome::new(view.task);
@@ -62,7 +64,7 @@ pub(crate) fn member(view: MemberView, job: &str, own: &dyn NodeAccess, calendar
         line_text,
         line_text_encoding,
         is_delivered: view.is_delivered,
-        ..task_answer::task(outcome, Details::None, own, calendar)
+        ..task_answer::task(outcome, Details::None, node, calendar)
     };
     if let Some(input) = view.input.filter(|_| hooks::sees_inputs()) {
         ((task.input, task.input_encoding), task.headers) = (encoded(&input), view.headers);

@@ -74,15 +74,18 @@ impl<'a> Attachment<'a> {
     /// Prints all lines and a summary, and returns the exit code.
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
         let JobHandle { name, cluster, output, .. } = self.job;
-        let (awaited, reported, mut waiting) = (OpenTasks::default(), RefCell::new(None), WaitGuard::begin());
+        let (awaited, task_progress, mut waiting) = (OpenTasks::default(), RefCell::new(None), WaitGuard::begin());
         // Receipts record which returned files were written here, so that a later `attach` does not fetch them again.
         self.printer.outputs.keep_receipts(self.job.identity());
         let acknowledgements = PendingAcknowledgements::new(self.job, self.printer.folder.as_ref());
         let printed = tokio::select! {
-            printed = self.print_all(&acknowledgements, &awaited, &reported) => printed,
+            printed = self.print_all(&acknowledgements, &awaited, &task_progress) => printed,
             () = acknowledgements.keep_sending() => unreachable!("it never ends"),
+            // The reader of stdout has closed the pipe.
             exit = unread() => return Ok(exit),
-            () = progress::follow(cluster.clone(), &awaited, &reported, output) => unreachable!("it never ends"),
+            // Keeps `task_progress` up to date with the progress of the awaited task.
+            () = progress::follow(cluster.clone(), &awaited, &task_progress, output) => unreachable!("it never ends"),
+            // If this process is itself the command of a task, tells its worker which task it waits for.
             () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
         };
         let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
@@ -100,27 +103,28 @@ impl<'a> Attachment<'a> {
     }
 
     /// Prints page after page, and returns the job. Stores the task that it waits for in `awaited`, and shows that
-    /// task's progress from `reported`.
+    /// task's progress from `task_progress`.
     async fn print_all(
         &mut self,
         acknowledgements: &PendingAcknowledgements<'_>,
         awaited: &OpenTasks,
-        reported: &RefCell<Option<String>>,
+        task_progress: &RefCell<Option<String>>,
     ) -> Result<Job, Diagnostic> {
-        let mut line = ProgressLine::default();
+        let mut progress_line = ProgressLine::default();
         let (job, from) = (self.job, self.from);
+        // With `--results`, finished lines are saved ahead of their turn whenever the next line to print is unfinished.
         let (mut saver, wait) =
             if self.printer.folder.is_some() { (Some(Saver::new()), Saver::WAIT) } else { (None, LONG_POLL) };
         self.next.number = job.with_retries(|| numbering::first_from(job, from)).await?;
         loop {
             let page = self.job.ended_tasks(self.next.number, wait).await?;
-            let is_printed = self.print_page(&page, acknowledgements).await?;
-            if is_printed && page.next.is_none() {
+            let is_page_complete = self.print_page(&page, acknowledgements).await?;
+            if is_page_complete && page.next.is_none() {
                 return Ok(page.job);
             }
             *awaited.lock() = page.job.first_unfinished.iter().cloned().collect();
-            let first = reported.borrow().as_ref().map(|first| format!("; {first}")).unwrap_or_default();
-            line.show(&(view::progress(&page.job) + &first), &self.job.output);
+            let first = task_progress.borrow().as_ref().map(|first| format!("; {first}")).unwrap_or_default();
+            progress_line.show(&(view::progress(&page.job) + &first), &self.job.output);
             if let Some(saver) = saver.as_mut().filter(|_| page.tasks.is_empty()) {
                 saver
                     .save_from(self.next.number, job, &page.job, |task| self.save_early(task, acknowledgements))

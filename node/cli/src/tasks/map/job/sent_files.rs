@@ -39,7 +39,8 @@ pub(super) async fn warn_of_dependencies(after: &[String], cluster: &Cluster, ou
     }
 }
 
-/// Uploads the files of a retry of the named tasks, or else of the failed tasks. Returns their hashes.
+/// Uploads the files of `job retry --send`, and returns their hashes. `named` are the tasks that the user has chosen
+/// for the retry. If there are none, the failed tasks are retried.
 pub(super) async fn upload_replacements(
     files: &FileOptions,
     named: &[Task],
@@ -48,9 +49,11 @@ pub(super) async fn upload_replacements(
     if files.send.is_empty() {
         return Ok(Vec::new());
     }
-    let commands = if named.is_empty() { sample(job).await? } else { named.iter().filter_map(command_of).collect() };
+    let commands =
+        if named.is_empty() { sample_commands(job).await? } else { named.iter().filter_map(command_of).collect() };
     let have_workspaces = !commands.is_empty() && commands.iter().all(ExecPayload::has_workspace);
-    // Nodes refuse a replacement for commands without files, but release 0.10.0 does not, so it is checked here.
+    // A command without a workspace has no files to replace. Nodes refuse such a retry, except in release 0.10.0.
+    // `check` returns false in a cluster that may have such old nodes, and the retry is then refused here.
     if !have_workspaces && !files.check(&job.cluster).await? {
         return Err(nothing_to_replace(&job.name));
     }
@@ -67,7 +70,7 @@ pub(super) async fn upload_replacements(
 }
 
 /// Returns the commands of the first failed tasks, and the command of the job's first task.
-async fn sample(job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
+async fn sample_commands(job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
     let mut commands = Vec::new();
     for (failed, limit) in [(true, PAGE), (false, 1)] {
         let query = JobTasksQuery { id: Some(job.id), failed, limit: Some(limit), ..with_inputs() };
