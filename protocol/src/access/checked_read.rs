@@ -93,7 +93,7 @@ impl<'a> CheckedRead<'a> {
         let visible_page = self.access.visible(page);
         let is_shortened = rows(&visible_page) < unfiltered_rows;
         let found = joined(self.found.take(), visible_page, limit);
-        // If filtering has made the page shorter than the client has asked for, the next page fills it up.
+        // If filtering has left fewer rows than the client has asked for, a further query fills them up.
         match next {
             Some(next) if is_shortened && rows(&found) < limit => {
                 (self.query, self.found) = (next, Some(found));
