@@ -67,6 +67,7 @@ class Worker:
                 **limits,
             )
         elif max_tasks is None and max_memory is None:
+            # A thread of this process takes the place of a single child process.
             plan = Plan(lambda listener, *_: ChildThread(known, listener), False, 1, SLOTS if slots is None else slots)
         else:
             raise ValueError("`max_tasks` and `max_memory` need `processes`")

@@ -18,7 +18,10 @@ from .values import is_imported, name_of
 
 
 def successor(name: str, annotated: Sequence[type]) -> type | None:
-    """Return the only annotated class, or else subclass, that a missing class can have become by a move."""
+    """Return the class that the missing class ``name`` has become by a move, or ``None`` if that is not certain.
+
+    It is searched among the ``annotated`` classes, and then among their subclasses.
+    """
     module, _, path = name.partition(":")
     for classes in (annotated, _subclasses(annotated)):
         if found := {cls for cls in classes if cls.__qualname__ == path}:

@@ -1,14 +1,17 @@
 """The task header ``tenure-names``, which holds the facts about a call that cannot be part of its input.
 
-The input cannot be extended: workers of other languages read it as a list, and its bytes identify a task of a job and
-are part of a child's idempotency key. So ``purge(a, b, dry_run=True)`` is sent as a list of three values, with the
-header ``purge(-, -, dry_run)``. The header names the task type, because a hook in a worker of release 0.8.0 may copy it
-to other tasks.
+The call ``purge(a, b, dry_run=True)`` is sent as a list of three values, which does not say that the third one was
+passed by name. The input cannot be extended: workers of other languages read it as a list, and its bytes identify a
+task of a job and are part of a child's idempotency key. So the names travel in a header, here ``purge(-, -, dry_run)``.
+The header begins with the task type, because a hook in a worker of release 0.8.0 may copy it to a task of another type,
+where it must be ignored.
 
-A *seal* may follow the names. It is a JSON object with the :mod:`.claims` of the caller, and a checksum of the input,
-because an operator can replace the input but not the header. The seal has no header of its own, because released
-workers hide only this header from the application, and need it to recognise a call from Python. They take the seal for
-the name of an argument that the call lacks.
+A *seal* may follow the names. It is a JSON object with the :mod:`.claims` of the caller (its statements about how the
+arguments match their annotations), and a checksum of the input. An operator can replace the input but not the header,
+and the checksum then shows that the header is outdated.
+
+The seal has no header of its own, because workers of earlier releases hide only ``tenure-names`` from the application,
+and need it to recognise a call from Python. They take the seal for the name of an argument that the call lacks.
 """
 
 from __future__ import annotations
@@ -47,7 +50,7 @@ class Header(NamedTuple):
 def seal_for(payload: bytes, claims: Claims) -> str:
     """Return the seal for an input."""
     if not claims:
-        return f'{{"input":"{checksum(payload)}"}}'  # Encoding would take much of the time of a job's task.
+        return f'{{"input":"{checksum(payload)}"}}'  # `json.dumps` would slow down the submission of a large job.
     seal = json.dumps({"input": checksum(payload), **claims}, separators=(",", ":"), sort_keys=True)
     # `header_in` takes the last "(" for the end of the task type, so the seal must not contain one.
     return seal.replace("(", "\\u0028")
@@ -73,10 +76,10 @@ def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
     """Find and parse this header among the headers of a task of the type ``kind``."""
     if HEADER not in headers:
         return None
-    owner, _, listed = headers[HEADER].removesuffix(")").rpartition("(")
+    named_kind, _, listed = headers[HEADER].removesuffix(")").rpartition("(")
     listed, brace, seal = listed.partition("{")
     names = {place: name for place, name in enumerate(listed.split(", ")) if name not in (UNNAMED, "")}
-    return Header(names, brace + seal) if owner == kind and (names or brace) else None
+    return Header(names, brace + seal) if named_kind == kind and (names or brace) else None
 
 
 def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str]:

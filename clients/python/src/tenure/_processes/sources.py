@@ -43,7 +43,7 @@ class Imports:
         names = modules.keys() - self._seen
         self._seen |= names
         found = {name: file for name in names if (file := _file_of(modules[name]))}
-        return [file for name, file in found.items() if name in self._named or self._is_own(file)]
+        return [file for name, file in found.items() if name in self._named or self._is_application_file(file)]
 
     def files_after(self, error: BaseException | None) -> list[str]:
         """Return the new files after a failed start. A module whose import has failed is only in the traceback."""
@@ -53,11 +53,11 @@ class Imports:
                 break
             files += [frame.f_code.co_filename for frame, _ in traceback.walk_tb(error.__traceback__)]
             files += [error.filename] if isinstance(error, SyntaxError) and error.filename else []
-            files += _places_of(error.name) if isinstance(error, ImportError) and error.name else []
+            files += _possible_files_of(error.name) if isinstance(error, ImportError) and error.name else []
             error = error.__cause__ or error.__context__
-        return [*self.new_files(), *filter(self._is_own, files)]
+        return [*self.new_files(), *filter(self._is_application_file, files)]
 
-    def _is_own(self, file: str) -> bool:
+    def _is_application_file(self, file: str) -> bool:
         return os.path.isabs(file) and not file.startswith(self._libraries)
 
 
@@ -87,7 +87,7 @@ class Watch:
                 # An editor or a checkout writes in several steps.
                 while changed and not has_ended.wait(SETTLE_TIME) and (more := self._take_changes()):
                     changed += more
-                if changed and not on_change(_named(changed)):
+                if changed and not on_change(_summary(changed)):
                     return
 
         threading.Thread(target=watch, name="tenure-sources", daemon=True).start()
@@ -107,7 +107,7 @@ class Watch:
         return changed
 
 
-def _places_of(module: str) -> list[str]:
+def _possible_files_of(module: str) -> list[str]:
     """Return the files whose creation would make a module importable."""
     stems = [os.path.join(os.path.abspath(directory), *module.split(".")) for directory in sys.path]
     return [file for stem in stems for file in (f"{stem}.py", os.path.join(stem, "__init__.py"))]
@@ -129,12 +129,12 @@ def _version(file: str) -> Version:
 
 
 def _drop_bytecode(file: str) -> None:
-    """Remove the cached bytecode of a file. Python compares whole seconds, so it misses a second change in one."""
+    """Remove the cached bytecode of a file. Python compares whole seconds, so it can miss a change within a second."""
     with suppress(OSError, NotImplementedError):
         os.unlink(importlib.util.cache_from_source(file))
 
 
-def _named(files: list[str]) -> str:
+def _summary(files: list[str]) -> str:
     """Return a summary such as ``jobs.py and 2 more``."""
     first, *others = dict.fromkeys(files)
     with suppress(OSError):  # A deployment may have removed the working directory.

@@ -32,13 +32,13 @@ class Settings(NamedTuple):
 
 
 def main() -> None:
-    """Run the worker. A line of JSON on stdout is ``null`` when it has registered, or else the reason why it failed."""
+    """Run the worker, and tell the test in a line of JSON on stdout: ``null`` once it has registered, or its error."""
     settings = Settings(*json.loads(sys.stdin.readline()))
     sys.path[:], sys.argv[:] = settings.path, settings.argv
     try:
         with Client(settings.nodes) as client:
             supervisor = _supervisor(settings, client._http)
-            threading.Thread(target=_confirm, args=[supervisor], daemon=True).start()
+            threading.Thread(target=_report_registration, args=[supervisor], daemon=True).start()
             with draining(supervisor.stop, owns_process=True):
                 supervisor.run()
     except (TenureError, ValueError) as error:
@@ -63,6 +63,6 @@ def _supervisor(settings: Settings, http: Transport) -> Supervisor:
     )
 
 
-def _confirm(supervisor: Supervisor) -> None:
+def _report_registration(supervisor: Supervisor) -> None:
     supervisor.is_registered.wait()
     print("null", flush=True)

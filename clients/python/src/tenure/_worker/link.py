@@ -25,7 +25,7 @@ class Moved(Exception):
 
 
 class Link:
-    """A registration at any node. Threads can share it."""
+    """A worker's registration, and the requests to the node that currently has it. Threads can share it."""
 
     def __init__(self, http: Transport, description: dict[str, Any]) -> None:
         #: The transport. From the registration on, it is pinned to the cluster.
@@ -50,9 +50,11 @@ class Link:
         self.ttl: float = registered["ttl_ms"] / 1000
         #: The address of the current node.
         self.node = reply.node
-        #: False in cluster version 3, and after the end of the registration.
+        #: True if the registration can move to another node. False in cluster version 3, and after the end of the
+        #: registration.
         self.can_move = registered.get("id") is not None
-        #: The number of tries to move. The response to a poll counts only if this has not changed since it was sent.
+        #: The number of tries to move. The response to a poll counts only if this has not changed since the poll was
+        #: sent.
         self.moves = 0
         #: Cleared from the beginning of a move until a move has succeeded.
         self.is_settled = threading.Event()
@@ -60,30 +62,30 @@ class Link:
 
     @property
     def knows_parents(self) -> bool:
-        """True if the present node accepts ``parents`` in a poll."""
+        """True if a poll at the current node may describe the attempts that wait for children, in ``parents``."""
         return bool(self.registered.get("knows_parents"))
 
     @property
     def knows_stopping(self) -> bool:
-        """True if the present node waits for a stopped attempt as long as heartbeats list it in ``stopping``."""
+        """True if the current node waits for a stopped attempt as long as heartbeats list it in ``stopping``."""
         return bool(self.registered.get("knows_stopping"))
 
     @property
     def lent_max(self) -> int:
-        """The number of attempts that may wait without a slot."""
+        """The number of attempts that may lend their slots to other tasks while they wait."""
         return LENT_MAX if self.knows_parents else OLD_LENT_MAX if self.can_move else 0
 
     def place(self) -> Place:
-        """Return the cluster, with the present node first."""
+        """Return the cluster, with the current node first."""
         place = self.http.place
         return replace(place, nodes=(self.node, *(node for node in place.nodes if node != self.node)))
 
     def is_pending(self, task: str) -> bool:
-        """Return true if the present node says that a task waits for an attempt."""
+        """Return true if the current node says that a task waits for an attempt."""
         return self.read_task(task).get("state") == "pending"
 
     def waits_for_slot(self, task: str) -> bool:
-        """Return true if the present node says that a task is assigned to this worker, or lacks only a slot here."""
+        """Return true if the current node says that a task is assigned to this worker, or lacks only a slot here."""
         view = self.read_task(task)
         if view.get("state") == "assigned":
             workers = [event.get("worker") for event in view.get("history") or () if event.get("event") == "assigned"]
@@ -109,7 +111,7 @@ class Link:
             )
 
     def ask(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
-        """Send a request to the present node."""
+        """Send a request to the current node."""
         path = f"/v1/workers/{self._worker}/{verb}"
         return self.http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
 
@@ -127,29 +129,30 @@ class Link:
         :class:`Moved` instead of following the worker once the number of moves has changed.
         """
         end = now() + (self.http.timeout if timeout is None else timeout)
-        pauses = list(PROXY_PAUSES)
+        proxy_pauses = list(PROXY_PAUSES)
         is_tied_to_node = moves is not None and self.can_move
         while True:
             if is_tied_to_node and self.moves != moves:
                 raise Moved
-            left = max(0.1, end + (outage if self.can_move else 0.0) - now())
+            time_left = max(0.1, end + (outage if self.can_move else 0.0) - now())
             try:
-                limit = min(left, max(1.0, self.ttl / 2)) if self.can_move else left
+                # Tries are short if the worker can move, so that the next try can go to its new node.
+                limit = min(time_left, max(1.0, self.ttl / 2)) if self.can_move else time_left
                 return self.ask(verb, body, timeout=limit, once=is_tied_to_node)
             except TenureError as error:
                 is_moving = self.can_move and isinstance(error, (NotFound, Unavailable))
                 if is_moving and now() < end + outage:
                     time.sleep(0.1)
-                elif error.code == "internal" and pauses:
-                    time.sleep(pauses.pop(0))
+                elif error.code == "internal" and proxy_pauses:
+                    time.sleep(proxy_pauses.pop(0))
                 else:
                     raise
 
     def move(self, begin: Callable[[], dict[str, Any]], search_end: float, end: float) -> float | None:
         """Move the registration to another node. Tries each node once, and the current one last.
 
-        A move needs a commit, and a new try would need another one. So a node that passes the probe before
-        ``search_end`` gets all the time until ``end``.
+        Until the time ``search_end``, it probes for a node that reaches the master. The request to that node may then
+        take until ``end``. Giving up earlier would not help: a move needs a commit, and so would the next try.
 
         ``begin`` is called before each try. It increments ``moves``, and returns the fields that list the worker's
         attempts. Returns the time at which the successful request was sent, or ``None`` if no try has succeeded.
@@ -166,7 +169,7 @@ class Link:
             body = {**self._description, "resume": {"worker": self._worker, **begin()}}
             try:
                 timeout = min(self.ttl, end - sent_at)
-                # By default, the node would give up a quarter earlier.
+                # Without this header, the node would give up before the timeout, by up to a quarter of it.
                 headers = {"X-Timeout-Ms": str(max(1, int(timeout * 1000)))}
                 # No retry, because it would repeat the same number of moves.
                 registered = self._register(body, node=node, timeout=timeout, headers=headers, once=True).json()

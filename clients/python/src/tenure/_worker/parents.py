@@ -2,9 +2,12 @@
 
 Suppose that a worker is asked to stop while one of its tasks waits for a child. The cluster still gives that worker the
 children of its parents, unless the cluster is too old. If the awaited task does not start anywhere, :class:`Parents`
-has the parent handed back, unless it may be an at-most-once task.
+lets the worker *hand back* the parent: give its attempt up, so that the cluster runs it again elsewhere. That is not
+done if the parent may be an at-most-once task.
 
 :class:`Blockade` handles another case: waiting parents occupy all processes of the worker.
+
+A ``Run`` is the worker's record of one attempt. The worker calls ``look`` of both classes periodically.
 """
 
 from __future__ import annotations
@@ -36,11 +39,12 @@ class Parents:
         for run in parents:
             if run not in self._waits:
                 self._note(f"{run.start.attempt} {run.start.kind}: waits for other tasks; {_describe_handling(run)}")
-            # A parent that polls waits for no task between two of its waits.
+            # The timer restarts when the parent waits for another task. `None` does not count as one, because a parent
+            # that polls has no awaited task between two polls.
             if run not in self._waits or run.oldest_awaited not in (None, self._waits[run][0]):
                 self._waits[run] = run.oldest_awaited, now()
         repeatable = [run for run in parents if run.start.may_repeat]
-        # One request per check leaves time for the polls.
+        # Only one parent is checked at a time. Each check is a request, and the worker needs time to poll for tasks.
         oldest = min(repeatable, key=lambda run: self._waits[run][1], default=None)
         return [oldest] if oldest and has_room and self._is_stalled(oldest) else []
 
@@ -55,8 +59,9 @@ class Parents:
 class Blockade:
     """The parents that hold all processes of a worker, so that their children cannot start there.
 
-    The worker starts one more process at a time. It does so soon if an awaited task lacks only a process. Otherwise it
-    does so slowly, because a task on another worker may in turn wait for one of this worker.
+    The worker then starts further processes, one at a time. It does so after ``GROWTH_PAUSE`` if an awaited task lacks
+    only a process. Otherwise it does so after ``STALL_TIMEOUT``, because the awaited task may run on another worker,
+    and in turn wait for a task that needs this worker.
 
     If an awaited task lacks only a process, and the worker may start no more, the attempt of its parent fails. Children
     use that process during the backoff. If the parent were handed back, it would come before them, because it is older.

@@ -1,7 +1,8 @@
 """Tracks the processes that an attempt starts or uses, so that they can be stopped with it.
 
-On Linux, the programs of ``subprocess`` and their descendants are found by a variable in their environment. Without
-that mark, only the program itself is known, and its stop takes the end of the whole child.
+On Linux, a program that ``subprocess`` starts is *marked* with a variable in its environment. Its descendants inherit
+the variable, so all of them can be found. Without that mark, only the program itself is known. Stopping it then
+requires ending the whole child process of the worker in which the attempt runs.
 """
 
 from __future__ import annotations
@@ -24,8 +25,8 @@ from .work import IS_POOLED, Work
 def follow() -> None:
     """Wrap the methods of the standard library that give work to other processes."""
     os.environ[STARTED_BY] = str(os.getpid())
-    wrap(Popen, "__init__", _open)
-    wrap(BaseProcess, "start", _start)
+    wrap(Popen, "__init__", _start_program)
+    wrap(BaseProcess, "start", _start_process)
     wrap(ProcessPoolExecutor, "submit", _submit)
 
 
@@ -36,11 +37,12 @@ def helpers() -> set[int]:
     return {pid for pid in (getattr(tracker, "_pid", None), getattr(server, "_forkserver_pid", None)) if pid}
 
 
-def _open(attempt: Attempt, open: Method, program: Popen[Any], /, *args: Any, **kwargs: Any) -> None:
+def _start_program(attempt: Attempt, open: Method, program: Popen[Any], /, *args: Any, **kwargs: Any) -> None:
     call, work = _POPEN.bind(program, *args, **kwargs), Work.of(attempt)
     given = call.arguments.get("env")
-    variables = _inherited() if given is None else given
-    # An environment that the application has put together gets no further variable.
+    variables = _process_environment() if given is None else given
+    # `STARTED_BY` shows that the environment is derived from this process's. An environment that the application has
+    # built from scratch is left as it is.
     if STARTED_BY in list(variables) and has_proc():
         call.arguments["env"] = {**variables, **work.mark_program()}
         open(*call.args, **call.kwargs)
@@ -49,7 +51,7 @@ def _open(attempt: Attempt, open: Method, program: Popen[Any], /, *args: Any, **
         work.add_unmarked(program.pid)
 
 
-def _inherited() -> dict[str, str]:
+def _process_environment() -> dict[str, str]:
     """Return the environment of this process, or nothing. ``os.environ`` lacks the changes of C code and ``putenv``."""
     try:
         import ctypes
@@ -62,7 +64,7 @@ def _inherited() -> dict[str, str]:
     return {name: value for name, _, value in (os.fsdecode(entry).partition("=") for entry in entries) if name}
 
 
-def _start(attempt: Attempt, start: Method, process: BaseProcess) -> None:
+def _start_process(attempt: Attempt, start: Method, process: BaseProcess) -> None:
     if not IS_POOLED.get():
         Work.of(attempt).add(process)
     start(process)

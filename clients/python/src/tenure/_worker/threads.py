@@ -1,11 +1,12 @@
 """Passes an attempt on to the threads that work for it.
 
-Python gives a new thread an empty context and has no hook for its start, so this module wraps methods of the standard
-library. Outside of an attempt, the wrappers change nothing.
+Suppose that a task function starts a thread, or uses a ``ThreadPoolExecutor``. The code in those threads must find the
+current attempt, which is in a context variable. But Python gives a new thread an empty context and has no hook for its
+start, so this module wraps methods of the standard library. Outside of an attempt, the wrappers change nothing.
 
 * A thread belongs to the attempt that starts it, unless it was made a daemon. Libraries do that for their services.
-* The threads of a pool belong to none. Each call belongs to the attempt that submits it.
-* The threads of this package, whose names begin with ``tenure-``, belong to none.
+* The threads of a pool belong to no attempt. Each call belongs to the attempt that submits it.
+* The threads of this package, whose names begin with ``tenure-``, belong to no attempt.
 """
 
 from __future__ import annotations
@@ -62,26 +63,26 @@ def _start(attempt: Attempt, start: Method, thread: threading.Thread) -> None:
     if thread.daemon in (False, DAEMON) and not thread.name.startswith(OWN) and not IS_POOLED.get():
         vars(thread)["run"] = MethodType(run_within, thread)  # Sentry wraps it, too, and expects a method.
         Work.of(attempt).add(thread)
-    _detached(start, thread)
+    _call_without_attempt(start, thread)
 
 
 def _submit(attempt: Attempt, submit: Method, pool: Any, function: Method, /, *args: Any, **kwargs: Any) -> Any:
-    # The subclass `InterpreterPoolExecutor` pickles its calls.
+    # The subclass `InterpreterPoolExecutor` pickles its calls, and the wrapped function could not be pickled.
     if not pool._thread_name_prefix.startswith(OWN) and type(pool).__module__ != "concurrent.futures.interpreter":
-        function = _bound(attempt, function)
-    return _detached(submit, pool, function, *args, **kwargs)
+        function = _bind_to_attempt(attempt, function)
+    return _call_without_attempt(submit, pool, function, *args, **kwargs)
 
 
 def _apply(attempt: Attempt, apply: Method, pool: object, /, func: Method, *args: Any, **kwargs: Any) -> Any:
-    return apply(pool, _bound(attempt, func), *args, **kwargs)
+    return apply(pool, _bind_to_attempt(attempt, func), *args, **kwargs)
 
 
-def _detached(method: Method, /, *args: Any, **kwargs: Any) -> Any:
+def _call_without_attempt(method: Method, /, *args: Any, **kwargs: Any) -> Any:
     with _within(None):
         return method(*args, **kwargs)
 
 
-def _bound(attempt: Attempt, function: Method) -> Method:
+def _bind_to_attempt(attempt: Attempt, function: Method) -> Method:
     work, is_cleanup = Work.of(attempt), attempt.stopped.is_set()
 
     def call(*args: Any, **kwargs: Any) -> Any:

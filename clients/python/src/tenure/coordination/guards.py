@@ -61,7 +61,8 @@ class AsyncSession:
 class AsyncGuard:
     """A :class:`tenure.Guard` for ``async`` code.
 
-    One task can be in its block at a time. Tasks that share a lock enter the request instead, without awaiting it.
+    Only one asyncio task at a time can be in a guard's ``async with`` block. Tasks that share a lock should share the
+    request for it, without awaiting it, and each use ``async with`` on that request.
     """
 
     def __init__(self, guard: Guard) -> None:
@@ -75,6 +76,7 @@ class AsyncGuard:
         guard = self._guard
         guard._begin_block(may_wait=False)
         try:
+            # An earlier block may have released the guard. It is then claimed again, with a new fencing token.
             if claim := guard._next_claim():
                 guard._take_over(await in_own_thread(partial(claim, guard._wait), Guard.release))
                 self.session, self.fence = AsyncSession(guard.session), guard.fence
@@ -131,7 +133,10 @@ class AsyncGuard:
 def claiming(
     wrap: Callable[[G], A], claim: Callable[..., G], *args: Any, session: AsyncSession | None, **options: Any
 ) -> Acquisition[A]:
-    """Return the request for a blocking claim. Cancelling the request withdraws the claim."""
+    """Return an ``async`` request that calls the blocking function ``claim``, and converts its guard with ``wrap``.
+
+    Cancelling the request withdraws the claim.
+    """
     return acquisition(lambda: claim(*args, session=session and session._session, **options), _release, wrap)
 
 

@@ -1,4 +1,8 @@
-"""The time zone, the immediate mode and the tasks that a Django project gives to the rest of the package."""
+"""The defaults that a Django project gives to the rest of the package, which does not depend on Django.
+
+They are the time zone of schedules, the project's task functions, and the runner for the *immediate mode*. In that
+mode, a submitted task runs in the calling process, without a cluster.
+"""
 
 from __future__ import annotations
 
@@ -25,7 +29,7 @@ T = TypeVar("T")
 
 
 class DjangoProject(Project):
-    """Reads the defaults from the settings. A program may import this package without having any."""
+    """Reads the defaults from the settings. A program may import this package without having Django settings."""
 
     def zone(self) -> str | None:
         return settings.TIME_ZONE if settings.configured or os.environ.get(ENVIRONMENT_VARIABLE) else None
@@ -40,7 +44,10 @@ class DjangoProject(Project):
 
 
 class DjangoRunner(LocalRunner):
-    """Runs a task once, and its queries in the thread that has the caller's database connection and transaction."""
+    """Runs a task once, in the calling process.
+
+    Its database queries run in the thread that has the caller's connection, so that they share its transaction.
+    """
 
     def task(self, call: Call[Any], new: Mapping[str, Any], finish: Finish) -> LocalTask:
         return LocalTask(call, new, finish)

@@ -1,8 +1,9 @@
 """The shapes of classes that are not containers, and of literals.
 
 A *shape* is a parsed annotation that restores the types of a decoded value: see :mod:`.base`. It adds to
-``notes.distance`` for each value that does not have exactly the annotated type. A mismatch is *doubtful* if it can
-arise although sender and receiver have the same code.
+``notes.distance`` for each value that does not have exactly the annotated type, so that a union can choose its closest
+alternative. A mismatch (``notes.misfit``) is *doubtful* if it can arise although sender and receiver have the same
+code. ``notes.converts`` allows conversions from plain JSON, such as from a string to a ``date``.
 """
 
 from __future__ import annotations
