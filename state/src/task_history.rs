@@ -1,5 +1,7 @@
 //! The task history: short records of finished tasks, which each node with the log keeps outside the replicated state.
 //!
+//! This file has only the types of its records, searches and answers. The crate `actors` writes and searches the files.
+//!
 //! # Invariants
 //!
 //! * Each finished task has a serial number, which is the same on all nodes and one greater than the number of the task
@@ -126,7 +128,7 @@ numbered! {
     }
 }
 
-/// A period of which a node's history lacks tasks.
+/// A period for which a node's history lacks tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HistoryGap {
@@ -134,7 +136,7 @@ pub struct HistoryGap {
     pub cause: GapCause,
     /// Its beginning. `None` if it includes all earlier times.
     pub from: Option<UnixTime>,
-    /// Its end. `None` if it lasts.
+    /// Its end. `None` if it has not ended.
     pub until: Option<UnixTime>,
 }
 
@@ -205,18 +207,18 @@ impl EndedTask {
     /// the messages first.
     pub fn abridge(&mut self) -> &PastTask {
         let Self { task, output } = self;
-        let end_of = |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(END_MAX))..].to_owned();
+        let end_of = |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(ERROR_TAIL_MAX))..].to_owned();
         if !task.message.is_empty() {
             task.message = plain(&task.message).into_owned();
         }
         if !output.is_empty() {
-            let last = String::from_utf8_lossy(&output[output.len().saturating_sub(RAW_END_MAX)..]);
+            let last = String::from_utf8_lossy(&output[output.len().saturating_sub(SEARCHED_OUTPUT_MAX)..]);
             task.error = end_of(plain(&last).trim_ascii_end());
-        } else if task.message.len() > BEGINNING_MAX {
+        } else if task.message.len() > KEPT_PREFIX_MAX {
             task.error = end_of(&task.message);
         }
-        task.message.truncate(task.message.floor_char_boundary(BEGINNING_MAX));
-        task.input.truncate(BEGINNING_MAX);
+        task.message.truncate(task.message.floor_char_boundary(KEPT_PREFIX_MAX));
+        task.input.truncate(KEPT_PREFIX_MAX);
         task
     }
 }
@@ -282,13 +284,13 @@ impl HistoryGap {
 }
 
 /// The kept length of an input and of a message, in bytes.
-const BEGINNING_MAX: usize = 256;
+const KEPT_PREFIX_MAX: usize = 256;
 
 /// The kept length of an error, in bytes: about a dozen lines.
-const END_MAX: usize = 1_024;
+const ERROR_TAIL_MAX: usize = 1_024;
 
 /// The part of an output in which its error is sought, in bytes. Colours and progress bars may take most of it.
-const RAW_END_MAX: usize = 64 * END_MAX;
+const SEARCHED_OUTPUT_MAX: usize = 64 * ERROR_TAIL_MAX;
 
 #[cfg(test)]
 mod tests {
@@ -304,12 +306,12 @@ mod tests {
     fn a_message_keeps_its_beginning_and_an_error_its_end() {
         let long = format!("first{}last!", "€".repeat(1_000));
         for task in [abridged(&long, ""), abridged("first", format!("{long}\n"))] {
-            assert!(task.message.starts_with("first") && task.message.len() <= BEGINNING_MAX);
-            assert!(task.error.starts_with('€') && task.error.ends_with("last!") && task.error.len() <= END_MAX);
-            assert_eq!(task.input.len(), BEGINNING_MAX);
+            assert!(task.message.starts_with("first") && task.message.len() <= KEPT_PREFIX_MAX);
+            assert!(task.error.starts_with('€') && task.error.ends_with("last!") && task.error.len() <= ERROR_TAIL_MAX);
+            assert_eq!(task.input.len(), KEPT_PREFIX_MAX);
         }
         assert_eq!(abridged("short", "").error, "");
-        assert!(abridged("binary", vec![0xff_u8; 5_000]).error.len() <= END_MAX);
+        assert!(abridged("binary", vec![0xff_u8; 5_000]).error.len() <= ERROR_TAIL_MAX);
     }
 
     #[test]

@@ -1,7 +1,12 @@
 //! The role and the names that each query needs.
 //!
-//! Each case calls `need` with the lowest role that may make the query, and with the name that the token's prefix must
-//! cover. `task` and `tasks` collect ids whose task types the caller must still check.
+//! This is the part of the permission check (`Judge`) that decides whether a client's token allows a query. Each case
+//! calls `need` with the lowest role that may make the query, and with the name that the token's prefix must cover.
+//! `task` and `tasks` collect ids whose task types must be checked afterwards, because an id does not show whether its
+//! task is within the prefix.
+//!
+//! The scope `Common` is for data that a token with any prefix may read, and `Everything` needs a token without a
+//! prefix.
 
 use super::{AccessScope, ClientRole, Forbidden, Judge};
 use crate::state::compat::schedule_of;

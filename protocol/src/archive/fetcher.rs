@@ -1,7 +1,11 @@
-//! Fetching a missing file from the other nodes with the log: one file, and one part of it, at a time.
+//! Fetches a missing file of the archive from the other nodes that store the log: one file, and one part of it, at a
+//! time.
 //!
 //! Suppose that this node's copy of a file is damaged. The fetcher asks one node after another until it has an intact
 //! copy. If it gets none, it records the failure, and the archiver tries again later.
+//!
+//! A node that has stopped being a voter offers its files to this node, in case it has the only intact copy. Such a
+//! *former voter* is asked last, and the fetcher remembers when that copy has nothing more to give.
 //!
 //! # Invariants
 //!
@@ -22,7 +26,7 @@ use crate::types::{Nanos, NodeId};
 #[derive(Debug, Default)]
 pub(super) struct Fetcher {
     running: Option<FileFetch>,
-    /// By the numbers of their bundles.
+    /// The last failed fetch of each file, by the number of the file's bundle.
     failures: BTreeMap<u64, FetchFailure>,
     /// The nodes that did not respond when they were last asked. They are asked last.
     silent: Vec<NodeId>,
@@ -38,7 +42,7 @@ struct FileFetch {
     /// False if a node that may have the only copy has not answered.
     is_conclusive: bool,
     /// The former voter that has offered its copy. It is reset if that copy cannot be fetched or written, so that the
-    /// copy does not count as exhausted.
+    /// copy does not count as exhausted (see `FetchFailure::exhausted`).
     offered_by: Option<NodeId>,
 }
 
@@ -124,8 +128,8 @@ impl Fetcher {
     /// Gives up a node that has not answered in time.
     pub(super) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
         let Some(fetch) = self.running.as_mut().filter(|fetch| now >= fetch.deadline) else { return };
-        if let Some(&(node, is_needed)) = fetch.nodes.last() {
-            fetch.is_conclusive &= !is_needed;
+        if let Some(&(node, is_voter)) = fetch.nodes.last() {
+            fetch.is_conclusive &= !is_voter;
             fetch.offered_by.take_if(|former| *former == node);
             self.silent.retain(|other| *other != node);
             self.silent.insert(0, node);
@@ -152,18 +156,21 @@ impl Fetcher {
         None
     }
 
+    /// Handles a node's response that it lacks the file.
     pub(super) fn on_lack(&mut self, now: Nanos, from: NodeId, file: FileName, effects: &mut Effects) {
         if self.answered_by(from, file).is_some() {
             self.ask_next(now, effects);
         }
     }
 
+    /// Notes that a node has responded. Returns the running fetch if it is waiting for this node and this file.
     fn answered_by(&mut self, from: NodeId, file: FileName) -> Option<&mut FileFetch> {
         self.silent.retain(|node| *node != from);
         let is_asked = |fetch: &&mut FileFetch| fetch.nodes.last().is_some_and(|(node, _)| *node == from);
         self.running.as_mut().filter(is_asked).filter(|fetch| fetch.file.has_bundle_of(file))
     }
 
+    /// Gives up the current node, and asks the next one for the file from its beginning.
     pub(super) fn ask_next(&mut self, now: Nanos, effects: &mut Effects) {
         if let Some(fetch) = &mut self.running {
             fetch.nodes.pop();

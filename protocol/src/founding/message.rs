@@ -1,4 +1,7 @@
 //! The messages for the bootstrap of a cluster. The module `founding` describes the protocol.
+//!
+//! The *founder* is the node that tries to create the cluster. As in Paxos, it first collects promises for its ballot
+//! (`Found`), and then asks the nodes to accept the cluster's initial state (`Genesis`).
 
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,8 @@
 //! The master's count of how many more members of each job may start.
 //!
-//! The replicated state rejects a grant beyond the limit of a job (J4 in `docs/internals/rules.md`). The master counts
-//! its decisions in flight only to avoid proposing such a grant, so a wrong count costs time but breaks no guarantee.
+//! A job can limit how many of its members, its tasks, run concurrently. The replicated state rejects a grant beyond
+//! that limit (J4 in `docs/internals/rules.md`). The master counts its decisions in flight only to avoid proposing such
+//! a grant, so a wrong count costs time but breaks no guarantee.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,8 @@ pub(super) struct MembersInFlight {
     pub(super) finishing: BTreeMap<TaskId, JobId>,
 }
 
-/// The number of further members that each job may start, during one placement.
+/// The number of further members that each job may start, during one *placement*: a pass in which the master assigns
+/// waiting tasks to workers.
 pub(super) struct JobRoom<'a> {
     waiting: &'a WaitingTasks,
     /// For each job, the proposed grants minus the proposed results. The replicated state does not include them yet.
@@ -69,9 +71,9 @@ impl Master {
         })
     }
 
-    /// Frees the slots of the tasks whose results are among these commands, so that the same proposal fills them
-    /// again (J12). That saves each task one commit. The handler has returned, so the slot is free even if the
-    /// proposal is dropped.
+    /// Frees the slots of the tasks whose results are among these commands, so that the same proposal can grant these
+    /// slots to other tasks (J12). That saves each task one commit. The handler has returned, so the slot is free even
+    /// if the proposal is dropped.
     pub(super) fn free_finished_slots(&mut self, commands: &[Command]) {
         for command in commands {
             if let Command::Master(MasterCommand::Finish { task, fence, outcome }) = command

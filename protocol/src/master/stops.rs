@@ -4,6 +4,9 @@
 //! Suppose that a running task is cancelled. Its grant ends immediately, but its handler may need time to return. Until
 //! the log records that it has, the attempt is *stopping* and still holds its resources.
 //!
+//! Two fields of the master have similar names. `stopping` has all stopping attempts, and `stops` has the confirmations
+//! that the log has not recorded yet. A worker's *ledger* is the master's account of what occupies that worker.
+//!
 //! # Invariants
 //!
 //! * The master proposes a stop only after the attempt's own worker has confirmed it. A report that merely omits the
@@ -19,14 +22,16 @@ use crate::types::{ClusterTime, Fence, NodeId, TaskId};
 impl Master {
     /// Handles an attempt that has lost its grant and may still run.
     pub(super) fn on_stopping(&mut self, mut stopping: StoppingAttempt, effects: &mut Effects) {
-        // The state names only the node of an external worker.
+        // For an external worker, the state names only the node at which it is registered. The session identifies the
+        // worker itself.
         stopping.node = self.sessions.get(&stopping.session).copied().unwrap_or(stopping.node);
         self.stopping.insert(stopping.fence, stopping);
         self.stopping_at.insert((stopping.node, stopping.fence));
         self.ask_to_stop(&stopping, effects);
     }
 
-    /// Counts an attempt that began to stop under an earlier master.
+    /// Adds an attempt that began to stop under an earlier master to its worker's ledger, so that its resources count
+    /// as taken.
     pub(super) fn hold_stopping(&mut self, fence: Fence, resources: Resources, now: ClusterTime) {
         if let Some(stopping) = self.stopping.get(&fence)
             && let Some(worker) = self.workers.get_mut(&stopping.node)
@@ -43,8 +48,8 @@ impl Master {
     /// lost.
     pub(super) fn repeat_stops(&self, node: NodeId, effects: &mut Effects) {
         let fences = self.stopping_at.range((node, Fence(0))..=(node, Fence(u64::MAX)));
-        let there = fences.filter_map(|(_, fence)| self.stopping.get(fence));
-        let unconfirmed = there.filter(|stopping| self.stops.get(&(stopping.attempt.task, stopping.fence)).is_none());
+        let at_node = fences.filter_map(|(_, fence)| self.stopping.get(fence));
+        let unconfirmed = at_node.filter(|stopping| self.stops.get(&(stopping.attempt.task, stopping.fence)).is_none());
         unconfirmed.for_each(|stopping| self.ask_to_stop(stopping, effects));
     }
 

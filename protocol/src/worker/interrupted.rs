@@ -1,8 +1,9 @@
 //! Attempts that a node has lost together with its session, while its process kept running.
 //!
 //! When a session expires, the cluster cannot know whether the machine has crashed, so it counts a worker death against
-//! each of its tasks. Only the process itself can prove otherwise. It hands these attempts back when it has a new
-//! session, and the cluster then withdraws the deaths (D56 in `docs/internals/rules.md`).
+//! each of its tasks, and a task fails after too many deaths. But the process may only have been frozen or cut off. It
+//! proves that it is alive: it hands these attempts back when it has a new session, and the cluster then withdraws the
+//! deaths (D56 in `docs/internals/rules.md`).
 
 use std::collections::BTreeMap;
 
@@ -29,7 +30,8 @@ impl Interrupted {
     }
 
     /// Handles the first confirmation of a session by a master on a link, and returns the messages for that master. If
-    /// a lost session continues, the master finds the missing attempts itself (F11).
+    /// the session that the worker believed lost turns out to be alive, its attempts are not reported, because the
+    /// master notices that the worker lacks them (F11).
     pub(super) fn report(&mut self, session: SessionId) -> Vec<ToMaster> {
         self.session = Some(session);
         let ended = self.attempts.iter().filter(|(_, (_, lost))| *lost != session);

@@ -53,8 +53,8 @@ pub const MAX_JOIN_TOKENS: usize = 16_384;
 /// The greatest number of workers that have joined with a token. Absent ones are forgotten if there is no space. Their
 /// list fits into one message, also with the longest names.
 pub const MAX_WORKERS: usize = 7_000;
-/// The greatest total size of what all nodes offer since cluster version [`Version::V8`], in bytes. The list of all
-/// nodes must fit into one message.
+/// The greatest total size of the offers of all nodes (their task types, labels and resources) since cluster version
+/// [`Version::V8`], in bytes. The list of all nodes must fit into one message.
 pub const MAX_OFFERED: usize = 8 * 1024 * 1024;
 /// The greatest number of external workers.
 pub const MAX_OUTSIDE: usize = 4_096;
@@ -127,7 +127,7 @@ pub const MIN_KEEP: Duration = Duration::from_secs(10);
 /// The time for which a finished task is stored, unless its submitter has chosen one.
 pub const STANDARD_KEEP: Duration = Duration::from_secs(3600);
 
-/// The same time for a dead task, as long as there is space. It covers a long weekend.
+/// The default time for which a dead task is stored, as long as there is space. It covers a long weekend.
 pub const DEAD_KEEP: Duration = Duration::from_secs(4 * 24 * 3600);
 /// The greatest number of keys that one session can own, and the greatest number of claims.
 pub const MAX_OWNED: usize = 4_096;
@@ -140,11 +140,11 @@ pub const MAX_PATH: usize = 4_096;
 pub const MAX_ACCESS_BYTES: usize = 64 * 1024;
 /// The longest time for which a key of the tree can be idle. ZooKeeper has the same limit, about 35 years.
 pub const MAX_IDLE: Duration = Duration::from_millis((1 << 40) - 1);
-/// The greatest revision that an import of a tree can ask the cluster to continue above. JSON numbers are exact up to
-/// twice this.
+/// The greatest revision of an imported tree, above which the cluster's own revisions must then continue. JSON numbers
+/// are exact up to twice this.
 pub const MAX_IMPORTED_REVISION: Revision = Revision(1 << 52);
-/// The greatest number of steps in a transaction of the tree, and of keys in an import. More never fit into ZooKeeper's
-/// usual packet. A transaction is applied in one step, which delays heartbeats (F28).
+/// The greatest number of operations in a transaction of the tree, and of keys in an import. More never fit into
+/// ZooKeeper's usual packet. A transaction is applied in one step, which delays heartbeats (F28).
 pub const MAX_TREE_STEPS: usize = 65_536;
 /// The greatest number of rules in an access list. More never fit into [`MAX_ACCESS_BYTES`].
 pub const MAX_ACCESS_RULES: usize = MAX_ACCESS_BYTES / 48;
@@ -172,8 +172,8 @@ pub const COMMAND_BYTES: usize = 64;
 /// The greatest encoded size of an answer without large values of the tree or the list of nodes, in bytes. It leaves
 /// space for the other fields of a message or of a snapshot.
 pub const MAX_ANSWER: usize = MAX_MESSAGE - 256;
-/// The greatest number of sessions, and of records of each kind, that one `Expire` ends. The next one ends the rest. A
-/// longer step would delay heartbeats (F28).
+/// The greatest number of sessions, and of records of each kind, that one `Expire` command ends. The next one
+/// continues. A longer step would delay heartbeats (F28).
 pub const MAX_EXPIRED_AT_ONCE: usize = 2_048;
 /// The number of changes (keys, claims and attempts of the ended sessions) after which an `Expire` ends no further
 /// sessions. It also limits the ending of tasks: a step ends no further tasks once the ended ones have had this many

@@ -1,8 +1,9 @@
 //! Shares: slots of a worker that only certain kinds of task may use.
 //!
-//! In cluster version 3, external workers run attempts that are granted to their node. Each has its own kinds and its
-//! own number of slots. So the node offers more kinds and more slots, and says which slots belong to which kinds. All
-//! other kinds use the rest.
+//! In cluster version 3, the master does not know external workers: their attempts are granted to the node at which
+//! they are registered. Suppose that a node has one slot itself, and an external worker with four slots for `resize`.
+//! The node then offers five slots, with a share that reserves four of them for `resize`. All other kinds use the
+//! remaining slot.
 //!
 //! # Invariants
 //!
@@ -46,7 +47,7 @@ impl Share {
 pub struct FreeSlots<'a> {
     /// The index in `shares` for each kind that belongs to a share.
     share_index_by_kind: BTreeMap<&'a str, usize>,
-    /// The number of each share, and its free slots.
+    /// For each share, the number that identifies it in the offer, and its count of free slots.
     shares: Vec<(u32, usize)>,
     /// The free slots for all other kinds.
     rest: usize,
@@ -55,17 +56,17 @@ pub struct FreeSlots<'a> {
 impl<'a> FreeSlots<'a> {
     /// Returns the free slots of a worker that has no attempts.
     pub fn of(offer: &'a WorkerOffer) -> Self {
-        let mut room = Self::default();
+        let mut free_slots = Self::default();
         for (kind, &(number, slots)) in &offer.shares {
-            let known = room.shares.iter().position(|(share, _)| *share == number);
+            let known = free_slots.shares.iter().position(|(share, _)| *share == number);
             if known.is_none() {
-                room.shares.push((number, slots as usize));
+                free_slots.shares.push((number, slots as usize));
             }
-            room.share_index_by_kind.insert(kind, known.unwrap_or(room.shares.len() - 1));
+            free_slots.share_index_by_kind.insert(kind, known.unwrap_or(free_slots.shares.len() - 1));
         }
-        let shared: usize = room.shares.iter().map(|(_, slots)| slots).sum();
-        room.rest = offer.max_load().saturating_sub(shared);
-        room
+        let shared: usize = free_slots.shares.iter().map(|(_, slots)| slots).sum();
+        free_slots.rest = offer.max_load().saturating_sub(shared);
+        free_slots
     }
 
     /// Returns true if some slots belong to certain kinds.
@@ -77,14 +78,14 @@ impl<'a> FreeSlots<'a> {
     /// Returns true if a slot for this kind is free.
     #[doc(hidden)]
     pub fn has(&self, kind: &str) -> bool {
-        self.share_index_by_kind.get(kind).map_or(self.rest, |&place| self.shares[place].1) > 0
+        self.share_index_by_kind.get(kind).map_or(self.rest, |&index| self.shares[index].1) > 0
     }
 
     /// Takes a slot for an attempt of this kind.
     #[doc(hidden)]
     pub fn take(&mut self, kind: &str) {
         let free = match self.share_index_by_kind.get(kind) {
-            Some(&place) => &mut self.shares[place].1,
+            Some(&index) => &mut self.shares[index].1,
             None => &mut self.rest,
         };
         *free = free.saturating_sub(1);
@@ -104,12 +105,12 @@ mod tests {
         Share::add_all(&[share(&["crop", "resize"], 2), share(&["mail"], 1)], &mut offer);
         assert_eq!((offer.slots, offer.kinds.len()), (4, 4));
         assert_eq!(Offer::from(offer.clone()).labels["tenure.slots resize"], "0 2", "other releases read this form");
-        let mut room = FreeSlots::of(&offer);
-        ["crop", "exec"].into_iter().for_each(|kind| room.take(kind));
-        let free = |room: &FreeSlots<'_>| ["crop", "resize", "mail", "exec"].map(|kind| room.has(kind));
-        assert_eq!(free(&room), [true, true, true, false]);
-        room.take("resize");
-        assert_eq!(free(&room), [false, false, true, false]);
+        let mut free_slots = FreeSlots::of(&offer);
+        ["crop", "exec"].into_iter().for_each(|kind| free_slots.take(kind));
+        let free = |free_slots: &FreeSlots<'_>| ["crop", "resize", "mail", "exec"].map(|kind| free_slots.has(kind));
+        assert_eq!(free(&free_slots), [true, true, true, false]);
+        free_slots.take("resize");
+        assert_eq!(free(&free_slots), [false, false, true, false]);
     }
 
     #[test]

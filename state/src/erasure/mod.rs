@@ -42,6 +42,7 @@ impl TaskSet {
         if first > last {
             return;
         }
+        // The range is widened by one on each side, so that stored ranges which only touch it are merged, too.
         let (before, after) = (TaskId(first.0.saturating_sub(1)), TaskId(last.0.saturating_add(1)));
         while let Some((begin, end)) = self.last_range_in(before, after) {
             self.0.remove(&begin);

@@ -1,5 +1,8 @@
 //! Transactions: reads and writes of several keys in one step.
 //!
+//! A transaction has conditions (`when`) and two *branches*, which are lists of operations. It executes `then` if all
+//! conditions hold, and `or_else` otherwise.
+//!
 //! A transaction changes the keys in place. It saves each key before it writes it (the *savepoint*), and restores these
 //! keys if a later operation is refused.
 
@@ -25,13 +28,14 @@ impl Keys {
         transaction.check()?;
         let held = transaction.when.iter().all(|condition| self.holds(condition, context));
         let branch = if held { &transaction.then } else { &transaction.or_else };
-        let (known, mut savepoint) = (step.changes.len(), Savepoint::default());
+        let (changes_before, mut savepoint) = (step.changes.len(), Savepoint::default());
         let results =
             self.perform(branch, step.upcoming(), context, &mut savepoint, step.changes).inspect_err(|_| {
                 self.roll_back(savepoint);
-                step.changes.truncate(known);
+                step.changes.truncate(changes_before);
             })?;
-        let revision = if step.changes.len() == known { *step.revision } else { step.grant() };
+        // Only a transaction that has changed something takes a new revision.
+        let revision = if step.changes.len() == changes_before { *step.revision } else { step.grant() };
         Ok(Transacted { held, results, revision })
     }
 
@@ -45,14 +49,14 @@ impl Keys {
     ) -> Result<Vec<KeyResult>, Refused> {
         let stale = is_on(Bug::TransactionReadsOld).then(|| self.clone());
         let mut written = BTreeSet::new();
-        let mut read = 0;
+        let mut bytes_read = 0;
         let mut results = Vec::with_capacity(branch.len());
         for operation in branch {
             results.push(match operation {
                 KeyOperation::Get(key) => {
                     let found = stale.as_ref().unwrap_or(self).read(key)?;
-                    read += found.as_ref().map_or(0, |value| value.value.len());
-                    check_size(read, MAX_TRANSACTION_READ)?;
+                    bytes_read += found.as_ref().map_or(0, |value| value.value.len());
+                    check_size(bytes_read, MAX_TRANSACTION_READ)?;
                     KeyResult::Found(found)
                 }
                 KeyOperation::Put(put) => {
@@ -120,6 +124,7 @@ fn check_branch(branch: &[KeyOperation]) -> Result<(), Refused> {
             KeyOperation::Put(put) => {
                 check_key(&put.key)?;
                 bytes += put.value.len();
+                // A put with `sequence` gets its final key only from the revision, so `perform` checks that key.
                 if !put.sequence {
                     write_once(&mut written, Cow::from(&put.key))?;
                 }

@@ -26,8 +26,8 @@ impl State {
         match self.nodes.check(run, ttl, self.most_offered()) {
             Err(full @ Refused::Quota(_)) if has_voter_reserve(self.version) => {
                 let halves = self.reserve_halves(run);
-                let most_offered = (self.most_offered() + halves * HALF_BYTES).max(self.nodes.offered());
-                self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, most_offered).or(Err(full))
+                let offered_bytes_max = (self.most_offered() + halves * HALF_BYTES).max(self.nodes.offered());
+                self.nodes.check_within(run, ttl, MAX_NODES + halves * HALF_NODES, offered_bytes_max).or(Err(full))
             }
             checked => checked,
         }
@@ -35,14 +35,16 @@ impl State {
 
     /// Returns the number of halves of the reserve that this process may use.
     fn reserve_halves(&self, run: &NodeRun) -> usize {
+        // The nodes that should vote according to the roster.
         let wished = self.roster.wished();
         if wished.contains(&run.node) {
             return 2;
         }
-        let is_willing = |node: &NodeId| self.announced_by(*node).is_some_and(|offer| !offer.never_votes);
-        let is_seat_open = wished.into_iter().filter(is_willing).count() < usize::from(self.roster.target);
+        let has_session_and_may_vote = |node: &NodeId| self.announced_by(*node).is_some_and(|offer| !offer.never_votes);
+        let lacks_voters =
+            wished.into_iter().filter(has_session_and_may_vote).count() < usize::from(self.roster.target);
         let is_barred = run.offer.never_votes || self.is_worker(run.node) || self.roster.excluded.contains(&run.node);
-        usize::from(is_seat_open && !is_barred)
+        usize::from(lacks_voters && !is_barred)
     }
 }
 

@@ -1,7 +1,10 @@
 //! Access lists of keys, and the callers that they are checked against.
 //!
+//! These are ZooKeeper's ACLs. They belong to the *tree*, the ZooKeeper-style view of the keys, and are unrelated to
+//! the tokens of HTTP clients.
+//!
 //! A list applies to its own key only. Children do not inherit it. Reads and writes through the ordinary key API, which
-//! does not use the tree, have no identity, so they may do what the list allows to anyone.
+//! does not use the tree, have no identity, so they may do only what the list allows to anyone.
 
 use core::net::IpAddr;
 use std::ops::BitOr;

@@ -36,7 +36,7 @@ use errand::ErrandWork;
 pub(super) struct Heavy {
     /// The greatest cost that the replica applies itself in one step. `None` if the caller runs no errands.
     limit: Option<usize>,
-    /// The commit index at the start of the process.
+    /// The commit index at the start of the process. The entries up to it are replayed from disk, and never heavy.
     replayed: Index,
     /// The errands that the caller has not taken yet.
     errands: Vec<Errand>,
@@ -106,9 +106,9 @@ impl Replica {
         self.step_consensus(now, consensus::Input::Tick, effects);
         for context in reads {
             let Some(question) = self.reads.get(&context) else { continue };
-            // Repeat the held read. A leader proposes little while applying is paused, so it soon catches up. A
-            // follower that is behind another heavy entry might hold the read again and again, so it refuses the read,
-            // and the client tries elsewhere.
+            // Repeat the read that has waited for the heavy entry. A leader proposes little while applying is paused,
+            // so it soon catches up. A follower that is behind another heavy entry might hold the read again and again,
+            // so it refuses the read, and the client tries elsewhere.
             let has_caught_up = !self.consensus.is_applying_paused();
             if self.consensus.role() == Role::Leader || (has_caught_up && self.reads_here(&question.query)) {
                 self.step_consensus(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
@@ -121,7 +121,7 @@ impl Replica {
     /// Replaces the state with the one after this entry, and notifies the clients and the master.
     pub(super) fn adopt_applied(&mut self, entry: &Entry, mut applied: Box<AppliedEntry>, effects: &mut Effects) {
         assert_eq!(applied.id, entry.id, "the state has moved on during an errand");
-        let before = self.change_history.newest();
+        let newest_change_before = self.change_history.newest();
         mem::swap(&mut self.state, &mut applied.state);
         mem::swap(&mut self.change_history, &mut applied.history);
         for fact in applied.events.drain(..) {
@@ -131,7 +131,7 @@ impl Replica {
         self.answer_commands(entry, &applied.commands, effects, |_, _| answers.next().expect("one for each command"));
         self.monitor.follow(entry, &applied.changes, effects);
         for subject in self.blocking_queries.watching_any(&applied.keys) {
-            self.repeat_watches(&subject, before, effects);
+            self.repeat_watches(&subject, newest_change_before, effects);
         }
         self.publish_changes(entry, &mut applied.changes_beside_keys, effects);
         self.heavy.errands.push(Errand(ErrandWork::FreeEntry(applied)));
@@ -160,5 +160,5 @@ const BYTES_PER_RECORD: usize = 1_024;
 /// The number of committed entries that may wait behind a heavy one on a follower.
 pub(super) const UNAPPLIED_MAX: usize = 16_384;
 
-/// The size of these entries, in bytes.
+/// The maximum total size of the committed entries that wait behind a heavy one, in bytes.
 const UNAPPLIED_BYTES_MAX: usize = 64 * 1024 * 1024;

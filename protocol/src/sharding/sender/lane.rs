@@ -1,7 +1,8 @@
-//! The buffer of a sender for one key, which is called a *lane*.
+//! A *lane*: the buffer in which a process keeps its messages for one sharded actor, which is identified by its key.
 //!
 //! Messages wait in the lane while the key's previous batch is in flight, and then leave together as the next batch.
-//! The *depth* of a call counts the handlers that wait for it; `host::shard` explains why a moving shard needs it.
+//! A *call* is a message whose sender waits for a reply. The *depth* of a call counts the handlers that wait for it;
+//! `host::shard` explains why a moving shard needs it.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
@@ -13,7 +14,7 @@ use super::{SenderOrder, SenderOrders};
 use crate::sharding::message::{CAST_TIMEOUT, DeliveryFailure, Message};
 use crate::types::Nanos;
 
-/// The messages in all lanes.
+/// The totals of the messages in all lanes.
 #[derive(Debug, Default)]
 pub(super) struct LaneTotals {
     pub(super) bytes: usize,
@@ -32,9 +33,9 @@ pub(super) struct KeyLane {
     pub(super) is_in_flight: bool,
     /// The size of the waiting messages and of those in flight.
     pub(super) bytes: usize,
-    /// The number of its calls at each depth above zero.
+    /// The number of *nested* calls in the lane at each depth. These are calls from handlers, with a depth above zero.
     pub(super) nested_calls: BTreeMap<u8, usize>,
-    /// The time since which it has had such calls, and its actor has taken no message.
+    /// The time since which the lane has been stalled: it has had nested calls, and its actor has taken no message.
     pub(super) nested_since: Nanos,
     /// The last time at which the actor was known to take one of its messages, or to move.
     pub(super) progressed: Option<Nanos>,
@@ -83,6 +84,7 @@ impl KeyLane {
         buffered.deadline <= now && (buffered.message.is_call || !is_progressing)
     }
 
+    /// Removes the waiting messages that `matches` selects, and reports each as failed.
     pub(super) fn fail_waiting(
         &mut self,
         why: &DeliveryFailure,

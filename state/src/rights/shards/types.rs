@@ -1,4 +1,8 @@
 //! Requests, answers and views for shards. All of them need [`Version::V6`](crate::version::Version::V6).
+//!
+//! A *set* has a fixed number of shards, which the cluster divides among its *members*: the sessions that have joined
+//! it. Each held shard is a *grant* with a fencing token, and a member's *holding* is the list of its grants. To move a
+//! shard, the cluster revokes its grant, and waits until the member has released it.
 
 use std::fmt;
 use std::sync::Arc;

@@ -107,12 +107,12 @@ impl Depth {
     /// The depth of a failure hook. So hooks have their own queues and their own capacity at each worker (M13).
     pub const HOOK: Self = Self(32);
 
-    /// Returns the depths for which a worker limits the number of attempts.
+    /// Returns the depths for which a worker limits the number of attempts: all but `MAX`.
     pub fn bounded() -> impl Iterator<Item = Self> {
         (0..Self::MAX.0).map(Self).chain([Self::HOOK])
     }
 
-    /// Returns the depth that a task has towards its children. A hook has no ancestors.
+    /// Returns the depth from which the depth of this task's children is counted. For a hook, that is `TOP`.
     pub fn as_parent(self) -> Self {
         if self == Self::HOOK { Self::TOP } else { self }
     }
@@ -130,15 +130,16 @@ impl Depth {
 }
 
 impl Tasks {
-    /// Checks the parent in the options of a new task, and sets the depth and a missing submitter.
+    /// Sets the depth of a new task from the parent in its options, or removes that parent if it is unknown. A task
+    /// without a submitter inherits its parent's.
     pub(in crate::tasks) fn inherit_depth(&self, kind: &str, options: &mut PackedOptions) {
         if options.parent().is_some() || options.depth() != Depth::TOP {
             let known = options.parent().and_then(|parent| Some((parent, self.depth_below(parent, kind)?)));
             let (parent, depth) = known.unzip();
-            let own = options.unpack();
+            let unpacked = options.unpack();
             // Any client can name a parent, so the submitter of the request takes precedence over the parent's.
-            let submitter = own.submitter.clone().or_else(|| self.submitter_of(parent?.task));
-            *options = Options { parent, depth: depth.unwrap_or_default(), submitter, ..own }.into();
+            let submitter = unpacked.submitter.clone().or_else(|| self.submitter_of(parent?.task));
+            *options = Options { parent, depth: depth.unwrap_or_default(), submitter, ..unpacked }.into();
         }
     }
 

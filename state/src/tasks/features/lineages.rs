@@ -8,7 +8,7 @@
 //!
 //! # Invariants
 //!
-//! * A task has at most one successor, which is younger. Only a task without one runs again.
+//! * A task has at most one successor, which is younger. Only a task without a successor can be replayed or retried.
 //! * A link lasts as long as the record of the older task. It ends earlier only if all later tasks were cancelled
 //!   without any effect, and their records are removed.
 
@@ -86,18 +86,18 @@ impl Lineages {
         }
         let task = record.id();
         let next = self.unlink(task);
-        let Some(&before) = self.predecessors.get(&task) else { return };
+        let Some(&predecessor) = self.predecessors.get(&task) else { return };
         // The link from the predecessor keeps a summary of the removed task.
-        let own = match record.state().stage() {
+        let removed_trace = match record.state().stage() {
             TaskStage::Done if next.is_none() => Trace::Done,
             // A cancelled task counts as without effect only if it has no steps and no job. With steps, it may have
             // undone work under the keys of the older task. In a job, its cancellation is the outcome of the member.
             TaskStage::Cancelled if !record.options.has_steps() && record.options.job().is_none() => Trace::Nothing,
             _ => Trace::Effect,
         };
-        let trace = self.unlink(before).iter().chain(&next).map(|link| link.trace).fold(own, Trace::max);
+        let trace = self.unlink(predecessor).iter().chain(&next).map(|link| link.trace).fold(removed_trace, Trace::max);
         if (next.is_some() || trace != Trace::Nothing) && !is_on(Bug::ForgetsSuccessors) {
-            self.link(before, Successor { task: next.map_or(task, |next| next.task), trace });
+            self.link(predecessor, Successor { task: next.map_or(task, |next| next.task), trace });
         }
     }
 
@@ -147,7 +147,8 @@ impl Tasks {
     /// Returns the last task of a lineage, and its stage if that is known.
     pub(in crate::tasks) fn last_of_lineage(&self, task: TaskId) -> (TaskId, Option<TaskStage>) {
         let last = self.lineages.on_from(task).last().unwrap_or(task);
-        let trace = self.lineages.predecessors.get(&last).map(|before| self.lineages.successors[before].trace);
+        let trace =
+            self.lineages.predecessors.get(&last).map(|predecessor| self.lineages.successors[predecessor].trace);
         (last, if trace == Some(Trace::Done) { Some(TaskStage::Done) } else { self.stage(last) })
     }
 

@@ -4,6 +4,10 @@
 //! token belongs to the task's live grant, the outcome counts, even if it is late or was sent through a new master. A
 //! duplicate of the recorded outcome is acknowledged again. All other outcomes are refused permanently.
 //!
+//! An attempt begins in `assign`. It ends in `judge` if its worker reports an outcome, or in `take_back` if the cluster
+//! revokes it. From there, the task becomes pending again (`wait`) or gets its final state (`end`). After a failure,
+//! `fail` chooses between these two.
+//!
 //! # Invariants
 //!
 //! * A task has at most one live grant. Each grant has its own fencing token, greater than all earlier ones.
@@ -78,6 +82,8 @@ impl Tasks {
         }
         let defaults = declared.and_then(|declared| declared.get(&record.spec().kind));
         let has_other_defaults = record.options.defaults() != defaults;
+        // If the record had to be unpacked for reading, that copy is passed to `open`, which then need not unpack it
+        // again.
         let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
         // A task on standby has left its permits to other tasks while it waited for a worker, and must take them again.
         if self.is_on_standby(attempt.task) {
@@ -159,10 +165,10 @@ impl Tasks {
             report_verdict(id, fence, false, step);
             return Answer::Refused(Refused::NotFound);
         };
-        let (grant, fate, why) = {
+        let (grant, fate, refusal) = {
             let record = stored.record();
-            let why = if record.state().is_final() { Refused::Ended } else { stale_attempt_refusal(&record) };
-            (record.grant(), record.fate(fence), why)
+            let refusal = if record.state().is_final() { Refused::Ended } else { stale_attempt_refusal(&record) };
+            (record.grant(), record.fate(fence), refusal)
         };
         if let Some(grant) = grant.filter(|_| is_on(Bug::JudgesWithoutFence)) {
             self.judge(id, Assigned { fence, ..grant }, outcome, metadata, step);
@@ -188,7 +194,7 @@ impl Tasks {
             Some((_, AttemptVerdict::Refused)) | None => {}
         }
         report_verdict(id, fence, false, step);
-        Answer::Refused(why)
+        Answer::Refused(refusal)
     }
 
     /// Ends a task at the request of a client.
@@ -253,7 +259,7 @@ impl Tasks {
         step: &mut Step<'_>,
     ) {
         report_verdict(id, grant.fence, true, step);
-        let full = self.lacks_room_for_results(metadata);
+        let is_full = self.lacks_room_for_results(metadata);
         let is_overdue = self.plans.is_overdue(id, step.time);
         let record = self.records.open(id, None).expect("the caller has found it");
         record.set_fate(grant.fence, AttemptVerdict::Judged);
@@ -262,7 +268,7 @@ impl Tasks {
         let (message, retry, output) = match outcome {
             _ if is_overdue => ("its deadline has passed".into(), false, Bytes::new()),
             Outcome::Done { output, effects } => {
-                let performed = if full && !output.is_empty() {
+                let performed = if is_full && !output.is_empty() {
                     Err(NO_ROOM_FOR_RESULT.into())
                 } else {
                     check_result(output, effects).and_then(|()| metadata.perform_at_end(effects, step))
@@ -274,7 +280,8 @@ impl Tasks {
                         let state = TaskState::Done { output: output.clone(), at: step.time };
                         return self.end(id, Some(grant), state, Ender::Worker, step);
                     }
-                    // A failure would undo the steps of work that has succeeded (W10).
+                    // The result cannot be stored, but the task is paused instead of failed. A failure would undo the
+                    // steps of work that has succeeded (W10).
                     Err(why) if may_pause && self.version >= Version::V9 => {
                         return self.suspend(id, grant, &Suspension::Pause(StepPause::at_result(&why)), metadata, step);
                     }
@@ -290,7 +297,7 @@ impl Tasks {
             }
             Outcome::Declined { could_run, .. } => return self.decline(id, grant, *could_run, step),
             Outcome::Failed { message, retry, output } | Outcome::Faulted { message, retry, output, .. } => {
-                let room = if full { 0 } else { MAX_VALUE };
+                let room = if is_full { 0 } else { MAX_VALUE };
                 (kept_text(message), *retry, output.slice(..output.len().min(room)))
             }
         };
@@ -387,6 +394,7 @@ impl Tasks {
         process: ProcessStatus,
         step: &mut Step<'_>,
     ) {
+        // While the old attempt may still run, the next one has no start time.
         let is_stopping = self.begin_stop((id, grant), process, not_before, step);
         let not_before = if is_stopping { ClusterTime::NEVER } else { self.undo_before_retry(id, not_before, step) };
         self.transit(id, TaskState::Pending { not_before });
@@ -427,6 +435,7 @@ impl Tasks {
             self.yield_to_resubmission(id);
             self.report_death(id, step);
         }
+        // Undo tasks must not start while the attempt may still run.
         if self.stopping.has(id) {
             return;
         }

@@ -1,4 +1,9 @@
 //! Checks a submission, and creates the records of its tasks.
+//!
+//! `submit` handles a client's batch, and `submit_one` a task that the state itself creates. Both check first, and then
+//! record each task. Recording has three cases: a duplicate returns the existing task with its idempotency key, a
+//! replay takes over from a dead task (`record_replay`), and any other task is new work (`record_first`). The lowest
+//! layer is `create`, which only assigns an id and adds the records.
 
 use std::collections::BTreeMap;
 
@@ -35,16 +40,16 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<Vec<Submitted>, Refused> {
         let replayed =
-            Vec::from_iter((0..).zip(specs).filter_map(|(place, spec)| Some((place, self.replayed_by(spec)?))));
+            Vec::from_iter((0..).zip(specs).filter_map(|(index, spec)| Some((index, self.replayed_by(spec)?))));
         self.check_submission(submission, &replayed, room, share)?;
         Ok((0..)
             .zip(specs)
-            .map(|(place, spec)| self.record(spec, plans.get(&place), options.get(&place), step))
+            .map(|(index, spec)| self.record(spec, plans.get(&index), options.get(&index), step))
             .collect())
     }
 
     /// Checks and records one task that the state itself has created, unless its kind is draining. `replayed` is the
-    /// dead task that it replays.
+    /// dead task that it replays. `room` and `share` are as in `submit`, and are updated by the bytes that it adds.
     pub(in crate::tasks) fn submit_one(
         &mut self,
         TaskDefinition { spec, plan, options }: TaskDefinition,
@@ -54,12 +59,12 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> Result<Submitted, Refused> {
         let (plans, options) = (BTreeMap::from([(0, plan)]), BTreeMap::from([(0, PackedOptions::from(options))]));
-        let (before, specs) = (self.bytes(), [spec]);
+        let (bytes_before, specs) = (self.bytes(), [spec]);
         pauses.check_submission(&specs, self)?;
         let submission = Submission { tasks: &specs, plans: &plans, options: &options };
         self.check_submission(submission, replayed.map(|dead| (0, dead)).as_slice(), *room, *share)?;
-        let submitted = self.record_after(replayed, &specs[0], plans.get(&0), options.get(&0), step);
-        let added = self.bytes().saturating_sub(before);
+        let submitted = self.record_with_replayed(replayed, &specs[0], plans.get(&0), options.get(&0), step);
+        let added = self.bytes().saturating_sub(bytes_before);
         (*room, *share) = (room.saturating_sub(added), share.with(added));
         Ok(submitted)
     }
@@ -89,15 +94,15 @@ impl Tasks {
         self.check_plans(specs, plans)?;
         self.check_replays(replayed)?;
         options.values().try_for_each(PackedOptions::check)?;
-        if let Some((place, _)) = options.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
-            return Err(Refused::Invalid(format!("the submission has options for task {place}, and no such task")));
+        if let Some((index, _)) = options.last_key_value().filter(|(index, _)| **index as usize >= specs.len()) {
+            return Err(Refused::Invalid(format!("the submission has options for task {index}, and no such task")));
         }
-        for (place, options) in options {
+        for (index, options) in options {
             // A client may not set the options that only the state sets.
             definition::check_no_claims(options)?;
-            definition::check_survival(options.survive_outage(), &specs[*place as usize], plans.get(place))?;
+            definition::check_survival(options.survive_outage(), &specs[*index as usize], plans.get(index))?;
             if let Some(name) = options.first_step() {
-                let &(_, dead) = replayed.iter().find(|(at, _)| at == place).ok_or(Refused::NotFound)?;
+                let &(_, dead) = replayed.iter().find(|(at, _)| at == index).ok_or(Refused::NotFound)?;
                 self.check_first_step(dead, name)?;
             }
         }
@@ -120,7 +125,8 @@ impl Tasks {
         self.earlier(spec).is_none()
     }
 
-    /// Returns the task with the idempotency key of this one, or the successor of the task that it would replay.
+    /// Returns the existing task of which `spec` is a duplicate. That is the task with the same idempotency key or, if
+    /// `spec` replays a dead task, the task that has already taken over from the dead one.
     pub(crate) fn earlier(&self, spec: &TaskSpec) -> Option<TaskId> {
         let key = spec.once_key.as_deref()?;
         self.records
@@ -139,11 +145,11 @@ impl Tasks {
         options: Option<&PackedOptions>,
         step: &mut Step<'_>,
     ) -> Submitted {
-        self.record_after(self.replayed_by(spec), spec, plan, options, step)
+        self.record_with_replayed(self.replayed_by(spec), spec, plan, options, step)
     }
 
     /// Records a task like [`Self::record`], for a caller that knows which dead task it replays, if any.
-    fn record_after(
+    fn record_with_replayed(
         &mut self,
         replayed: Option<TaskId>,
         spec: &TaskSpec,

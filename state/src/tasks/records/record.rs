@@ -1,5 +1,11 @@
 //! The record of one task: its description, its state, and the history of its attempts.
 //!
+//! Replicas compare their states by a hash. Each record has its own hash (`digest`), and the hashes of all records are
+//! added up, so that a change only has to replace one term of the sum (`seal`).
+//!
+//! To save memory, most records are *packed*: they are kept in their encoded form. A `Record` is the unpacked form. One
+//! that was just unpacked can be read, but needs `reopen` before it is changed.
+//!
 //! # Invariants
 //!
 //! * The outcome of an attempt is decided once. After that, the attempt's fencing token has no effect.
@@ -72,7 +78,7 @@ struct Past {
     fate: AttemptVerdict,
 }
 
-/// The status of an attempt's outcome.
+/// The status of an attempt's outcome. Fields and methods call it the attempt's `fate`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(in crate::tasks) enum AttemptVerdict {
     /// The attempt is live: its worker may run it and report an outcome.
@@ -137,7 +143,7 @@ impl Record {
         self.spec_digest = fingerprint(Tag::Spec, &*self.spec);
     }
 
-    /// Sets the time for which the record stays after the end of the task.
+    /// Sets the retention period: the time for which the record stays after the task has finished.
     pub(in crate::tasks) fn keep_for(&mut self, keep: Duration) {
         let spec = Arc::make_mut(&mut self.spec);
         spec.keep = keep;
@@ -277,7 +283,7 @@ impl Record {
         self.options.origin().map_or(&self.spec.once_key, |first| &first.once_key).as_deref()
     }
 
-    /// Returns true if the task has the kind and the input of another one.
+    /// Returns true if the task has the same kind and the same input as `other`.
     pub(in crate::tasks) fn has_work_of(&self, other: &TaskSpec) -> bool {
         self.spec.kind == other.kind && self.spec.payload == other.payload
     }

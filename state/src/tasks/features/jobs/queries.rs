@@ -1,4 +1,6 @@
 //! Answers queries about jobs. No query becomes more expensive with the size of a job.
+//!
+//! The *members* of a job are its tasks, numbered from 1. A `MemberKey` is a job's id with such a number.
 
 use std::ops::Bound;
 
@@ -37,10 +39,10 @@ impl Tasks {
         fitting_page(members, |(_, bytes)| *bytes).map(|(member, _)| member).collect()
     }
 
-    /// Returns the first member of a job with its output, if it takes at most `most` bytes in an answer.
-    pub(in crate::tasks) fn first_member(&self, id: JobId, most: usize) -> Option<MemberView> {
+    /// Returns the first member of a job with its output, if it takes at most `max_bytes` bytes in an answer.
+    pub(in crate::tasks) fn first_member(&self, id: JobId, max_bytes: usize) -> Option<MemberView> {
         let (member, bytes) = self.jobs.members.contains_key(&(id, 1)).then(|| self.member_view((id, 1), true))?;
-        (bytes <= most).then_some(member)
+        (bytes <= max_bytes).then_some(member)
     }
 
     /// Returns all members of a job with their inputs and outputs, if they take at most `room` bytes in an answer.

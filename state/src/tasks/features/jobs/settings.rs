@@ -1,8 +1,9 @@
 //! Changes of a job's settings.
 //!
-//! Pausing a job sets its concurrency limit to zero, so it visits no member (J15 in `docs/internals/rules.md`). A
-//! priority, however, is stored in each task and in its position in many queues. So a new priority reaches a limited
-//! number of members immediately, and further members with each `Expire` command (J16).
+//! Pausing a job sets its concurrency limit to zero, so it changes no task (J15 in `docs/internals/rules.md`). A
+//! priority, however, is stored in each member (a task of the job) and determines its position in many queues. Changing
+//! all members of a large job in one step would block the replica for too long. So a new priority reaches a limited
+//! number of members immediately, and further members with each `Expire` command that the master proposes (J16).
 
 use super::records::{Job, MemberPhase};
 use super::upload::Allowance;
@@ -33,18 +34,22 @@ impl Tasks {
     /// Gives the job's new priority to at most `most` further unfinished members.
     pub(super) fn prioritize(&mut self, id: JobId, most: usize, step: &mut Step<'_>) {
         let job = &self.jobs.records[&id];
-        let Some((priority, (first, last_old))) = job.settings.priority.zip(job.priority_cursor) else { return };
-        let numbers = self.jobs.numbers_in_phases((id, first), &[MemberPhase::Pending, MemberPhase::Running], most + 1);
+        let Some((priority, (next_member, last_old_task))) = job.settings.priority.zip(job.priority_cursor) else {
+            return;
+        };
+        let numbers =
+            self.jobs.numbers_in_phases((id, next_member), &[MemberPhase::Pending, MemberPhase::Running], most + 1);
         let tasks = numbers.iter().take(most).map(|&number| self.jobs.members[&(id, number)].task);
         // Changing a record hashes its input again. So the total size of the inputs limits the number of tasks, too.
         let tasks = Vec::from_iter(fitting_page(tasks, |task: &TaskId| self.records[task].record().content_bytes()));
         for &task in &tasks {
-            // A newer task has this priority already, or the one that its retry has chosen.
-            if task <= last_old && !is_on(Bug::KeepsOldPriority) {
+            // A task that was created after the change has this priority already, or the priority that its retry has
+            // chosen.
+            if task <= last_old_task && !is_on(Bug::KeepsOldPriority) {
                 self.set_priority(task, priority, step);
             }
         }
-        self.jobs.set_priority_cursor(id, numbers.get(tasks.len()).map(|&next| (next, last_old)));
+        self.jobs.set_priority_cursor(id, numbers.get(tasks.len()).map(|&next| (next, last_old_task)));
     }
 
     fn set_priority(&mut self, id: TaskId, priority: i32, step: &mut Step<'_>) {

@@ -1,5 +1,8 @@
 //! The sums that the quotas need about jobs: the space that jobs have reserved, and their sizes by the prefixes of
 //! their names.
+//!
+//! The sums are updated with each change, so that a check of a quota visits no jobs. The `count_` functions take the
+//! operation as `change`: callers subtract the old record and add the new one.
 
 use super::Jobs;
 use super::records::{Member, MemberKey, Status};
@@ -10,7 +13,7 @@ use crate::types::JobId;
 /// Sums of sizes, in bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct JobSizes {
-    /// The reserves of the jobs of clients.
+    /// The space that jobs have reserved. It leaves out *owned* jobs, which hold the children of a task.
     pub(super) reserved: u64,
     /// All rows and reserves, without the tasks of the members.
     by_prefix: PrefixBytes,

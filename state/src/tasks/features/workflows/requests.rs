@@ -1,4 +1,9 @@
-//! Operations on steps, queries about them, and the outcome of an attempt that cannot continue yet.
+//! The types with which workers and clients change and read the steps of a workflow.
+//!
+//! * `StepAction` changes one step, and `StepQuery` reads steps.
+//! * `Suspension` is the outcome of an attempt that cannot continue yet. The task then *waits* for a step to end, or is
+//!   *paused* by an obstacle (`StepPause`), or restarts.
+//! * `Remedy` is an operator's way to end a pause.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -151,7 +156,8 @@ pub struct NewChildren {
     pub total: u64,
     /// The number of the first one in this part, counted from 1.
     pub first: u64,
-    /// Their tasks, with the rules of the members of a job. Those that exist are compared by kind and input.
+    /// Their tasks, with the rules of the members of a job. A child that an earlier request has already created is
+    /// compared with its task here by kind and input.
     pub tasks: Vec<JobTask>,
     /// The task that undoes the step. It counts only in the first request.
     pub undo: Option<TaskDefinition>,
@@ -178,7 +184,7 @@ pub enum Suspension {
     Wait(String),
     /// The next attempt begins within [`STEP_PAUSE`]. Until then, the task is shown as a problem.
     Pause(StepPause),
-    /// The same as [`Self::Wait`], for the first of these steps.
+    /// Like [`Self::Wait`], for whichever of these steps ends first.
     Any(Vec<String>),
     /// A pause that waits for a [`Remedy`], because each further attempt would repeat a side effect.
     Hold(StepPause),
@@ -329,7 +335,7 @@ impl Suspension {
         Self::Pause(StepPause::new(step, why))
     }
 
-    /// Does the same for a pause that waits for a remedy.
+    /// Like `pause`, for a pause that waits for a remedy.
     #[must_use]
     pub fn hold(step: &str, why: &str) -> Self {
         Self::Hold(StepPause::new(step, why))
@@ -400,7 +406,7 @@ impl StepPause {
         Self::new("", &format!("{why}; remove the cause, or end the task with `tenure task resume --result`"))
     }
 
-    /// Does the same for a restart.
+    /// Returns the pause after a restart that was refused.
     pub(super) fn at_restart(why: &str) -> Self {
         Self::new("", &format!("it cannot restart: {why}; remove the cause, or use `tenure task resume --restart`"))
     }

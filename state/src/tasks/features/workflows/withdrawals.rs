@@ -10,6 +10,10 @@
 //! counts as received once an attempt that could see it has ended, because that attempt may have acted on it without
 //! storing anything. The exception is an attempt that was suspended at the wait.
 //!
+//! To tell whether a signal is received, its wait stores two facts from the moment when no code had seen the signal:
+//! the last step that any attempt had reached (`unreceived_at`), and the first attempt that can see it
+//! (`first_reader`).
+//!
 //! # Invariants
 //!
 //! * A signal returns to the position that it had in the queue, with its id and its time of arrival.
@@ -26,7 +30,8 @@ use crate::version::Version;
 use crate::{Refused, Step};
 
 impl Tasks {
-    /// Withdraws a wait, unless it has ended without a signal or must keep its signal.
+    /// Withdraws a wait, unless it has ended without a signal or must keep its signal. `is_cancelled` is true if the
+    /// attempt's code has cancelled the wait.
     pub(super) fn withdraw(
         &mut self,
         TargetStep { task, name, .. }: TargetStep<'_>,
@@ -37,11 +42,12 @@ impl Tasks {
         let attempt = self.attempt_for_steps(task, fence)?;
         let stored = self.workflows.step(task, name).ok_or(Refused::NotFound)?.clone();
         let (wait, workflows) = (&stored.record, &mut self.workflows);
-        let source = wait.winner.as_deref().unwrap_or(name);
+        // A simple wait has the name of its signal. A race, which waits for the first of several, stores its `winner`.
+        let signal_name = wait.winner.as_deref().unwrap_or(name);
         // A worker of release 0.10.0 queues the signal of a cancelled wait again itself, under the id `requeued_as`.
         // The signal must then not return a second time.
         let is_unseen = if is_cancelled {
-            !requeued_as.is_some_and(|id| workflows.inbox.knows_id(task, source, id))
+            !requeued_as.is_some_and(|id| workflows.inbox.knows_id(task, signal_name, id))
         } else {
             wait.is_unreceived_at(workflows.last_reached(task), attempt)
         };
@@ -51,7 +57,9 @@ impl Tasks {
         let withdrawn_end = wait.withdrawn_end.max(wait.end_order);
         let mut record = StepRecord { attempt, withdrawn_end, ..wait.reopened_as(StepKind::Signal) };
         match (&wait.outcome, wait.queued_as, &wait.winner) {
+            // The signal came from the task's queue of signals, and returns to it.
             (Some(StepOutcome::Value(value)), Some(number), _) => workflows.inbox.put_back(task, number, value),
+            // The signal is stored as a step of its own, which this race had taken.
             (Some(_), _, Some(signal)) => workflows.edit(task, signal, |signal| signal.record.taken_by = None),
             // The wait is open, or its signal is stored in this step itself. The step keeps that signal, and the name
             // of any race that has taken it before the wait began.
@@ -61,7 +69,7 @@ impl Tasks {
             }
         }
         workflows.put(task, StoredStep { record, until: stored.until });
-        self.offer_to_waits(task, source, step);
+        self.offer_to_waits(task, signal_name, step);
         Ok(())
     }
 
@@ -81,9 +89,9 @@ impl Tasks {
                 let record = self.records[&task].record();
                 (record.attempts, record.grant().is_some() && !is_suspended)
             };
-            let reader = attempts.saturating_add(u32::from(!is_live));
+            let first_reader = attempts.saturating_add(u32::from(!is_live));
             self.workflows
-                .edit(task, name, |wait| (wait.record.unreceived_at, wait.record.first_reader) = (last, reader));
+                .edit(task, name, |wait| (wait.record.unreceived_at, wait.record.first_reader) = (last, first_reader));
         }
     }
 }
@@ -91,6 +99,8 @@ impl Tasks {
 impl Workflows {
     /// Returns true if a step is a wait for a signal that is open, or that has taken a signal which can return.
     fn can_withdraw(&self, task: TaskId, wait: &StepRecord) -> bool {
+        // These are the three cases of `withdraw`: the signal came from the queue, or the wait is not a race (`of` is
+        // empty) and stores the signal itself, or the signal is another step.
         let can_return =
             || wait.queued_as.is_some() || wait.of.is_empty() || self.signal_taken_by(task, wait).is_some();
         let has_signal = || matches!(wait.outcome, Some(StepOutcome::Value(_))) && can_return();
@@ -105,8 +115,8 @@ impl Workflows {
 }
 
 impl StepRecord {
-    /// Returns true if this wait is open, or if no further step and no attempt before this one can have used its
-    /// signal.
+    /// Returns true if this wait is open, or if its signal does not count as received: no further step has been reached
+    /// since it took the signal, and no attempt before `attempt` could see the signal.
     pub(super) fn is_unreceived_at(&self, last_reached: Option<StepPosition>, attempt: u32) -> bool {
         self.outcome.is_none() || (last_reached <= self.unreceived_at && attempt <= self.first_reader)
     }
