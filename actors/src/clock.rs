@@ -1,4 +1,7 @@
-//! The clock that the state machines use.
+//! The clock whose time the actors pass to the state machines.
+//!
+//! It gives the monotonic time (`now`), on which timeouts and leases depend, and the wall-clock date (`date`). Tests
+//! can use a *rated* clock instead of the machine's: it can run faster or slower, and its date can jump forward.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

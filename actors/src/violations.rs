@@ -1,5 +1,6 @@
-//! Reports of the invariant monitor, which checks the replicated state at run time. A violation increments a metric,
-//! logs an error, and writes a file with its history, the last changes before it.
+//! Reports the violations that the invariant monitor finds. The monitor is a part of the replica, and checks the
+//! replicated state at run time, for example that no task ends twice. Each violation increments a metric. If it comes
+//! with a *history*, the last changes before it, it is also logged and written to a file.
 //!
 //! # Invariants
 //!

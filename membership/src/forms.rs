@@ -49,21 +49,22 @@ fn add_packets(forms: &mut Forms) {
     let header = Header { src: identity(1), src_incarnation: 2, dst: identity(3), message: Packet::Announce };
     let mut bytes = Vec::new();
     Codec.encode_header(&header, &mut bytes).unwrap();
-    let at = bytes.len() - 1;
-    // Some messages have a number and an identity.
+    let tag_index = bytes.len() - 1;
+    // Some of foca's messages continue after the tag with a number and an identity. These bytes let them decode, too.
     bytes.push(4);
     Codec.encode_member(&Member::alive(identity(5)), &mut bytes).unwrap();
-    for message in 0..=u8::MAX {
-        bytes[at] = message;
+    for tag in 0..=u8::MAX {
+        bytes[tag_index] = tag;
         if let Ok(header) = Codec.decode_header(bytes.as_slice()) {
             let mut bytes = Vec::new();
             Codec.encode_header(&header, &mut bytes).unwrap();
-            forms.add(&format!("packet {message}"), &bytes);
+            forms.add(&format!("packet {tag}"), &bytes);
         }
     }
 }
 
-/// Returns an identity with all parts, or with few if `node` is one.
+/// Returns a sample identity. Node 1 is the simplest case: it has never rejoined (`bump` is zero), and it uses the same
+/// address for gossip and links. Other nodes have a `bump` and a separate link address.
 fn identity(node: u64) -> Identity {
     let addr = SocketAddr::from(([127, 0, 0, 1], 7400));
     let (bump, link) = if node == 1 { (0, addr) } else { (6, SocketAddr::from(([7; 16], 7500))) };

@@ -1,11 +1,11 @@
-//! Format of the datagrams.
+//! The format of gossip's UDP datagrams.
 //!
 //! Every datagram begins with an envelope: two magic bytes, the version, the hash of the cluster's name, and the kind
 //! of the content. The content is a packet of foca, the library that implements SWIM, or a [`Message`] of this crate.
 //! Most of these messages serve *push-pull*, in which two nodes exchange their member tables.
 //!
 //! The hash keeps two clusters apart that share addresses by accident. It is no protection against attackers. For that,
-//! a node with a secret encrypts the whole datagram (see `sealing`). [`SEAL_ROOM`] is reserved for it.
+//! a node with a secret encrypts the whole datagram (see `sealing`). [`SEAL_ROOM`] bytes are reserved for that.
 //!
 //! # Invariants
 //!
@@ -64,7 +64,7 @@ pub(crate) enum Message {
 pub(crate) struct Sync {
     /// The sender.
     pub(crate) from: Identity,
-    /// The sender's own refutation counter.
+    /// The sender's own refutation counter, which it increases to refute a suspicion. SWIM calls it the incarnation.
     pub(crate) generation: u16,
     /// True if the receiver should answer with its own table.
     pub(crate) wants_reply: bool,

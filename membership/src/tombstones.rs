@@ -1,7 +1,8 @@
-//! Tombstones: the last identities of absent nodes that are not listed.
+//! Tombstones: the last identities of nodes that have left or were declared down, and are not in the member list.
 //!
-//! A node that was frozen or cut off still reports such a member as alive. The tombstone makes the engine ignore that
-//! report. A member that really is alive returns with a greater identity.
+//! Suppose that node A leaves while node B is frozen. When B resumes, it still gossips that A is alive. The tombstone
+//! makes the gossip engine ignore that report. A member that really is alive returns with a greater *identity*: a
+//! greater incarnation after a restart, or a greater `bump` if the same process joins again.
 //!
 //! # Invariants
 //!
@@ -26,8 +27,8 @@ pub(crate) struct Tombstone {
 }
 
 impl Tombstone {
-    pub(crate) fn down(name: &Identity) -> Self {
-        Self { incarnation: name.incarnation, has_left: false, bump: name.bump }
+    pub(crate) fn down(identity: &Identity) -> Self {
+        Self { incarnation: identity.incarnation, has_left: false, bump: identity.bump }
     }
 
     pub(crate) fn left(incarnation: Incarnation) -> Self {
@@ -71,8 +72,8 @@ impl Tombstones {
     }
 
     /// Returns the tombstone that shows that this identity has ended.
-    pub(crate) fn covering(&self, name: &Identity) -> Option<Tombstone> {
-        self.get(name.node).filter(|tombstone| *tombstone >= Tombstone::down(name))
+    pub(crate) fn covering(&self, identity: &Identity) -> Option<Tombstone> {
+        self.get(identity.node).filter(|tombstone| *tombstone >= Tombstone::down(identity))
     }
 }
 

@@ -1,5 +1,9 @@
 //! TLS 1.3 for links. Both sides show a certificate.
 //!
+//! Usually, each node derives a certificate authority from the cluster's secret, and issues its own certificate.
+//! Alternatively, an organisation provides the certificates (`given` in the code). A *newcomer* is a worker that joins
+//! with a token, and has no certificate yet.
+//!
 //! A certificate names its process in a URI, such as `tenure://photos/00000000000000a1?role=member`. After the
 //! handshake, a peer introduces itself in a hello message, and the link checks that claim against the URI
 //! ([`Stream::contradicts`]).
@@ -182,7 +186,7 @@ impl<S> Stream<S> {
     }
 
     /// Tells the keyring if a read has failed because the other side has refused the certificate of this one.
-    fn note(&self, error: &io::Error) {
+    fn report_refusal(&self, error: &io::Error) {
         let Some((keyring, keys)) = &self.dialled_with else { return };
         keyring.date_failures.note(error);
         keyring.secret_failures.note(error);
@@ -196,7 +200,7 @@ impl<S> Stream<S> {
     pub fn key(&self) -> Option<[u8; 32]> {
         let certificate = self.inner.get_ref().1.peer_certificates()?.first()?;
         let key = ParsedCertificate::try_from(certificate).ok()?.subject_public_key_info();
-        key.strip_prefix(&ED25519)?.try_into().ok()
+        key.strip_prefix(&ED25519_PREFIX)?.try_into().ok()
     }
 
     /// Returns true if the certificate of the other side has this role in this cluster.
@@ -218,7 +222,7 @@ impl<S> Stream<S> {
         let names: Vec<&str> = certificate.iter().flat_map(|certificate| certificate.valid_uri_names()).collect();
         let ours: Vec<&str> = names.into_iter().filter(|uri| uri.starts_with(SCHEME)).collect();
         let is_proven = ours.contains(&name.0.as_str()) || (self.is_nameless && ours.is_empty());
-        let found: String = ours.first().unwrap_or(&"no node").escape_default().take(NAME_SHOWN).collect();
+        let found: String = ours.first().unwrap_or(&"no node").escape_default().take(SHOWN_NAME_MAX).collect();
         (!is_proven).then(|| format!("it shows the certificate of {found}"))
     }
 }
@@ -334,7 +338,7 @@ pub fn distrust(error: &io::Error) -> Option<String> {
             "its certificate is not valid yet; check the clocks".to_owned()
         }
         Error::InvalidCertificate(CertificateError::InvalidPurposeContext { .. }) => {
-            format!("its certificate {PURPOSE}")
+            format!("its certificate {MISSING_KEY_USAGE}")
         }
         error @ Error::InvalidCertificate(_) => format!("its certificate cannot be used: {}", flaw(error)),
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
@@ -408,7 +412,7 @@ impl ServerCertVerifier for Verifier {
 impl<S: AsyncRead + AsyncWrite + Unpin> AsyncRead for Stream<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let read = ready!(Pin::new(&mut self.inner).poll_read(cx, buf));
-        Poll::Ready(read.inspect_err(|error| self.note(error)))
+        Poll::Ready(read.inspect_err(|error| self.report_refusal(error)))
     }
 }
 
@@ -430,13 +434,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for Stream<S> {
 pub(crate) const SCHEME: &str = "tenure://";
 
 /// The problem of a certificate that is only for servers or only for clients.
-const PURPOSE: &str = "needs both extended key usages, serverAuth and clientAuth";
+const MISSING_KEY_USAGE: &str = "needs both extended key usages, serverAuth and clientAuth";
 
 /// Maximum number of characters that an error shows of a name.
-const NAME_SHOWN: usize = 200;
+const SHOWN_NAME_MAX: usize = 200;
 
 /// The beginning of an Ed25519 public key in a certificate: its type and length.
-const ED25519: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
+const ED25519_PREFIX: [u8; 12] = [0x30, 0x2a, 0x30, 5, 6, 3, 0x2b, 0x65, 0x70, 3, 0x21, 0];
 
 /// Time for which a certificate is valid, in seconds.
 pub(crate) const VALID: u64 = 24 * 3600;
@@ -458,10 +462,10 @@ mod tests {
     use crate::keyring::tests::{FIXED, file, given, keyring};
     use crate::secret::Secret;
 
-    type Met = io::Result<Stream<DuplexStream>>;
+    type Handshake = io::Result<Stream<DuplexStream>>;
 
     /// Connects two processes, and sends a byte so that each learns the decision of the other.
-    async fn meet(server: &Tls, client: &Tls) -> (Met, Met) {
+    async fn meet(server: &Tls, client: &Tls) -> (Handshake, Handshake) {
         let (near, far) = duplex(64 * 1024);
         let accept = async {
             let mut stream = server.accept(near).await?;
@@ -477,7 +481,7 @@ mod tests {
         tokio::join!(accept, connect)
     }
 
-    fn why(met: Met) -> String {
+    fn why(met: Handshake) -> String {
         distrust(&met.err().expect("it is refused")).expect("it has a reason")
     }
 

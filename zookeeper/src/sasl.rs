@@ -36,9 +36,12 @@ pub fn verify(token: &[u8], nonce: &str, users: &Users) -> Result<(String, Strin
     }
     let password = users.password(&user).ok_or_else(|| format!("there is no user {user:?}"))?;
     // The RFC hashes strings in Latin-1 where that is possible. Java does so, and pure-sasl does not.
-    let spellings = [[latin(&user), latin(password)], [user.as_str(), password].map(|text| text.as_bytes().to_vec())];
+    let spellings = [
+        [latin1_or_utf8(&user), latin1_or_utf8(password)],
+        [user.as_str(), password].map(|text| text.as_bytes().to_vec()),
+    ];
     let is_proven =
-        |login: &&[Vec<u8>; 2]| is_same(response.proof(login, CLIENT).as_bytes(), response.field("response"));
+        |login: &&[Vec<u8>; 2]| constant_time_eq(response.proof(login, CLIENT).as_bytes(), response.field("response"));
     let login = spellings.iter().find(is_proven).ok_or_else(|| format!("the password of {user:?} is wrong"))?;
     Ok((user, format!("rspauth={}", response.proof(login, SERVER))))
 }
@@ -52,7 +55,7 @@ impl SaslResponse {
         let uri = format!("zookeeper/{REALM}");
         let own = [("username", user), ("cnonce", nonce), ("nc", "00000001"), ("qop", "auth"), ("digest-uri", &uri)];
         response.0.extend(own.map(|(name, value)| (name.to_owned(), value.into())));
-        let login = [latin(user), latin(password)];
+        let login = [latin1_or_utf8(user), latin1_or_utf8(password)];
         let mut token = format!("response={}", response.proof(&login, CLIENT)).into_bytes();
         for (name, value) in &response.0 {
             let escaped =
@@ -73,9 +76,10 @@ impl SaslResponse {
         let [realm, nonce, cnonce, count, uri] =
             ["realm", "nonce", "cnonce", "nc", "digest-uri"].map(|name| self.field(name));
         let secret = hash(&[user, realm, password]);
-        let first: Vec<&[u8]> =
+        // The RFC calls this value A1. Its A2 is `side` and `uri`.
+        let a1: Vec<&[u8]> =
             [&secret[..], nonce, cnonce].into_iter().chain(self.0.get("authzid").map(Vec::as_slice)).collect();
-        hex_hash(&[hex_hash(&first).as_bytes(), nonce, count, cnonce, b"auth", hex_hash(&[side, uri]).as_bytes()])
+        hex_hash(&[hex_hash(&a1).as_bytes(), nonce, count, cnonce, b"auth", hex_hash(&[side, uri]).as_bytes()])
     }
 }
 
@@ -101,12 +105,12 @@ fn fields(mut text: &[u8]) -> Option<BTreeMap<String, Vec<u8>>> {
 }
 
 /// Returns a string in Latin-1, or in UTF-8 if it has other characters.
-fn latin(text: &str) -> Vec<u8> {
+fn latin1_or_utf8(text: &str) -> Vec<u8> {
     text.chars().map(u8::try_from).collect::<Result<_, _>>().unwrap_or_else(|_| text.into())
 }
 
 /// Compares in a time that does not show where two proofs differ.
-fn is_same(one: &[u8], other: &[u8]) -> bool {
+fn constant_time_eq(one: &[u8], other: &[u8]) -> bool {
     one.len() == other.len() && one.iter().zip(other).fold(0, |sum, (one, other)| sum | (one ^ other)) == 0
 }
 

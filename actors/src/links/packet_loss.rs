@@ -1,7 +1,8 @@
-//! Heavy packet loss, measured by the retransmissions of the links.
+//! Detects heavy packet loss on the links of this node. Each link is sampled periodically, and a packet counts as lost
+//! if TCP has retransmitted it.
 //!
-//! The kernel acknowledges data even for a process that is busy or paused, so load does not look like loss. A short
-//! outage causes many retransmissions, too. The loss therefore counts only if it appears in many samples.
+//! The peer's kernel acknowledges data even for a process that is busy or paused, so load does not look like loss. A
+//! short outage causes many retransmissions, too. The loss therefore counts only if it appears in many samples.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::{Duration, Instant};
@@ -17,7 +18,8 @@ pub struct PacketLoss {
     pub percent: u8,
 }
 
-/// The samples of the last [`WINDOW`], for each node whose link has lost a packet in that time. They outlast a link.
+/// The samples of the last [`WINDOW`], for each node whose link has lost a packet in that time. They are kept when the
+/// link reconnects.
 #[derive(Default)]
 pub(super) struct PacketLosses(BTreeMap<NodeId, VecDeque<LossSample>>);
 
@@ -48,6 +50,7 @@ impl PacketLosses {
     }
 }
 
+/// Returns the percentage of lost packets, if the loss is both lasting and heavy.
 fn heavy_percent(samples: &VecDeque<LossSample>) -> Option<u8> {
     let sent: u64 = samples.iter().map(|sample| u64::from(sample.sent)).sum();
     let lost: u64 = samples.iter().map(|sample| u64::from(sample.lost)).sum();

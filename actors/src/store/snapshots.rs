@@ -2,9 +2,10 @@
 //! its index as the key. A *generation* is a number that identifies one snapshot in this file.
 //!
 //! A snapshot is written by many commits, and becomes valid only when it is complete. The row `snapshot` in the table
-//! `meta` names the generation of the current one. The other generations are incomplete or old. Incomplete ones of an
-//! earlier process are removed. The snapshot before the current one stays while other nodes read it, but not after a
-//! restart.
+//! `meta` names the generation of the current snapshot. Three other generations may be in use: a snapshot that this
+//! node is writing of its own state, a snapshot that it is receiving, and the previous snapshot, which other nodes may
+//! still read. All others are garbage, which later commits remove (*sweep*) in portions. After a restart, everything
+//! but the current snapshot is garbage.
 //!
 //! # Invariants
 //!
@@ -86,12 +87,12 @@ impl Snapshots {
 
     /// Makes a complete snapshot the current one.
     fn make_current(&mut self, meta: SnapMeta, image: Partial) {
-        self.forget();
+        self.discard_former();
         self.former = self.current.replace(SnapshotRow { meta, generation: image.generation, count: image.count });
     }
 
     /// Allows the snapshot before the current one to be removed.
-    fn forget(&mut self) {
+    fn discard_former(&mut self) {
         self.garbage.extend(self.former.take().map(|former| former.generation));
     }
 
@@ -126,7 +127,7 @@ impl Snapshots {
                 }
                 StoreChange::Forget { last } => {
                     if self.former.as_ref().is_some_and(|former| former.meta.last == *last) {
-                        self.forget();
+                        self.discard_former();
                     }
                 }
                 StoreChange::Version(_) => {}
@@ -151,7 +152,7 @@ impl Snapshots {
         let (_, staged) = staged.expect("an image is staged before it is installed");
         self.garbage.extend(self.draft.take().map(|draft| draft.generation));
         self.make_current(meta.clone(), staged);
-        self.forget();
+        self.discard_former();
     }
 
     fn begin_generation(&mut self) -> Partial {
@@ -180,14 +181,14 @@ impl TableReader<'_> {
     /// Reads one chunk of a snapshot. A missing chunk is an error.
     pub(super) fn chunk(&self, snapshot: &SnapshotRow, place: u32) -> Result<Bytes, StoreError> {
         let key = (snapshot.generation, place);
-        let bad =
+        let corrupt_chunk =
             |what: String| self.corrupt(format!("chunk {place} of the snapshot at {}: {what}", snapshot.meta.last));
         let row = self.chunks()?.get(key).map_err(|error| self.engine(error))?;
-        let row = row.ok_or_else(|| bad(String::from("missing")))?;
-        record::body::<ChunkKey>(&key, row.value()).map(Bytes::copy_from_slice).map_err(bad)
+        let row = row.ok_or_else(|| corrupt_chunk(String::from("missing")))?;
+        record::body::<ChunkKey>(&key, row.value()).map(Bytes::copy_from_slice).map_err(corrupt_chunk)
     }
 
-    /// Returns the number of rows that are not needed.
+    /// Returns the number of chunks and log entries that are stored but not needed.
     #[cfg(test)]
     pub(super) fn garbage(&self, extent: super::tables::Extent, snapshots: &Snapshots) -> Result<usize, redb::Error> {
         let chunks = self.chunks().expect("there is such a table");
@@ -218,9 +219,9 @@ impl TableWriter<'_> {
         changes: &[StoreChange],
         snapshots: &mut Snapshots,
     ) -> Result<(), StoreError> {
-        let is_concerned =
+        let concerns_snapshots =
             |change: &StoreChange| !matches!(change, StoreChange::Batch(batch) if batch.install.is_none());
-        if !changes.iter().any(is_concerned) {
+        if !changes.iter().any(concerns_snapshots) {
             return Ok(());
         }
         let mut chunks = self.chunks()?;
@@ -256,6 +257,6 @@ const CHUNKS: TableDefinition<'_, ChunkKey, &'static [u8]> = TableDefinition::ne
 /// The row for the current snapshot, if there is one: its generation and its description.
 pub(super) const SNAPSHOT: &str = "snapshot";
 
-/// The number of chunks that one commit removes. It adds at most one chunk of the node's own snapshot, so unneeded data
-/// does not grow.
+/// The number of chunks that one commit removes. A commit adds at most one chunk of the node's own snapshot, so garbage
+/// is removed faster than it arises.
 const SWEEP_CHUNKS: usize = 3;

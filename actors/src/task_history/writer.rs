@@ -1,8 +1,10 @@
-//! The main loop of the task history's thread. It takes batches from the feed, passes their finished tasks, searches
-//! and orders to the store, sends the responses, and reports failures.
+//! The main loop of the task history's thread.
 //!
-//! The replica's *news* are finished tasks, gaps and searches. An *order* is a function that the node runs on the
-//! store.
+//! The replica must not wait for the disk, so it puts its *news* into a queue, the *feed*. News are finished tasks,
+//! gaps (tasks that the history has missed) and searches. The feed also carries *orders*, which are functions that
+//! other parts of the node want to run on the store. The *store* here is `HistoryStore`, the files of the history.
+//!
+//! The thread takes batches from the feed, passes them to the store, sends the responses, and reports failures.
 
 use std::io;
 use std::path::PathBuf;
@@ -83,6 +85,7 @@ impl HistoryWriter {
         result
     }
 
+    /// Takes the store out of `self`, or opens it, and tells it the replica's position. The caller puts it back.
     fn take_store(&mut self, position: ReplicaPosition) -> io::Result<HistoryStore> {
         let mut store = match self.store.take() {
             Some(store) => store,

@@ -1,4 +1,5 @@
-//! Paths as people write them where no shell reads them: in a file, in an environment variable, or after `--flag=`.
+//! Expands `~` in paths that no shell has expanded: those in a file, in an environment variable, or after `--flag=`.
+//! Other shell syntax, such as `$HOME`, is refused.
 //!
 //! # Invariants
 //!
@@ -20,7 +21,7 @@ pub fn expand_home(written: impl AsRef<Path>) -> Result<PathBuf, String> {
     expand_home_in(Path::new(""), written.as_ref())
 }
 
-/// Does the same for a path that begins in `folder` if it is relative.
+/// Like `expand_home`, but a relative path is taken as relative to `folder`.
 ///
 /// # Errors
 ///
@@ -57,7 +58,7 @@ fn home(user: &str) -> Option<PathBuf> {
 /// Refuses an environment variable or a quote in a path, unless a file has this name.
 fn check_shell_syntax(folder: &Path, written: &Path) -> Result<(), String> {
     let mut path = folder.to_owned();
-    for (place, part) in written.iter().enumerate() {
+    for (index, part) in written.iter().enumerate() {
         path.push(part);
         let part = part.to_string_lossy();
         if has_variable(&part) && !exists(&path) {
@@ -66,7 +67,7 @@ fn check_shell_syntax(folder: &Path, written: &Path) -> Result<(), String> {
                  it literally"
             ));
         }
-        if place == 0 && part.starts_with(['"', '\'']) && !exists(&path) {
+        if index == 0 && part.starts_with(['"', '\'']) && !exists(&path) {
             return Err("the quotes would become part of this path; write it without them".to_owned());
         }
     }

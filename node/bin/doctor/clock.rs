@@ -1,4 +1,5 @@
-//! The differences between the clocks of the nodes, measured with the header `Date` of their HTTP responses.
+//! The check of `tenure doctor` for differences between the clocks of the nodes, measured with the header `Date` of
+//! their HTTP responses.
 //!
 //! The header has whole seconds, and the response takes some time. So each difference is known only within a range, and
 //! two clocks count as different only if their ranges are far apart.
@@ -31,15 +32,15 @@ impl ClockOffset {
 /// Judges the greatest difference between two clocks. Returns `None` if there are fewer than two.
 pub(super) fn judge(clocks: &[(String, ClockOffset)]) -> Option<Finding> {
     // The greatest certain difference is between the highest lower bound and the lowest upper bound.
-    let (first, ahead) = clocks.iter().max_by_key(|(_, clock)| clock.least)?;
-    let (last, behind) = clocks.iter().min_by_key(|(_, clock)| clock.most)?;
+    let (ahead_name, ahead) = clocks.iter().max_by_key(|(_, clock)| clock.least)?;
+    let (behind_name, behind) = clocks.iter().min_by_key(|(_, clock)| clock.most)?;
     if clocks.len() < 2 {
         return None;
     }
     let apart = ahead.least - behind.most;
     let (level, what, value) = if apart > APART_MAX_MS {
         let value = format!("at least {:.0} s apart", apart as f64 / 1000.0);
-        (FindingLevel::Warning, format!("clocks of {first} and {last}"), value)
+        (FindingLevel::Warning, format!("clocks of {ahead_name} and {behind_name}"), value)
     } else {
         (FindingLevel::Ok, "clocks".to_owned(), "about equal".to_owned())
     };

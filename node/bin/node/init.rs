@@ -3,8 +3,8 @@
 //! In a container, a process that loses its parent becomes a child of the first process. After its end it stays a
 //! zombie until the first process collects it. In an image whose command is `tenure …`, the first process is
 //! `tenure`. It therefore starts itself a second time, and does nothing but collect ended processes and pass signals
-//! on. The second process does the work. It knows all of its children, and no other process collects their exit
-//! status.
+//! on. The second process does the work. With this split, collecting unknown processes never takes away the exit
+//! status of a child for which the work is waiting.
 //!
 //! An application that embeds a node is itself the first process. It needs `docker run --init`, or must collect ended
 //! processes itself.
@@ -27,18 +27,18 @@ pub(crate) fn run() -> Option<ExitCode> {
     all.thread_block().ok()?;
     enable_child_signals();
     let started = Command::new(own_program).arg0("tenure").args(std::env::args_os().skip(1)).spawn();
-    let program = started.ok().and_then(|child| i32::try_from(child.id()).ok()).map(Pid::from_raw);
-    let Some(program) = program else {
+    let second_process = started.ok().and_then(|child| i32::try_from(child.id()).ok()).map(Pid::from_raw);
+    let Some(second_process) = second_process else {
         let _ = all.thread_unblock();
         return None;
     };
     loop {
-        if let Some(code) = reap_children(program) {
+        if let Some(code) = reap_children(second_process) {
             return Some(ExitCode::from(code));
         }
         // Signals from a terminal reach the second process directly, so `next_signal` leaves them out.
         if let Some(signal) = next_signal().filter(|signal| *signal != Signal::SIGCHLD) {
-            let _ = kill(program, signal);
+            let _ = kill(second_process, signal);
         }
     }
 }
@@ -54,11 +54,13 @@ fn enable_child_signals() {
 }
 
 /// Collects all children that have ended. Returns the exit code of the program if it is among them.
-fn reap_children(program: Pid) -> Option<u8> {
+fn reap_children(second_process: Pid) -> Option<u8> {
     loop {
         match waitpid(None::<Pid>, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::Exited(child, code)) if child == program => return Some(u8::try_from(code).unwrap_or(1)),
-            Ok(WaitStatus::Signaled(child, signal, _)) if child == program => return Some(128 + signal as u8),
+            Ok(WaitStatus::Exited(child, code)) if child == second_process => {
+                return Some(u8::try_from(code).unwrap_or(1));
+            }
+            Ok(WaitStatus::Signaled(child, signal, _)) if child == second_process => return Some(128 + signal as u8),
             Ok(WaitStatus::StillAlive) => return None,
             // No child is left, so the program has ended with an unknown exit code. This can happen if there is no
             // handler for SIGCHLD.

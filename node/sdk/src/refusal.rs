@@ -60,7 +60,7 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
                 "the job needs a quota of at least {mib} MiB; remove other jobs, or ask an operator to run `tenure quota {mib}MiB`"
             )
         }
-        RefusalCode::PREFIX_QUOTA => full_prefix(refusal),
+        RefusalCode::PREFIX_QUOTA => full_prefix_message(refusal),
         RefusalCode::PREFIX_SETTING => "a prefix cannot be empty, and its quota must be at most 1 TiB".into(),
         RefusalCode::MANY_PREFIXES => format!("at most {MAX_PREFIX_QUOTAS} prefixes can have a quota"),
         RefusalCode::KEY_OF_OTHER_WRITE => "the idempotency key was already used for a different request".into(),
@@ -171,16 +171,17 @@ pub(crate) fn in_words(refusal @ Refusal { code, field, number, quota, method, p
 /// Returns `None` for any other refusal.
 ///
 /// The message of this refusal is stored in the replicated state and cannot change, so the hint explains it. The hint
-/// depends on whether the message mentions ended tasks. That count leaves out the members of jobs.
+/// depends on whether the message says how many of the tasks have ended. That number leaves out the members of jobs, so
+/// the other hint suggests removing jobs.
 pub(crate) fn hint_for_full_task_share(message: &str) -> Option<String> {
     if message.starts_with("the cluster is full: finished tasks cannot leave memory") {
         let hint = "if the archive has used up its budget, remove results with `tenure task purge --ended --all`, or add \
                     disk space; the logs of the voters say how much they need";
         return Some(hint.into());
     }
-    let figures = message.strip_prefix("the cluster is full: tasks and the once keys of counters take ")?;
+    let usage = message.strip_prefix("the cluster is full: tasks and the once keys of counters take ")?;
     let raise = "ask an operator to raise the quota with `tenure quota SIZE`";
-    Some(if figures.contains(" of the tasks have ended") {
+    Some(if usage.contains(" of the tasks have ended") {
         format!(
             "finished tasks fill the quota, because their records count until their retention period ends; remove \
              them with `tenure task purge --ended --all`, submit tasks with a shorter `--keep`, or {raise}"
@@ -196,7 +197,7 @@ pub(crate) fn hint_for_full_task_share(message: &str) -> Option<String> {
 
 /// Returns the message for a request beyond the quota of a prefix. Clients wait for free quota if a message says "the
 /// cluster is full" ([`api::compat::is_cluster_full`]), so a request that can never fit gets another message.
-fn full_prefix(Refusal { prefix, prefix_quota, quota, number, .. }: &Refusal) -> String {
+fn full_prefix_message(Refusal { prefix, prefix_quota, quota, number, .. }: &Refusal) -> String {
     let limit = format!("the prefix `{}`, whose quota is {}", prefix.escape_debug(), memory_text(*prefix_quota));
     let raise =
         format!("ask an operator to run `tenure quota --prefix {} {}MiB`", quoted(prefix), quota.div_ceil(1 << 20));

@@ -41,7 +41,8 @@ pub(crate) enum SlowDisk {
 impl Symptoms {
     /// Reads the symptoms in the tags of a node.
     pub(crate) fn from_tags(tags: &BTreeMap<String, String>) -> Self {
-        let pair = |tag: &str| {
+        // The value of a tag about a link has the form `NODE.DETAIL`.
+        let node_and_detail = |tag: &str| {
             let (node, rest) = tags.get(tag)?.split_once('.')?;
             Some((parse_node(node)?, rest))
         };
@@ -51,8 +52,9 @@ impl Symptoms {
         Self {
             disk: tags.get(SLOW).and_then(disk),
             late_ms: tags.get(LATE).and_then(|ms| ms.parse().ok()),
-            link: pair(LINK).and_then(|(node, word)| Some(FailingLink { node, fault: fault(word)? })),
-            loss: pair(LOSS).and_then(|(node, percent)| Some(PacketLoss { node, percent: percent.parse().ok()? })),
+            link: node_and_detail(LINK).and_then(|(node, word)| Some(FailingLink { node, fault: fault(word)? })),
+            loss: node_and_detail(LOSS)
+                .and_then(|(node, percent)| Some(PacketLoss { node, percent: percent.parse().ok()? })),
             cut_off_from: tags.get(CUT).and_then(|node| parse_node(node)),
             is_leaderless: tags.contains_key(LEADERLESS),
         }
@@ -138,6 +140,7 @@ fn ms_text(ms: u32) -> String {
 pub(crate) const SLOW_DISK_HINT: &str = "check the disk of its data directory for errors, other heavy writers and \
      exhausted IOPS or burst credit; the node catches up automatically when its disk recovers";
 
+// The names of the tags, except for `HANGS`, which is a value of the tag `SLOW`.
 const SLOW: &str = "slow";
 const HANGS: &str = "hangs";
 const LATE: &str = "late";

@@ -135,7 +135,7 @@ impl HttpServer {
 
     /// Like [`HttpServer::start`], with these limits.
     fn start_with_limits(
-        bounds: listening::ConnectionLimits,
+        limits: listening::ConnectionLimits,
         settings: protection::HttpSettings,
         node: Arc<dyn NodeAccess>,
         keyring: Option<Arc<Keyring>>,
@@ -147,13 +147,15 @@ impl HttpServer {
         let socket = Socket::from_settings(&settings).map_err(StartError::new)?;
         let stopping = CancellationToken::new();
         let is_private = address.ip().is_loopback() || protection.https.is_some();
-        let state = HttpState::new(node, bounds.streams, stopping.clone(), is_private);
+        let state = HttpState::new(node, limits.streams, stopping.clone(), is_private);
         let Protection { https, admission, is_guarded } = protection;
         let app = router(state.clone(), admission, is_guarded);
-        let tcp = listening::serve(settings.listener, https, app, bounds, stopping.clone());
+        let tcp = listening::serve(settings.listener, https, app, limits, stopping.clone());
+        // Three background loops run beside the listeners.
         let masters = masters::watch(state.clone());
         let history = stopping.clone().run_until_cancelled_owned(history::record(state.clone()));
         let outages = stopping.clone().run_until_cancelled_owned(outages::detect(state.clone()));
+        // The optional Unix socket serves the same routes, and needs no token.
         let unix = socket.map(|socket| {
             let state = HttpState { is_private: true, ..state };
             socket::serve(socket, router(state, ClientAdmission::Open, false), stopping.clone())

@@ -1,4 +1,4 @@
-//! Runs a workload beside a schedule of faults, on either kind of test cluster.
+//! Runs a workload beside a schedule of faults, on a test cluster that runs in this process or in child processes.
 //!
 //! The schedule has a thread of its own, because a workload may block the test's thread in a call to a frozen node.
 //! That thread owns the cluster until the run ends.
@@ -22,6 +22,7 @@ pub(super) async fn run<T: Target + Send + 'static>(
     mut workload: impl AsyncFnMut(u64),
 ) -> Result<(), StartError> {
     let (timeline, is_over) = (cluster.timeline().clone(), Arc::new(AtomicBool::new(false)));
+    // The thread sends the result of the schedule through `report`. Dropping `cancel` stops the thread.
     let ((report, mut verdict), (cancel, cancelled)) = (oneshot::channel(), oneshot::channel());
     let (end_workload, workload_ended) = oneshot::channel::<()>();
     let is_over_flag = is_over.clone();
@@ -63,10 +64,10 @@ async fn inject(
     let injected = chaos::run(cluster, chaos, Duration::ZERO).await;
     injected.inspect_err(|error| cluster.timeline().note(format_args!("the schedule fails: {}", error.message)))?;
     is_over.store(true, Ordering::Relaxed);
-    if tokio::time::timeout(LAST_CALL, workload_ended).await.is_ok() {
+    if tokio::time::timeout(LAST_CALL_TIMEOUT, workload_ended).await.is_ok() {
         return Ok(());
     }
-    let why = format!("a call of the workload has not returned within {LAST_CALL:?} after the last fault");
+    let why = format!("a call of the workload has not returned within {LAST_CALL_TIMEOUT:?} after the last fault");
     cluster.timeline().note(format_args!("{why}; all nodes are killed, to end a blocking call"));
     cluster.kill(&cluster.running());
     Err(Diagnostic::new(Code::Fatal, why))
@@ -88,4 +89,4 @@ impl<T, F: FnOnce(T)> Drop for ScheduleThread<T, F> {
 }
 
 /// Time limit for the workload's last call, after the last fault has healed.
-const LAST_CALL: Duration = Duration::from_secs(120);
+const LAST_CALL_TIMEOUT: Duration = Duration::from_secs(120);

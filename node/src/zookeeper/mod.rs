@@ -1,5 +1,8 @@
 //! The port at which a node serves the ZooKeeper clients.
 //!
+//! The port has three stages: `ZooKeeperPort` holds the user's settings, `Bound` has checked them and owns the socket,
+//! and `Serving` is the running server.
+//!
 //! The gateway in the crate `zookeeper` decides what a client is told. This module checks the settings, and gives the
 //! gateway its sockets, its clock, the node's client and the node's view of the cluster, on a thread of its own.
 
@@ -49,8 +52,11 @@ pub struct ZooKeeperPort {
     allowed: Vec<String>,
     config: Config,
     tls: Option<PortFiles>,
+    /// True if a port with TLS also accepts unencrypted connections.
     takes_plain: bool,
+    /// The JAAS file with the users of SASL.
     users: Option<PathBuf>,
+    /// The identities of the superusers, which bypass all ACLs.
     supers: Vec<String>,
 }
 
@@ -58,6 +64,7 @@ pub struct ZooKeeperPort {
 #[derive(Debug)]
 pub(crate) struct Bound {
     listener: TcpListener,
+    /// Decides which connections are accepted, and how they are encrypted.
     door: PortAdmission,
     users: Option<UserFile>,
     config: Config,
@@ -183,13 +190,13 @@ impl ZooKeeperPort {
         &self.address
     }
 
-    /// Checks the settings and binds the port. `is_guarded` is true if the node's HTTP server would ask a client at
+    /// Checks the settings and binds the port. `needs_token` is true if the node's HTTP server would ask a client at
     /// such an address for a token.
-    pub(crate) fn bind(self, address: SocketAddr, is_guarded: bool) -> Result<Bound, Diagnostic> {
+    pub(crate) fn bind(self, address: SocketAddr, needs_token: bool) -> Result<Bound, Diagnostic> {
         let config = self.checked_config()?;
         let allowed: Vec<Network> =
             self.allowed.iter().map(|text| text.parse()).collect::<Result<_, _>>().map_err(config_error)?;
-        if is_guarded && allowed.is_empty() && !self.knows_each_client() {
+        if needs_token && allowed.is_empty() && !self.authenticates_every_client() {
             return Err(config_error(format!("every client that reaches {address} could read and change all keys"))
                 .cause("ZooKeeper's protocol has no tokens")
                 .hint(
@@ -221,14 +228,14 @@ impl ZooKeeperPort {
     }
 
     /// Returns true if every client has to show a certificate or to log in.
-    fn knows_each_client(&self) -> bool {
+    fn authenticates_every_client(&self) -> bool {
         let needs_certificate = self.tls.as_ref().is_some_and(|tls| tls.clients.is_some() && !tls.is_client_optional);
         self.config.needs_sasl || (needs_certificate && !self.takes_plain)
     }
 
     fn checked_config(&self) -> Result<Config, Diagnostic> {
         let Config { min_timeout: min, max_timeout: max, max_request, max_reply, needs_sasl, .. } = self.config;
-        if min < TIMEOUT_MIN || min > max || max > MAX_TTL {
+        if min < SESSION_TIMEOUT_MIN || min > max || max > MAX_TTL {
             return Err(config_error(format!("session timeouts from {min:?} to {max:?} are invalid"))
                 .hint("choose times from 100ms to 24h, the shorter one for --zookeeper-min-session"));
         }
@@ -296,7 +303,7 @@ impl Bound {
     }
 }
 
-const TIMEOUT_MIN: Duration = Duration::from_millis(100);
+const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(100);
 
 /// The lower bound on `max_request` and `max_reply`, in bytes.
 const SIZE_MIN: usize = 1024;

@@ -1,4 +1,5 @@
-//! One connection: its buffers, its session, and the requests that wait.
+//! The gateway's state for the connection of one ZooKeeper client: its buffers, its session, and the requests that
+//! wait.
 //!
 //! A *zxid* is ZooKeeper's name for a revision, an *xid* is the client's number for a request, and a *call* is a
 //! request of the gateway to the cluster.
@@ -48,7 +49,7 @@ pub(super) struct GatewayConnection {
     pub(super) is_paused: bool,
     /// The time by which the client must have a session.
     pub(super) greeting_ends: Nanos,
-    /// The time since which the connection has waited for the copy of the tree.
+    /// The time since which the connection has waited for the gateway's copy of the tree to catch up.
     pub(super) waits_since: Option<Nanos>,
     /// The time until which no request is executed, because the last one has visited many znodes.
     pub(super) rests_until: Option<Nanos>,
@@ -97,8 +98,8 @@ pub(super) struct Arrival {
     pub(super) at: Nanos,
 }
 
-/// The event that a connection waits for. A connection has one call at a time, because the log could apply two in
-/// another order.
+/// The event that a connection waits for. A connection has one call at a time, because the cluster could apply two
+/// concurrent calls out of order.
 #[derive(Debug)]
 pub(super) enum ConnectionPhase {
     /// The first frame.
@@ -183,7 +184,7 @@ impl GatewayConnection {
             zxid: 0,
             traffic: Traffic::default(),
             is_paused: false,
-            greeting_ends: now + GREETING,
+            greeting_ends: now + GREETING_TIMEOUT,
             waits_since: None,
             rests_until: None,
             listed: (Nanos::NEVER, 0),
@@ -225,7 +226,7 @@ impl GatewayConnection {
         self.unsent + self.out.len() > BUFFER_MAX
     }
 
-    /// Returns true if enough requests wait.
+    /// Returns true if so many requests wait that the gateway should stop reading from the client.
     pub(super) fn is_full(&self) -> bool {
         self.requests.bytes + self.pings * ARRIVAL_BYTES > BUFFER_MAX
     }
@@ -264,7 +265,7 @@ impl GatewayConnection {
 }
 
 /// The time in which a new connection must get a session. ZooKeeper allows as much.
-const GREETING: Duration = Duration::from_secs(10);
+const GREETING_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The size of the waiting requests, or of the unsent replies, above which a connection is slowed down, in bytes.
 const BUFFER_MAX: usize = 1024 * 1024;

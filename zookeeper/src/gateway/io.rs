@@ -73,8 +73,8 @@ pub enum Input<'a> {
         /// The subject of the client's certificate, if it has shown a valid one.
         subject: Option<String>,
     },
-    /// Bytes have arrived. The caller must first pass all [`Input::News`] that the replica had when they arrived,
-    /// because the gateway uses the leader's lease in these news to answer reads from its own copy of the tree.
+    /// Bytes have arrived. The caller must first pass all [`Input::News`] that the replica had when the bytes arrived.
+    /// The gateway answers reads from its own copy of the tree, and the news say until when that copy is current.
     Received(ConnectionId, &'a [u8]),
     /// This many bytes of [`Effect::Send`] have left the process.
     Sent(ConnectionId, usize),
@@ -82,7 +82,7 @@ pub enum Input<'a> {
     Closed(ConnectionId),
     /// The replica of this node reports changes of the tree.
     News(TreeNews),
-    /// A call has ended: with a response, or with an unknown outcome.
+    /// The `Effect::Call` with this number has ended: with a response, or with `None` if its outcome is unknown.
     Answered(u64, Option<Answer>),
     /// The node reports its role in the cluster.
     Ensemble(EnsembleView),

@@ -1,6 +1,7 @@
 //! Logins: a connection gets identities from its certificate, from `auth` and from SASL.
 //!
-//! Identities belong to the connection, and not to the session. A client shows them again after each connect.
+//! Identities belong to the connection, and not to the session. A client presents them again after each reconnect. The
+//! access lists of znodes grant permissions to these identities.
 
 use bytes::Bytes;
 
@@ -11,8 +12,8 @@ use crate::sasl;
 use crate::wire::{Code, Reply, op};
 
 impl Gateway {
-    /// Adds the identity of an `auth` request. Any password is accepted: a wrong one gives an identity that no list
-    /// names.
+    /// Adds the identity of an `auth` request. Any password is accepted: a wrong one gives an identity that no access
+    /// list names.
     pub(super) fn authenticate(
         &self,
         connection: &mut GatewayConnection,
@@ -34,7 +35,7 @@ impl Gateway {
 
     /// Takes the next step of a login by SASL.
     pub(super) fn log_in(&mut self, connection: &mut GatewayConnection, token: &[u8]) -> Result<Reply, Code> {
-        let next = match std::mem::replace(&mut connection.login, Login::Done) {
+        let reply_token = match std::mem::replace(&mut connection.login, Login::Done) {
             _ if self.users.is_empty() => Err("this node has no users; name them with --zookeeper-jaas".to_owned()),
             Login::Possible(nonce) if token.is_empty() => {
                 let challenge = sasl::challenge(&nonce);
@@ -49,7 +50,7 @@ impl Gateway {
             }),
             Login::Done => Err("it has logged in before".to_owned()),
         };
-        next.map(|token| Reply::Token(Some(Bytes::from(token)))).map_err(|why| {
+        reply_token.map(|token| Reply::Token(Some(Bytes::from(token)))).map_err(|why| {
             self.effects.push(Effect::Note(format!("refused the login of {}: {why}", connection.peer)));
             Code::AUTH_FAILED
         })

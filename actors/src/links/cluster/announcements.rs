@@ -1,9 +1,12 @@
 //! The filter that hides a peer's actors and process groups from our session of ractor_cluster.
 //!
-//! A session mirrors every actor that its peer announces, and adds the mirrors to the process groups of this process.
-//! Nodes up to release 0.9.0 announce all actors of their application, in one frame of any size. So the filter reads
-//! the beginning of each frame and skips all announcements. From the groups of the peer's gateway, it takes the
-//! gateway's id and the kinds of message that it can read (see `gateway.rs`).
+//! Each link runs a *session* of the library ractor_cluster, which is unrelated to Tenure's sessions. Tenure needs only
+//! one remote actor: the peer's *gateway*, which receives all messages for that process.
+//!
+//! But a session creates a local *mirror* of every actor that its peer announces, and adds the mirrors to the process
+//! groups of this process. Nodes up to release 0.9.0 announce all actors of their application, in one frame of any
+//! size. So the filter reads the beginning of each frame and skips all announcements. From the groups of the peer's
+//! gateway, it takes the gateway's id and the kinds of message that it can read (see `gateway.rs`).
 //!
 //! A frame of ractor_cluster is its length in eight bytes, followed by a message in Protocol Buffers.
 //!
@@ -51,21 +54,21 @@ impl<R: AsyncRead + Unpin> AnnouncementFilter<R> {
 
     /// Returns the length that the head must have before the frame can be classified.
     fn head_len(&self) -> usize {
-        let Some((length, message)) = self.head.split_first_chunk() else { return LENGTH };
+        let Some((length, message)) = self.head.split_first_chunk() else { return LENGTH_BYTES };
         // The first byte shows whether this is a control message. Only those can be announcements.
-        let needed = if message.first() == Some(&key(CONTROL)) { HEAD_MAX } else { 1 };
-        LENGTH + at_most(needed, u64::from_be_bytes(*length))
+        let needed = if message.first() == Some(&field_key(CONTROL)) { HEAD_MAX } else { 1 };
+        LENGTH_BYTES + at_most(needed, u64::from_be_bytes(*length))
     }
 
     /// Decides whether to pass on or skip the frame whose head is complete.
     fn classify(&mut self) -> AnnouncementStage {
         let (length, message) = self.head.split_first_chunk().expect("a complete head has the length");
         let rest = u64::from_be_bytes(*length) - message.len() as u64;
-        let Some(control) = content(CONTROL, message) else { return AnnouncementStage::Pass { from: 0, rest } };
-        if [PING, PONG, READY].iter().any(|field| content(*field, control).is_some()) {
+        let Some(control) = field_content(CONTROL, message) else { return AnnouncementStage::Pass { from: 0, rest } };
+        if [PING, PONG, READY].iter().any(|field| field_content(*field, control).is_some()) {
             return AnnouncementStage::Pass { from: 0, rest };
         }
-        let Some((group, actor)) = content(JOIN, control).and_then(first_member) else {
+        let Some((group, actor)) = field_content(JOIN, control).and_then(first_member) else {
             return AnnouncementStage::Skip { rest };
         };
         self.gateway.note_group(group);
@@ -139,8 +142,8 @@ fn first_member(join: &[u8]) -> Option<(&[u8], &[u8])> {
 }
 
 /// Returns all that follows the key and the length of the first field, if that field has this number.
-fn content(number: u8, message: &[u8]) -> Option<&[u8]> {
-    let rest = message.strip_prefix(&[key(number)])?;
+fn field_content(number: u8, message: &[u8]) -> Option<&[u8]> {
+    let rest = message.strip_prefix(&[field_key(number)])?;
     // The length is a varint, whose last byte is the only one without the high bit.
     let last_of_length = rest.iter().position(|byte| *byte < 0x80)?;
     Some(&rest[last_of_length + 1..])
@@ -148,13 +151,13 @@ fn content(number: u8, message: &[u8]) -> Option<&[u8]> {
 
 /// Splits a field with this number and at most [`SHORT_MAX`] bytes off a message.
 fn short_field(number: u8, message: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (len, rest) = message.strip_prefix(&[key(number)])?.split_first()?;
+    let (len, rest) = message.strip_prefix(&[field_key(number)])?.split_first()?;
     rest.split_at_checked(usize::from(*len)).filter(|_| *len <= SHORT_MAX)
 }
 
 /// Encodes a field of less than 128 bytes.
 fn field(number: u8, content: &[u8]) -> Vec<u8> {
-    [&[key(number), content.len() as u8], content].concat()
+    [&[field_key(number), content.len() as u8], content].concat()
 }
 
 fn frame(message: &[u8]) -> Vec<u8> {
@@ -162,7 +165,7 @@ fn frame(message: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the first byte of a field that has a length: a message, a string or bytes.
-const fn key(number: u8) -> u8 {
+const fn field_key(number: u8) -> u8 {
     number << 3 | 2
 }
 
@@ -182,7 +185,7 @@ const JOINED_GROUP: u8 = 1;
 const JOINED_ACTOR: u8 = 2;
 
 /// The size of the length of a frame, in bytes.
-const LENGTH: usize = 8;
+const LENGTH_BYTES: usize = 8;
 
 /// The part of a control message that is read, in bytes. The announcement of a gateway's group is shorter.
 const HEAD_MAX: usize = 256;
@@ -219,7 +222,8 @@ mod tests {
     #[tokio::test]
     async fn only_the_gateway_is_announced_however_the_stream_is_cut() {
         let (cast, ping) = (frame(&field(2, &[9; 100])), frame(&field(CONTROL, &field(PING, b"time"))));
-        let long_spawn = frame(&[&[key(CONTROL), 0x84, 0x40, key(SPAWN), 0x81, 0x40][..], &[1; 8193]].concat());
+        let long_spawn =
+            frame(&[&[field_key(CONTROL), 0x84, 0x40, field_key(SPAWN), 0x81, 0x40][..], &[1; 8193]].concat());
         let spawn = frame(&field(CONTROL, &field(SPAWN, &field(SPAWNED_ACTOR, ACTOR))));
         let groups = ["workers", "g", "g/bundles", "g"].map(join).concat();
         for piece in [1, 3, 8, 9, 5000] {

@@ -1,9 +1,10 @@
 //! Dialling: decides which of two nodes dials, and how often.
 //!
-//! If a node is known, the greater NodeId dials it. The smaller NodeId dials only after it has waited a while, because
-//! the other node may not know its address. At an address of the join list any node may answer, so every node dials it.
-//! A client and a node without the log dial all their targets without this wait. If both nodes dial at the same time,
-//! the hello decides which link stays.
+//! To *dial* is to open the TCP connection for a link. Two nodes need only one link, so if they know each other, the
+//! node with the greater NodeId dials. The other node dials, too, after a short wait, in case the first one does not
+//! know its address. At an address of the join list any node may answer, so every node dials it. A client and a node
+//! without the log dial all their targets without this wait. If both nodes dial at the same time, the hello decides
+//! which link stays.
 //!
 //! A *target* is an address to which this process wants a link. The connector sets the targets, and names the node that
 //! it expects at each one, if it knows that node.
@@ -84,7 +85,8 @@ enum DialAction {
 pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_id: u64) {
     let mut changes = shared.changes.subscribe();
     let mut attempt = 0;
-    let mut dialled = Instant::now();
+    // The next four variables describe the last dial, and determine the pause before the next one.
+    let mut last_dial_at = Instant::now();
     let mut is_foreign = false;
     let mut is_busy = false;
     let mut closed_since: Option<Instant> = None;
@@ -101,7 +103,7 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_
             DialAction::Dial(head_start) => {
                 // Dial again immediately after a long link, and almost immediately after a short one. If the last dial
                 // led to no link, the pause grows.
-                if dialled.elapsed() > BACKOFF_RESET {
+                if last_dial_at.elapsed() > BACKOFF_RESET {
                     attempt = 0;
                 } else if shared.take_was_up(addr) {
                     attempt = attempt.min(1);
@@ -115,10 +117,11 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_
                     let outcome = dial(&shared, addr).await;
                     shared.note_dial(addr, outcome.fault());
                     attempt += 1;
-                    dialled = Instant::now();
+                    last_dial_at = Instant::now();
                     is_foreign = matches!(outcome, DialOutcome::Foreign);
                     is_busy = matches!(outcome, DialOutcome::Busy);
-                    closed_since = matches!(outcome, DialOutcome::Closed(_)).then(|| closed_since.unwrap_or(dialled));
+                    closed_since =
+                        matches!(outcome, DialOutcome::Closed(_)).then(|| closed_since.unwrap_or(last_dial_at));
                     if let DialOutcome::Settled(node) = outcome {
                         shared.report_identified(addr, node);
                     }
@@ -203,14 +206,17 @@ async fn shake_hands(
         shared.refused(addr, why);
         return DialOutcome::INVALID;
     }
-    // A refusal by a worker is not reported, because some kinds of refusal make this node stop.
+    // A refusal by a worker, which has joined with a token and lacks the secret, is not reported. Some kinds of refusal
+    // make this node stop, and a worker must not be able to cause that.
     let is_unwanted = answer.refusal.is_some() || shared.refuse_role(&theirs).is_some();
     if theirs.role == LinkRole::Worker && ours.role.is_node() && is_unwanted {
         return DialOutcome::Foreign;
     }
+    // This process has dialled its own address.
     if theirs.node == ours.node && theirs.incarnation == ours.incarnation {
         return DialOutcome::Settled(theirs.node);
     }
+    // Another process has the id of this node.
     if theirs.node == ours.node && theirs.cluster_name == ours.cluster_name {
         shared.refused(addr, shared.refuse_double(&theirs, addr));
         return DialOutcome::INVALID;
@@ -228,7 +234,8 @@ async fn shake_hands(
         return DialOutcome::INVALID;
     }
     let node = theirs.node;
-    // The decision is a few bytes on an idle stream, so no peer can make its write wait under this lock.
+    // The `Decision` is written while this lock is held. It is a few bytes on an idle stream, so no peer can make that
+    // write block.
     let _admission = shared.admission.lock().await;
     let old = shared.table.link(node).filter(|link| link.peer.incarnation >= theirs.incarnation);
     if old.as_ref().is_some_and(|old| old.peer.incarnation > theirs.incarnation || !old.is_stalled()) {
@@ -242,7 +249,7 @@ async fn shake_hands(
         // If the very first new connection has worked, the network was never down. So only the old connection was
         // dropped, for example by a firewall, and that is reported to the operator.
         let is_first = shared.targets.lock().get(&addr).is_some_and(|target| target.fault.is_none());
-        if is_first && started.elapsed() < NEXT_TRY {
+        if is_first && started.elapsed() < NEXT_TRY_AFTER {
             shared.failures.lock().note_dropped(stalled.peer, std::time::Instant::now());
         }
         shared.table.close(&stalled, Closed::Stalled);
@@ -259,7 +266,7 @@ async fn connect(addr: SocketAddr) -> io::Result<TcpStream> {
             tries.spawn(partition::connect(addr));
         }
         // If a connection is refused, the machine is reachable, and another attempt would be refused as well.
-        if let Ok(Some(answer)) = timeout(NEXT_TRY, tries.join_next()).await {
+        if let Ok(Some(answer)) = timeout(NEXT_TRY_AFTER, tries.join_next()).await {
             return answer?;
         }
     }
@@ -367,7 +374,7 @@ const CLOSED_PAUSE: Duration = Duration::from_millis(2);
 const FOREIGN_PAUSE: Duration = Duration::from_secs(5);
 
 /// Time without a response after which one more connection is tried.
-const NEXT_TRY: Duration = Duration::from_millis(250);
+const NEXT_TRY_AFTER: Duration = Duration::from_millis(250);
 
 /// The maximum number of pending connection attempts to one address. The deadline of the dial ends them.
 const TRIES_MAX: usize = 12;

@@ -31,7 +31,7 @@ pub struct Credentials {
 #[derive(Clone)]
 enum Bearer {
     Token(Arc<Token>),
-    /// A new proof for each request, because a proof expires.
+    /// The cluster's secret. Each request gets a new proof that the client knows it, because a proof expires.
     Secret(Arc<Keyring>),
 }
 

@@ -1,4 +1,5 @@
-//! A notice for the user when no node responds to the client.
+//! A notice for the user when no node responds to the client. The client keeps retrying until its timeout, and without
+//! the notice it would seem to hang.
 
 use std::fmt::{self, Debug, Formatter};
 use std::sync::Arc;
@@ -19,7 +20,7 @@ impl Silence {
 
     /// Notes that no node has responded for the time `lasting`. `left` is the time for which the client continues.
     pub(super) fn lasts(&self, lasting: Duration, why: &str, left: Duration) {
-        if lasting >= SILENCE && !self.is_noted.swap(true, Ordering::Relaxed) {
+        if lasting >= NOTICE_AFTER && !self.is_noted.swap(true, Ordering::Relaxed) {
             (self.note)(format!("no node answers: {why}; trying for another {left:.0?}"));
         }
     }
@@ -37,7 +38,7 @@ impl Debug for Silence {
 }
 
 /// Time without a response after which the note is printed.
-const SILENCE: Duration = Duration::from_secs(3);
+const NOTICE_AFTER: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {
@@ -56,7 +57,7 @@ mod tests {
         }
         assert_eq!(*notes.lock(), ["no node answers: connection refused; trying for another 50s"]);
         silence.end();
-        silence.lasts(SILENCE, "connection refused", left);
+        silence.lasts(NOTICE_AFTER, "connection refused", left);
         assert_eq!(notes.lock().len(), 2);
     }
 }

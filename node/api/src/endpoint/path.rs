@@ -1,4 +1,8 @@
-//! The parameters in the path of an endpoint.
+//! The parameters in the path of an endpoint, such as `{name}` in `/v1/limits/{name}`.
+//!
+//! The two traits are the two directions. The server reads the parameters from a request with `PathParameters`, and a
+//! client writes them into the path with `Fills`. The segment `{kinds}` is special: it stands for the type of a
+//! coordination primitive, such as `locks` or `queues`.
 
 use std::fmt::Display;
 

@@ -43,7 +43,7 @@ impl QueueItemFile {
         };
         let item = Self { file: written(), value };
         match item.without_file() {
-            Some(why) if item.word().is_none() => {
+            Some(why) if item.variable_value().is_none() => {
                 Err(Diagnostic::new(Code::Internal, why).hint("set TMPDIR to a writable directory"))
             }
             _ => Ok(item),
@@ -56,14 +56,14 @@ impl QueueItemFile {
     }
 
     /// Returns the value of `TENURE_ITEM`, if a variable can hold the item.
-    fn word(&self) -> Option<OsString> {
+    fn variable_value(&self) -> Option<OsString> {
         let fits = !self.value.contains(&0) && ITEM.len() + "=".len() + self.value.len() <= WORD_MAX;
         fits.then(|| OsString::from_vec(self.value.clone()))
     }
 
     pub(crate) fn environment(&self) -> [Variable; 2] {
         let file = self.file.as_ref().ok().map(|file| file.path().into());
-        [(ITEM, self.word()), ("TENURE_ITEM_FILE", file)]
+        [(ITEM, self.variable_value()), ("TENURE_ITEM_FILE", file)]
     }
 }
 

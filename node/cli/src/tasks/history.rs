@@ -22,13 +22,13 @@ pub(super) fn error(task: &Task) -> Option<&str> {
     }
 }
 
-/// Returns one line for each event, without the text of [`error`].
+/// Returns one line for each event. The lines leave out the text of [`error`], which is shown separately.
 pub(super) fn lines(task: &Task) -> Vec<String> {
-    let (last, mut previous) = (error(task), None);
+    let (task_error, mut previous) = (error(task), None);
     let mut lines = Vec::new();
     for event in &task.history {
         let text = match failure(event) {
-            Some(error) if last.is_some_and(|last| is_same(error, last)) => failed(event, task),
+            Some(error) if task_error.is_some_and(|whole| is_same(error, whole)) => failed(event, task),
             Some(error) if previous == Some(error) => format!("{} with the same error", failed(event, task)),
             None if event.is_suspended => format!("{}; suspended to wait", event.text),
             _ => event.text.clone(),
@@ -40,20 +40,20 @@ pub(super) fn lines(task: &Task) -> Vec<String> {
     lines
 }
 
-/// Returns the number of attempts of a task as a user counts them: an attempt that was suspended or handed back counts
-/// as one with the attempt after it. If such attempts exist, the number is computed from the history, which may lack
-/// old events.
+/// Returns the number of attempts of a task as a user counts them: an attempt that was suspended or handed back and
+/// the attempt after it count as one try. If such attempts exist, the number is computed from the history, which may
+/// lack old events.
 pub(super) fn tries(task: &Task) -> u32 {
     let is_handed_back = |event: &TaskEvent| event.cause == Some(ReleaseCause::HandedBack);
     if !task.history.iter().any(|event| event.is_suspended || is_handed_back(event)) {
         return task.attempts;
     }
-    let is_repeated = |event: &&TaskEvent| {
+    let ends_earlier_try = |event: &&TaskEvent| {
         matches!(event.event, TaskEventKind::Failed | TaskEventKind::Released)
             && (1..task.attempts).contains(&event.attempt)
             && !is_handed_back(event)
     };
-    1 + u32::try_from(task.history.iter().filter(is_repeated).count()).unwrap_or_default()
+    1 + u32::try_from(task.history.iter().filter(ends_earlier_try).count()).unwrap_or_default()
 }
 
 /// Returns true if an attempt is known to have ended before it started.

@@ -113,12 +113,16 @@ pub(crate) struct WaitState {
 }
 
 impl WaitState {
-    /// Repeats a step until the cluster responds, or until `--timeout` has expired.
-    pub(crate) async fn with_retries<T, F>(&self, frame: &CommandFrame, step: impl Fn() -> F) -> Result<T, Diagnostic>
+    /// Repeats a request until the cluster responds, or until `--timeout` has expired.
+    pub(crate) async fn with_retries<T, F>(
+        &self,
+        frame: &CommandFrame,
+        request: impl Fn() -> F,
+    ) -> Result<T, Diagnostic>
     where
         F: Future<Output = Result<T, Diagnostic>>,
     {
-        let response = reconnecting(None, &frame.output, step);
+        let response = reconnecting(None, &frame.output, request);
         let Some(timeout) = frame.timeout else { return response.await };
         let left = timeout.saturating_sub(self.begin.elapsed()).saturating_add(LAST_RESPONSE_WAIT);
         tokio::time::timeout(left, response).await.unwrap_or_else(|_| {
@@ -160,11 +164,11 @@ pub(crate) async fn end_of(
 }
 
 /// Prints the output of an ended task. Returns true if the task is done and its output is whole; otherwise prints the
-/// reason as an error. `is_followed` is true if the outputs of other tasks are printed too, so that this one must end
-/// with a newline.
+/// reason as an error. `is_one_of_several` is true if the outputs of other tasks are printed too, so that this one must
+/// end with a newline.
 pub(crate) async fn print_end(
     task: &Document<Task>,
-    is_followed: bool,
+    is_one_of_several: bool,
     files: ReturnedFiles,
     outputs: &OutputFetcher,
     output: &Output,
@@ -173,7 +177,7 @@ pub(crate) async fn print_end(
     let mut fetched = if matches!(output.format(), Format::Table | Format::Wide) {
         let mut copied = CopiedPrefix::default();
         let fetched = outputs.print_stdout(&printed, &mut copied).await;
-        if copied.is_in_line && (is_followed || output.has_terminal()) {
+        if copied.is_in_line && (is_one_of_several || output.has_terminal()) {
             output.bytes(b"\n");
         }
         outputs.print_stderr(&printed).await?;
@@ -192,13 +196,13 @@ pub(crate) async fn print_end(
     if !is_done {
         let Task { id, state, message, .. } = &**task;
         let attempts = history::tries(task);
-        let is_repeated = *state == TaskState::Failed && attempts > 1;
-        let often = if is_repeated { format!(" after {attempts} attempts") } else { String::new() };
-        let what = format!("{id} {state}{often}: {}", or_dash(message.as_ref()));
+        let was_retried = *state == TaskState::Failed && attempts > 1;
+        let after_attempts = if was_retried { format!(" after {attempts} attempts") } else { String::new() };
+        let what = format!("{id} {state}{after_attempts}: {}", or_dash(message.as_ref()));
         let hint = format!("see its history with `tenure task get {id}`");
         output.error(&Diagnostic::new(Code::TaskFailed, what).hint(hint));
     }
-    // The message of a failed task says why its output is cut.
+    // A truncated output is an error only for a task that is done. For a failed task, its message already says why.
     match fetched.and_then(|()| if is_done { printed.check_whole() } else { Ok(()) }) {
         Ok(()) => Ok(is_done),
         Err(OutputError::Other(error)) => Err(error),
@@ -223,7 +227,7 @@ pub(crate) async fn purge(wanted: PurgeArgs, frame: &CommandFrame) -> Result<(),
         reason,
     };
     let mut removed = PurgedTasks::default();
-    // A node limits the time of one request.
+    // A node limits the time of one request, so a large purge takes several. Each says where the next one continues.
     loop {
         let part = match cluster.call(task::PURGE, (), &request).await {
             Ok(part) => part,

@@ -4,8 +4,10 @@
 //! shuffled decks, so every fault and every node gets its turn before any repeats.
 //!
 //! By default, the first fault is a pause that outlasts a session. It reveals a missing check of the fencing token only
-//! if the victim holds a lock. It comes first because after a crash, the locks of the dead process can keep all others
-//! from getting one.
+//! if the victim holds a lock. So it comes before any crash: after a crash, the dead process keeps its locks for a
+//! while, and no live process may hold one.
+//!
+//! The *runner* is the code that injects the faults of these rounds into a cluster.
 //!
 //! # Invariants
 //!
@@ -92,6 +94,7 @@ impl Chaos {
         let mut faults = Deck::new(self.faults.iter().copied().filter(is_possible).flat_map(cards_of).collect());
         let long_pause = faults.all.iter().rfind(|(fault, _)| *fault == Fault::Pause);
         let opening = long_pause.filter(|_| self.fault_duration.is_none()).cloned();
+        // The opening pause replaces the pauses of the first deck.
         faults.left = faults.all.iter().filter(|card| opening.is_none() || card.0 != Fault::Pause).cloned().collect();
         Schedule {
             seed: self.seed,
@@ -138,13 +141,14 @@ impl Iterator for Schedule {
         }
         let is_opening = self.opening.is_some();
         let (fault, range) = self.opening.take().or_else(|| self.faults.draw(&mut self.random))?;
+        // The victims are the drawn node and as many of the following nodes as the fault needs.
         let (first, mut victims) = (self.nodes.draw(&mut self.random)?, self.nodes.all.clone());
-        let (nodes, position) = (victims.len(), victims.iter().position(|node| *node == first)?);
+        let (node_count, position) = (victims.len(), victims.iter().position(|node| *node == first)?);
         victims.rotate_left(position);
         let mut others = victims.split_off(match fault {
-            Fault::KillAll | Fault::ProxyDelay | Fault::ProxyReset => nodes,
-            Fault::KillMajority => nodes / 2 + 1,
-            Fault::Partition => 1 + self.random.below(((nodes - 1) / 2).max(1)),
+            Fault::KillAll | Fault::ProxyDelay | Fault::ProxyReset => node_count,
+            Fault::KillMajority => node_count / 2 + 1,
+            Fault::Partition => 1 + self.random.below(((node_count - 1) / 2).max(1)),
             Fault::Kill | Fault::Shutdown | Fault::Pause => 1,
             Fault::PartitionedRestart | Fault::Slow | Fault::ProxyStall => 1,
         });

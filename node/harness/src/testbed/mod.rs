@@ -2,7 +2,8 @@
 //!
 //! The program either embeds the nodes, as in `ProcessCluster`, or runs as one copy beside each node, as in
 //! `tenure dev -- COMMAND`. Such a copy knows only its own node, and shares all faults with it, as if the two were on
-//! one machine. Tests that inject faults by hand use the same operations as schedules.
+//! one machine. Tests that inject faults by hand use the same operations as *schedules*, which are the random series of
+//! faults in `chaos`.
 //!
 //! The code calls such a copy a *sidecar*. A *plain node* is a `tenure node` process, which does not embed the user's
 //! program.
@@ -210,6 +211,7 @@ impl Testbed {
         }
     }
 
+    /// Returns the first running node that `await_ready` must still wait for.
     async fn first_unready(&mut self) -> Option<usize> {
         let has_fault = self.processes.has_fault();
         for index in self.running() {
@@ -217,11 +219,11 @@ impl Testbed {
             if !self.has_quorum(index) || self.is_left_down(index) {
                 continue;
             }
-            let has_node = match has_fault {
+            let is_node_up = match has_fault {
                 true => self.processes.status(index).await.is_some(),
                 false => self.processes.is_ready(index).await,
             };
-            if !has_node || self.is_restarting(index) || self.wiring(index).closed_port().await.is_some() {
+            if !is_node_up || self.is_restarting(index) || self.wiring(index).closed_port().await.is_some() {
                 return Some(index);
             }
         }
@@ -239,7 +241,7 @@ impl Testbed {
     /// quorum, `await_ready` skips it, so this also waits for the program's ports.
     async fn await_answer(&mut self, index: usize) -> Result<(), Diagnostic> {
         let began = Instant::now();
-        let is_in_time = || began.elapsed() < START_MAX;
+        let is_in_time = || began.elapsed() < FIRST_RESPONSE_TIMEOUT;
         let has_answered = async |testbed: &Self| {
             let status = testbed.processes.status(index).await;
             // A copy should not find its node without a master if the cluster has one.
@@ -260,9 +262,9 @@ impl Testbed {
     }
 
     /// Returns the node of a holder. `None` if the holder is not the user's program, but the test or another client.
-    fn holder_of(&self, grant: &Grant, ids: &BTreeMap<String, usize>) -> Option<Holder> {
+    fn holder_of(&self, grant: &Grant, index_by_node_id: &BTreeMap<String, usize>) -> Option<Holder> {
         let node = match grant.host {
-            Some(host) => Some(*ids.get(&host.to_string())?),
+            Some(host) => Some(*index_by_node_id.get(&host.to_string())?),
             None if self.sidecars.is_empty() => return None,
             None => grant.pid.and_then(|pid| self.sidecars.iter().position(|sidecar| sidecar.includes(pid))),
         };
@@ -299,12 +301,12 @@ impl Target for Testbed {
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let Some(client) = &self.client else { return Ok(Vec::new()) };
-        let mut ids = BTreeMap::new();
+        let mut index_by_node_id = BTreeMap::new();
         for index in self.running() {
-            ids.extend(self.processes.status(index).await.map(|status| (status.node, index)));
+            index_by_node_id.extend(self.processes.status(index).await.map(|status| (status.node, index)));
         }
         let grants = chaos::grants(client).await?;
-        Ok(grants.iter().filter_map(|grant| self.holder_of(grant, &ids)).collect())
+        Ok(grants.iter().filter_map(|grant| self.holder_of(grant, &index_by_node_id)).collect())
     }
 
     fn kill(&mut self, nodes: &[usize]) {
@@ -392,7 +394,7 @@ impl Target for Testbed {
 }
 
 /// The longest wait for the first response of a node, after which the fault or the test continues.
-const START_MAX: Duration = Duration::from_secs(10);
+const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The time for which each program must have run when a schedule ends.
 const STABLE_AFTER: Duration = Duration::from_secs(3);

@@ -1,5 +1,8 @@
 //! Decides whether the exit of a process fails the test, and otherwise restarts the process.
 //!
+//! A *program* is the user's application under test. It either embeds a node, or runs beside one as a *sidecar*. A
+//! *plain* node is a `tenure node` process. Nodes and their programs are identified by the node's index.
+//!
 //! A correct program may exit when it loses its leadership or its database, and rely on systemd or Kubernetes to start
 //! it again. So an exit is *excused*, and the program is restarted, if a fault has affected it within the last TTL of a
 //! session. A fault affects a program if it freezes it, disturbs its proxies, or leaves it without a quorum.
@@ -34,7 +37,7 @@ pub(super) struct Supervision {
     restart_at: Option<Instant>,
     /// True if the test has ordered the exit of the program, or has got an error about it.
     is_exit_reported: bool,
-    /// True if the timeline has the exit.
+    /// True if the exit has been written to the timeline, the test's log of events.
     is_exit_noted: bool,
     /// The time at which a plain node, which is a `tenure node` without the user's program, is restarted.
     node_restart_at: Option<Instant>,
@@ -58,8 +61,8 @@ impl Testbed {
         self.panic.take().or(exit)
     }
 
-    /// Restarts the programs that have exited because of a fault. Any other exit is noted, and fails the next
-    /// operation.
+    /// Like `supervise`, for the background, where no operation of the test can receive an error. Restarts the programs
+    /// that have exited because of a fault. Any other exit is noted, and fails the next operation.
     pub fn supervise_unattended(&mut self) {
         self.update_excuses();
         for index in 0..self.supervised.len() {
@@ -84,6 +87,7 @@ impl Testbed {
         }
     }
 
+    /// Returns the exit status of a program that has exited, unless the test knows of it or a restart is pending.
     fn unreported_exit(&mut self, index: usize) -> Option<ExitStatus> {
         let is_known = self.is_restarting(index) || self.supervised[index].is_exit_reported;
         self.program(index)?.ended().filter(|_| !is_known)
@@ -96,7 +100,8 @@ impl Testbed {
         }
     }
 
-    /// Begins or ends a fault. The programs that are affected before or after the change are excused.
+    /// Runs `change`, which begins or ends a fault. The programs that are affected before or after the change are
+    /// excused.
     pub(super) fn changing<T>(&mut self, change: impl FnOnce(&mut Self) -> T) -> T {
         self.update_excuses();
         let outcome = change(self);
@@ -189,12 +194,14 @@ impl Testbed {
         !self.rules.restarts_nodes && self.supervised[index].node_restart_at.is_some()
     }
 
+    /// Returns true if a fault currently affects the program of a node.
     fn is_affected(&mut self, index: usize) -> bool {
         let has_broken_proxies = *self.wiring(index).proxy_state.borrow() != ProxyState::Open;
         let has_lost_its_node = !self.sidecars.is_empty() && !self.processes.is_alive(index);
         self.processes.is_paused(index) || !self.has_quorum(index) || has_broken_proxies || has_lost_its_node
     }
 
+    /// Extends the excuse of each affected program, and clears the expired excuses of running programs.
     fn update_excuses(&mut self) {
         let now = Instant::now();
         for index in 0..self.supervised.len() {
@@ -210,6 +217,8 @@ impl Testbed {
         }
     }
 
+    /// Handles the exit of a program, if it has exited: restarts it after a delay if it is excused, and fails
+    /// otherwise.
     fn supervise_program(&mut self, index: usize) -> Result<(), Diagnostic> {
         let Some(status) = self.program(index).and_then(Child::ended) else { return Ok(()) };
         let (name, now) = (self.program_name(index), Instant::now());

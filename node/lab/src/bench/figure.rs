@@ -1,4 +1,5 @@
-//! A measured number and its target.
+//! The results of benchmarks. A *figure* is one measured number, such as `kv.write_1.p50`. Its *target* is the limit
+//! that it should meet, if `target.rs` has one for its name.
 
 use std::time::Duration;
 
@@ -41,11 +42,11 @@ impl Figure {
     }
 
     pub(super) fn shown(&self) -> String {
-        number(self.value)
+        format_number(self.value)
     }
 
     pub(super) fn shown_target(&self) -> String {
-        self.target.map_or("-".to_owned(), |target| format!("{} {}", target.sign(), number(target.limit())))
+        self.target.map_or("-".to_owned(), |target| format!("{} {}", target.sign(), format_number(target.limit())))
     }
 
     pub(super) fn to_json(&self) -> Value {
@@ -75,7 +76,7 @@ pub(super) fn median(mut values: Vec<f64>) -> f64 {
     }
 }
 
-/// Latencies of many calls.
+/// A histogram of the latencies of many calls, in microseconds, up to one minute.
 #[derive(Debug)]
 pub(super) struct Latencies(Histogram<u64>);
 
@@ -103,7 +104,7 @@ impl Latencies {
     }
 }
 
-fn number(value: f64) -> String {
+fn format_number(value: f64) -> String {
     if value.abs() >= 100.0 { format!("{value:.0}") } else { format!("{value:.2}") }
 }
 

@@ -1,4 +1,5 @@
-//! The implementation of [`System`] for Linux.
+//! The implementation of [`System`] for Linux. The trait documents what each method does, and the comments here only
+//! explain the choice of a system call.
 
 mod census;
 mod descriptors;
@@ -161,7 +162,7 @@ impl System for Linux {
     fn signals(&self, signals: &SigSet) -> io::Result<SignalReader> {
         let signals = SignalFd::new(signals)?;
         Ok(Box::new(move || {
-            // The signals of a terminal have the kernel as their origin.
+            // Skips the signals that a terminal has caused, such as Ctrl-C. They have the kernel as their origin.
             let arrived = signals.read_signal().ok()?.filter(|arrived| arrived.ssi_code != libc::SI_KERNEL)?;
             Signal::try_from(arrived.ssi_signo.cast_signed()).ok()
         }))
@@ -173,8 +174,8 @@ impl System for Linux {
     }
 
     fn memory_limit(&self) -> Option<u64> {
-        let group = machine::group_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
-        group.into_iter().chain(kib(&read("/proc/meminfo"), "MemTotal:")).min()
+        let cgroup_limit = machine::group_limit(Path::new("/sys/fs/cgroup"), &read("/proc/self/cgroup"));
+        cgroup_limit.into_iter().chain(kib(&read("/proc/meminfo"), "MemTotal:")).min()
     }
 
     fn neighbour_limits(&self) -> Vec<(&'static str, u64)> {

@@ -49,7 +49,7 @@ pub(super) fn children_of(thread: Pid) -> Vec<Pid> {
 
 /// Returns the inode behind a descriptor of a process if it is a pipe, with or without a name.
 pub(super) fn pipe(id: Pid, descriptor: RawFd) -> Option<u64> {
-    // It may be a file on a dead server, so only cached facts are read.
+    // The descriptor may be a file on a network server that hangs, so only cached attributes are read.
     let wanted = StatxFlags::TYPE | StatxFlags::INO;
     let file = statx(CWD, format!("/proc/{id}/fd/{descriptor}"), AtFlags::STATX_DONT_SYNC, wanted).ok()?;
     (FileType::from_raw_mode(file.stx_mode.into()) == FileType::Fifo).then_some(file.stx_ino)
@@ -59,8 +59,9 @@ fn parse(id: Pid, stat: &str) -> Option<Process> {
     // The process name comes first in brackets. It may contain any character, also brackets.
     let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let [state, parent, group, ..] = fields[..] else { return None };
+    // These are `num_threads` and `starttime`, the fields 20 and 22 in proc(5). `fields` begins with field 3.
     let (threads, begun) = (*fields.get(17)?, fields.get(19)?.parse().ok()?);
-    // The state belongs to the first thread, which may end before the others.
+    // `Z` is a zombie, and `X` and `x` are dead. The state is only the first thread's, which may end before the others.
     let has_ended = matches!(state, "Z" | "X" | "x") && matches!(threads, "0" | "1");
     Some(Process { id, parent: pid(parent)?, group: pid(group)?, begun, has_ended })
 }

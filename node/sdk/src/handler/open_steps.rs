@@ -35,7 +35,8 @@ use protocol::state::StepRecord;
 pub(crate) struct OpenSteps {
     steps: BTreeMap<StepTicket, OpenStep>,
     newest: StepTicket,
-    /// The value of `newest` when a step last returned. Any step up to this ticket that is still open was overtaken.
+    /// The value of `newest` when a step last returned. Any step up to this ticket that is still open was *overtaken*:
+    /// another step has returned while it was open.
     overtaken: StepTicket,
     /// True if the order of the step that returned last is stored.
     is_order_stored: bool,
@@ -43,7 +44,7 @@ pub(crate) struct OpenSteps {
     is_reacting: bool,
     /// The number of steps that have begun or returned.
     changes: u64,
-    /// The end of the last step that has returned in the stored order.
+    /// The number and the end time of the last step that has returned in the stored order.
     last_end: StepEndMark,
     ends: EndOrder,
 }
@@ -57,9 +58,9 @@ struct EndOrder {
     /// True if the handler may skip stored steps because of a checkpoint, so that an unreached step does not indicate
     /// an added step.
     has_checkpoint: bool,
-    /// All ends up to this number are known.
+    /// The attempt knows the steps with all numbers up to this one.
     complete: u32,
-    /// The greater numbers that are known.
+    /// The known numbers above `complete`, which has not reached them because of a gap.
     scattered: BTreeSet<u32>,
 }
 
@@ -91,9 +92,9 @@ struct OpenStep {
     /// The record that has ended its wait.
     ready: Option<Box<StepRecord>>,
     /// The number of roll calls since the handler last polled it.
-    missed_calls: u8,
+    missed_roll_calls: u8,
     /// The value of `changes` when the step was last woken because other steps were waiting for it.
-    called_at: u64,
+    woken_at_change: u64,
 }
 
 /// The state of an open step.
@@ -109,7 +110,7 @@ pub(crate) enum StepPhase {
     Parked,
     /// It waits in the same way, but can continue only in the next attempt.
     Deferred,
-    /// The attempt has a halt, and need not wait for this step.
+    /// The attempt has been halted, so it is about to end, and need not wait for this step.
     Halted,
 }
 
@@ -145,8 +146,8 @@ impl OpenSteps {
             unsent_sources: Vec::new(),
             waker,
             ready: None,
-            missed_calls: 0,
-            called_at: 0,
+            missed_roll_calls: 0,
+            woken_at_change: 0,
         };
         self.steps.insert(self.newest, step);
         self.newest
@@ -254,7 +255,7 @@ impl OpenSteps {
     pub(crate) fn note_poll(&mut self, ticket: StepTicket, waker: &Waker) {
         if let Some(step) = self.steps.get_mut(&ticket) {
             step.waker.clone_from(waker);
-            step.missed_calls = 0;
+            step.missed_roll_calls = 0;
         }
     }
 
@@ -265,7 +266,9 @@ impl OpenSteps {
 
     /// Returns true if a step is active, and the handler polls it.
     pub(crate) fn has_active(&self) -> bool {
-        self.steps.values().any(|step| step.phase == StepPhase::Active && step.missed_calls < MISSED_CALLS_MAX)
+        self.steps
+            .values()
+            .any(|step| step.phase == StepPhase::Active && step.missed_roll_calls < MISSED_ROLL_CALLS_MAX)
     }
 
     /// Returns true if an open step has ended in the stored order.
@@ -381,7 +384,9 @@ impl OpenSteps {
                     step.phase = StepPhase::Active;
                 }
                 // The wake-up shows whether the handler still polls the step.
-                NextStepEvent::Await(first) if first == *ticket && step.called_at < changes => step.called_at = changes,
+                NextStepEvent::Await(first) if first == *ticket && step.woken_at_change < changes => {
+                    step.woken_at_change = changes;
+                }
                 _ => continue,
             }
             step.wake_for_roll_call();
@@ -408,13 +413,14 @@ impl OpenSteps {
 impl OpenStep {
     /// Wakes the step for a roll call. The call counts as missed until the handler polls the step.
     fn wake_for_roll_call(&mut self) {
-        self.missed_calls = self.missed_calls.saturating_add(1);
+        self.missed_roll_calls = self.missed_roll_calls.saturating_add(1);
         self.waker.wake_by_ref();
     }
 
-    /// Returns true if the handler has polled it since the last call. That is certain only while the handler is at rest.
+    /// Returns true if the handler has polled it since the last roll call. That is certain only while the handler is at
+    /// rest.
     fn is_polled(&self) -> bool {
-        self.missed_calls == 0
+        self.missed_roll_calls == 0
     }
 }
 
@@ -425,4 +431,4 @@ fn is_ready(record: &StepRecord) -> bool {
 
 /// The number of missed roll calls after which a step does not count as active. Otherwise it would keep its attempt
 /// from ever ending.
-const MISSED_CALLS_MAX: u8 = 3;
+const MISSED_ROLL_CALLS_MAX: u8 = 3;

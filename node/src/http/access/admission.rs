@@ -1,8 +1,11 @@
 //! Access control for HTTP clients: the check of their tokens, and the decision about each request that they make.
 //!
 //! 1. [`admit`] looks up the token of an HTTP request, and keeps it in a task-local variable while the handler runs.
-//! 2. [`limited`] returns the client of the handler. It passes only those requests to the cluster that the token
-//!    allows.
+//! 2. [`limited`] returns the SDK `Client` through which the handler reaches the cluster. It passes only those requests
+//!    to the cluster that the token allows.
+//!
+//! For actions that do not go through that `Client`, a handler checks the token itself, with the `allow` functions.
+//! "The current request" is always the HTTP request whose token is in the task-local variable.
 //!
 //! # Invariants
 //!
@@ -121,6 +124,7 @@ async fn permission(
     if let Some(refusal) = tokens.refusal_of_proof(sent) {
         return Err(refusal);
     }
+    // The outer error means that the lookup has failed, and the inner one that the token is refused.
     let holder = state.answer(tokens.holder(sent, purpose)).await??;
     // Every request needs at least the permission to read the node's status.
     access::judge(&holder.access, access::AccessRequest::Node(NodeRequest::Status)).map_err(denied)?;

@@ -99,7 +99,7 @@ impl HttpSettings {
         node: &Arc<dyn NodeAccess>,
         keyring: Option<Arc<Keyring>>,
     ) -> Result<Protection, Diagnostic> {
-        let is_open = listen.is_loopback() || self.is_insecure;
+        let allows_anonymous = listen.is_loopback() || self.is_insecure;
         let https = match &keyring {
             _ if !self.is_encrypted() => None,
             Some(keyring) => {
@@ -108,7 +108,7 @@ impl HttpSettings {
             }
             None => return Err(no_certificate()),
         };
-        let needs_token = !is_open || self.needs_token;
+        let needs_token = !allows_anonymous || self.needs_token;
         let admission = if needs_token {
             ClientAdmission::Tokens(Arc::new(KnownTokens::new(node.clone(), keyring)))
         } else {
@@ -143,8 +143,8 @@ pub(crate) fn default_socket(data: Option<&Path>) -> PathBuf {
 }
 
 /// Binds the port. A node with a secret or with `insecure` may serve other machines.
-pub(crate) fn bind(address: SocketAddr, may_be_open: bool) -> Result<TcpListener, Diagnostic> {
-    if !may_be_open && !address.ip().is_loopback() {
+pub(crate) fn bind(address: SocketAddr, may_serve_other_machines: bool) -> Result<TcpListener, Diagnostic> {
+    if !may_serve_other_machines && !address.ip().is_loopback() {
         return Err(Diagnostic::new(
             Code::Config,
             format!("the http address {address} can be reached from outside this machine"),
@@ -186,7 +186,7 @@ pub(crate) fn names(
     names.extend(further.iter().cloned());
     names.extend(["localhost", "127.0.0.1", "::1"].map(str::to_owned));
     if let Some(hostname) = platform::host_name() {
-        names.extend(in_domains(&hostname, addresses));
+        names.extend(hostname_in_peer_domains(&hostname, addresses));
         names.insert(hostname);
     }
     let mut ips: BTreeSet<IpAddr> =
@@ -201,7 +201,7 @@ pub(crate) fn names(
 
 /// Returns the name of this machine in the domains of the other nodes. A node that was added later is not in the join
 /// list, for example `tenure-3.tenure` in Kubernetes.
-fn in_domains<'a>(hostname: &'a str, addresses: &'a [String]) -> impl Iterator<Item = String> + 'a {
+fn hostname_in_peer_domains<'a>(hostname: &'a str, addresses: &'a [String]) -> impl Iterator<Item = String> + 'a {
     let hosts = addresses.iter().map(|address| address::host(address)).filter(|host| host.parse::<IpAddr>().is_err());
     let is_short = !hostname.is_empty() && !hostname.contains('.');
     let domains = hosts.filter_map(|host| host.split_once('.')).filter(move |_| is_short);
@@ -256,8 +256,8 @@ mod tests {
     #[test]
     fn the_certificate_of_a_later_node_has_its_name_in_the_domain_of_the_others() {
         let addresses = ["10.0.0.7:7400", "tenure-0.tenure:7400", "[::1]:7400", "n1:7400"].map(str::to_owned);
-        assert_eq!(in_domains("tenure-3", &addresses).collect::<Vec<_>>(), ["tenure-3.tenure"]);
-        assert_eq!(in_domains("n3.example", &addresses).count(), 0, "it has a domain");
+        assert_eq!(hostname_in_peer_domains("tenure-3", &addresses).collect::<Vec<_>>(), ["tenure-3.tenure"]);
+        assert_eq!(hostname_in_peer_domains("n3.example", &addresses).count(), 0, "it has a domain");
     }
 
     #[test]

@@ -24,6 +24,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(idempotency::GET, show);
 }
 
+/// Returns the revision for `Idempotency-Since`, if the cluster is new enough to store idempotency keys.
 async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult<Idempotency> {
     let (client, mut answer) = (state.client(&headers), Idempotency::default());
     if state.answer(has_idempotent_writes(&client)).await? {

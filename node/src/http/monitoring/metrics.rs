@@ -4,7 +4,7 @@
 //! needs a recorder. The binary installs one. An application may install its own and publish these metrics itself.
 //!
 //! The numbers of tasks, kinds and limits are counters of the replicated state, so no scrape visits all tasks. The
-//! number of samples is bounded. A client whose token has a prefix gets the names with this prefix.
+//! number of samples is bounded. A client whose token has a prefix sees only the names with this prefix.
 //!
 //! A scrape needs no quorum. At a node without a working master, the response is marked as stale.
 
@@ -57,7 +57,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
         page.sample("tenure_audit_lines_dropped_total", &[], security::audit::dropped());
     }
     if let Some(Stats { state: stats, tasks }) = stats {
-        let stats = with_own_names(&state, stats).await;
+        let stats = restrict_to_prefix(&state, stats).await;
         add_tasks(&mut page, &stats);
         add_times(&mut page, &tasks);
         add_quota(&mut page, &stats.room);
@@ -65,16 +65,17 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
         add_limits(&mut page, &stats.limits);
         actor_metrics::add(&mut page, &stats);
     }
-    // Thousands of nodes without the log would all ask the few that have it.
+    // Only nodes that store the log report the following metrics. Otherwise the scrapes of thousands of other nodes
+    // would all send their reads to those few.
     if let Some(status) = status.filter(|status| status.part != Part::Outside) {
         let client = state.client(&headers).stale();
         let runs = tokio::time::timeout(TIMEOUT, schedules::runs(&client));
         let workers = CachedWorkers::default();
         let resources = tokio::time::timeout(TIMEOUT, ResourceMetrics::read(&client, &workers));
         let prefixes = tokio::time::timeout(TIMEOUT, client.prefix_quotas());
-        let found = problems::for_metrics(&state, &status, state.client(&headers), &workers);
-        let (found, runs, resources, prefixes) = tokio::join!(found, runs, resources, prefixes);
-        add_problems(&mut page, found);
+        let problem_counts = problems::for_metrics(&state, &status, state.client(&headers), &workers);
+        let (problem_counts, runs, resources, prefixes) = tokio::join!(problem_counts, runs, resources, prefixes);
+        add_problems(&mut page, problem_counts);
         if let Ok(Ok(resources)) = resources {
             resources.add_to(&mut page);
         }
@@ -91,7 +92,7 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
 }
 
 /// Replaces the lists in the statistics with the first entries that the request may see, if its token has a prefix.
-async fn with_own_names(state: &HttpState, stats: StateStats) -> StateStats {
+async fn restrict_to_prefix(state: &HttpState, stats: StateStats) -> StateStats {
     if admission::name_prefix().is_empty() {
         return stats;
     }
@@ -99,9 +100,9 @@ async fn with_own_names(state: &HttpState, stats: StateStats) -> StateStats {
     let (kinds, limits, actors, singletons, shards) = tokio::join!(
         client.kinds(None, StateStats::KINDS_MAX),
         client.limits(None, StateStats::LIMITS_MAX),
-        own_rows(&stats.actors, client.actor_kinds("", StateStats::KINDS_MAX)),
-        own_rows(&stats.singletons, client.singletons("", StateStats::KINDS_MAX)),
-        own_rows(&stats.shards, client.shard_sets("", StateStats::KINDS_MAX)),
+        visible_rows(&stats.actors, client.actor_kinds("", StateStats::KINDS_MAX)),
+        visible_rows(&stats.singletons, client.singletons("", StateStats::KINDS_MAX)),
+        visible_rows(&stats.shards, client.shard_sets("", StateStats::KINDS_MAX)),
     );
     StateStats {
         kinds: kinds.unwrap_or_default(),
@@ -113,8 +114,9 @@ async fn with_own_names(state: &HttpState, stats: StateStats) -> StateStats {
     }
 }
 
-/// Reads a list only if the cluster has any such rows. So no scrape waits for the cluster version that the list needs.
-async fn own_rows<T>(all: &[T], own: impl Future<Output = Result<Vec<T>, Error>>) -> Vec<T> {
+/// Awaits `own`, the read of the rows that the request may see, unless the unfiltered list `all` is empty. That keeps a
+/// scrape from waiting in a cluster whose version is too old for the read, because such a cluster has no rows.
+async fn visible_rows<T>(all: &[T], own: impl Future<Output = Result<Vec<T>, Error>>) -> Vec<T> {
     if all.is_empty() { Vec::new() } else { own.await.unwrap_or_default() }
 }
 
@@ -220,6 +222,7 @@ fn add_prefixes(page: &mut MetricsPage, prefixes: &[PrefixQuota]) {
 }
 
 fn add_archive(page: &mut MetricsPage, archive: &ArchiveStats, now: ClusterTime) {
+    // How far the archive reaches into the past: the whole retention period, unless it had to be trimmed.
     let reach = archive.trimmed_until.map_or(archive.retention, |end| now.since(end));
     page.gauge("tenure_dead_task_bytes", archive.dead_task_bytes);
     page.gauge("tenure_archive_tasks", archive.tasks);
@@ -267,7 +270,7 @@ const OTHER: &str = "other";
 /// The number of nodes whose round-trip time is shown.
 const PEERS_MAX: usize = 32;
 
-/// Time limit for the names of a client with a prefix. The other metrics are useful without them.
+/// Time limit for each read from the cluster during a scrape. The other metrics are useful even if a read fails.
 const TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The recorder of the metrics that other crates report. It stays empty unless `install` is called.

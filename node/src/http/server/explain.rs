@@ -1,5 +1,8 @@
-//! The client of a handler with its time limit, and the explanation that this node gives if the cluster does not
-//! respond in time.
+//! The two methods with which an HTTP handler calls the cluster.
+//!
+//! `client` returns an SDK client with the request's permissions and time limit. `answer` awaits a call of that client,
+//! and converts its error for the response. If no master has responded in time, it adds what this node knows about the
+//! reason.
 
 use std::time::Duration;
 

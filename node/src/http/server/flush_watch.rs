@@ -1,7 +1,9 @@
 //! A stream that notes whether everything written to it has been flushed.
 //!
-//! hyper regards a connection as finished as soon as its last response is in its buffer, and does not show that buffer.
-//! But it flushes the stream only after it has emptied the buffer.
+//! When the server closes a connection gracefully, it must know whether the connection is idle or still has a response
+//! to send. hyper reports both as finished, because it regards a response as sent once the response is in its private
+//! buffer. But hyper flushes the stream only after it has emptied that buffer, so a flushed stream has nothing left to
+//! send.
 
 use std::io::{self, IoSlice};
 use std::pin::Pin;

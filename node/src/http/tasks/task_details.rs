@@ -1,5 +1,8 @@
-//! Adds the facts that a `TaskView` lacks to the response about a task. They come from the task's `TaskDetails`. The
-//! fields of `api::types::Task` document their meanings.
+//! Completes the HTTP response about a task.
+//!
+//! The replicated state describes a task in two parts. The `TaskView` has the basics, such as its state and history,
+//! and the `TaskDetails` have the rest, such as its options, job and progress. `task_answer.rs` builds the response
+//! from the view, and calls this file to add the details. The fields of `api::types::Task` document their meanings.
 
 use api::types::{Budget, Step, StepPause, Task, TaskOptions, TaskProgress, TaskState};
 use protocol::state::{Calendar, PackedHook, PlanView, TaskDetails};
@@ -42,7 +45,7 @@ pub(super) fn add_brief(task: &mut Task, details: &TaskDetails, calendar: &Calen
     }
 }
 
-/// Adds all facts.
+/// Adds all facts, including those that lists leave out.
 pub(super) fn add_details(task: &mut Task, details: &TaskDetails, calendar: &Calendar) {
     add_brief(task, details, calendar);
     add_runners(task, &details.runners);

@@ -1,4 +1,7 @@
-//! The checks that turn the settings of a builder into the plan of a start.
+//! The part of `Builder` that validates its settings before a node starts.
+//!
+//! `check` only validates them and resolves the addresses, so `tenure doctor` can use it, too. `plan` calls `check`,
+//! binds the ports for clients, and returns the `LaunchPlan` from which the node is started.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -52,9 +55,9 @@ impl Builder {
         let zookeeper = zookeeper.map(|(port, address)| self.bind_zookeeper(port, address)).transpose()?;
         let outputs = Arc::new(OutputStore::new(self.data_directory().map(Path::to_owned)));
         if let Some(wrapping) = &self.exec {
-            let own = http.as_ref().and_then(protection::HttpSettings::reached_at);
+            let own_http = http.as_ref().and_then(protection::HttpSettings::reached_at);
             let data = self.data_directory().map(Path::to_owned);
-            let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own, data)
+            let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own_http, data)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
             let handler = handler.on_node(&offer.label).storing_in(outputs.clone());
             self.handlers.register_raw(exec::KIND.to_owned(), handler);
@@ -100,16 +103,17 @@ impl Builder {
         let may_leave = keyring.is_some() || is_worker || self.is_insecure;
         let listen = resolve("listen", &self.listen)?;
         let advertise = self.advertise.as_deref().map(|address| resolve("advertise", address)).transpose()?;
-        let reached = advertise.unwrap_or(listen);
+        let reachable_at = advertise.unwrap_or(listen);
         if !may_leave {
-            self.check_unprotected(listen, reached)?;
+            self.check_unprotected(listen, reachable_at)?;
         }
         // The start would refuse this address later, too, but only after it has written the data directory.
-        if reached.ip().is_unspecified() {
-            return Err(start_errors::not_reachable(reached));
+        if reachable_at.ip().is_unspecified() {
+            return Err(start_errors::not_reachable(reachable_at));
         }
-        self.check_join_list(reached)?;
-        // A data directory may hold a cluster or an earlier join list.
+        self.check_join_list(reachable_at)?;
+        // Without a join list, the node would have to create a cluster, which needs its vote. The exception is an
+        // existing data directory, which may hold a cluster or an earlier join list.
         if self.never_votes && self.join.is_empty() && !is_worker && !self.data_directory().is_some_and(Path::exists) {
             return Err(config_error("a node with --never-vote cannot create a cluster".to_owned())
                 .hint("name the voters of its cluster with --join"));
@@ -177,7 +181,7 @@ impl Builder {
     }
 
     /// Checks the settings of a node whose links and gossip must stay on this machine.
-    fn check_unprotected(&self, listen: SocketAddr, reached: SocketAddr) -> Result<(), Diagnostic> {
+    fn check_unprotected(&self, listen: SocketAddr, reachable_at: SocketAddr) -> Result<(), Diagnostic> {
         if !listen.ip().is_loopback() {
             let why = format!("{listen} is not a loopback address, and traffic is not encrypted without a secret");
             return Err(start::not_loopback(&why));
@@ -187,13 +191,13 @@ impl Builder {
                 .cause(format!("without one, any user of this machine could connect to {listen} as a node"))
                 .hint("create a secret with `tenure secret new > FILE`, and name the file with --secret"));
         }
-        unprotected("advertised", reached)?;
+        unprotected("advertised", reachable_at)?;
         self.join.iter().filter_map(|address| address.parse().ok()).try_for_each(|seed| unprotected("seed", seed))
     }
 
     /// Refuses a list that names a node twice, if this node would create a cluster from it.
-    fn check_join_list(&self, reached: SocketAddr) -> Result<(), Diagnostic> {
-        let own = [self.advertise.clone().unwrap_or_else(|| self.listen.clone()), reached.to_string()];
+    fn check_join_list(&self, reachable_at: SocketAddr) -> Result<(), Diagnostic> {
+        let own = [self.advertise.clone().unwrap_or_else(|| self.listen.clone()), reachable_at.to_string()];
         let is_listed = self.join.iter().any(|address| own.contains(address));
         let twice = self.join.iter().enumerate().find(|(position, address)| self.join[..*position].contains(address));
         match twice {
@@ -327,11 +331,11 @@ pub(super) fn unprotected(what: &'static str, addr: SocketAddr) -> Result<(), Di
 /// Refuses two settings that would bind the same TCP port. An unspecified address covers all hosts of its IP version.
 fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnostic> {
     let covers = |one: SocketAddr, other: SocketAddr| one.ip().is_unspecified() && one.is_ipv4() == other.is_ipv4();
-    let fixed = settings.iter().filter_map(|(name, address)| Some((*name, address.filter(|at| at.port() != 0)?)));
-    for (position, (name, at)) in fixed.clone().enumerate() {
+    let fixed_ports = settings.iter().filter_map(|(name, address)| Some((*name, address.filter(|at| at.port() != 0)?)));
+    for (position, (name, at)) in fixed_ports.clone().enumerate() {
         let is_same =
             |other: SocketAddr| other.port() == at.port() && (other == at || covers(at, other) || covers(other, at));
-        if let Some((other, _)) = fixed.clone().take(position).find(|(_, other)| is_same(*other)) {
+        if let Some((other, _)) = fixed_ports.clone().take(position).find(|(_, other)| is_same(*other)) {
             return Err(config_error(format!(
                 "the {other} address and the {name} address have the same port, {}",
                 at.port()
@@ -389,12 +393,14 @@ fn resolve(what: &str, text: &str) -> Result<SocketAddr, Diagnostic> {
         Diagnostic::new(Code::Config, format!("the {what} address `{text}` cannot be used: {why}")).hint(hint)
     };
     parse::address(text).map_err(|why| config_error(why, WRITE_ADDRESS))?;
-    let mut found = text.to_socket_addrs().map_err(|error| config_error(error.to_string(), CORRECT_NAME))?;
-    found.next().ok_or_else(|| config_error("the host name does not resolve to an address".to_owned(), CORRECT_NAME))
+    let mut found = text.to_socket_addrs().map_err(|error| config_error(error.to_string(), UNRESOLVED_NAME_HINT))?;
+    found
+        .next()
+        .ok_or_else(|| config_error("the host name does not resolve to an address".to_owned(), UNRESOLVED_NAME_HINT))
 }
 
 /// Hint for a name without an address.
-const CORRECT_NAME: &str = "correct the name, or add it to DNS or /etc/hosts";
+const UNRESOLVED_NAME_HINT: &str = "correct the name, or add it to DNS or /etc/hosts";
 
 /// Maximum number of slots. A larger number is assumed to be a mistake.
 const SLOTS_MAX: u32 = 4096;

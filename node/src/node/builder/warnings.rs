@@ -36,6 +36,7 @@ impl Builder {
             warn(why, "remove labels: each resource counts as two of them");
         }
         let task_logs::LogLimits { attempt, node } = self.task_logs;
+        // A user who has lowered only the node's limit gets no warning about the default limit for an attempt.
         if attempt > node && attempt != task_logs::LogLimits::default().attempt {
             let why =
                 format!("the output limit for one attempt ({attempt} bytes) exceeds that for all attempts ({node})");

@@ -1,5 +1,7 @@
 //! The recorder of a test cluster. It records every call of a client, every start of an attempt, and every report about
-//! the master.
+//! the master. The test cluster later checks these records against the cluster's guarantees.
+//!
+//! In all records, `index` is the number of the node in the test cluster.
 //!
 //! # Invariants
 //!
@@ -40,7 +42,7 @@ pub(super) struct Recordings {
     pub(super) views: Vec<MasterSighting>,
 }
 
-/// A call about keys or tasks that can be checked.
+/// A call about keys or tasks, of a kind that the checks can use (see `is_checkable`).
 #[derive(Clone, Debug)]
 pub(super) struct CheckedCall {
     /// The number of the node that executed the call. It is `usize::MAX` for an external client.

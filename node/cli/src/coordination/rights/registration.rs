@@ -4,9 +4,9 @@
 //! expires while the cluster has no master, and a new master gives each session a full TTL. A member that keeps
 //! renewing the same session therefore stays listed through an outage, and watchers of the group see no change.
 //!
-//! Each renewal returns the number of the session's claims, which should be one. With none, the member joins again.
-//! With more, it ends the session and joins with a new one. This also repairs a claim whose response was lost. The Rust
-//! and Python libraries take the same steps.
+//! A membership is a claim on the group. Each renewal returns the number of the session's claims, which should be one.
+//! With none, the member joins again. With more, it ends the session and joins with a new one. This also repairs a
+//! claim whose response was lost. The Rust and Python libraries take the same steps.
 //!
 //! # Invariants
 //!
@@ -63,12 +63,12 @@ impl<'a> GroupRegistration<'a> {
     /// Keeps the member listed while `wanted` is true, and unlisted otherwise. Errors become warnings. Cancellation
     /// safe.
     pub(super) async fn follow(&mut self, mut wanted: watch::Receiver<bool>) -> Infallible {
-        let (mut last_success, mut reported) = (Instant::now(), None);
+        let (mut last_success, mut warned_about) = (Instant::now(), None);
         loop {
             let is_wanted = *wanted.borrow_and_update();
             let pause = match self.reconcile(is_wanted).await {
                 Ok(()) => {
-                    if reported.take().is_some() && self.session.is_some() {
+                    if warned_about.take().is_some() && self.session.is_some() {
                         self.output.note(format!("the membership in {} is confirmed", self.name()));
                     }
                     last_success = Instant::now();
@@ -78,8 +78,8 @@ impl<'a> GroupRegistration<'a> {
                     let is_outage = error.code.is_retryable();
                     // All errors of an outage share one warning.
                     let kind = Some(if is_outage { Code::NoQuorum } else { error.code });
-                    if reported != kind && (!is_outage || last_success.elapsed() >= QUIET) {
-                        reported = kind;
+                    if warned_about != kind && (!is_outage || last_success.elapsed() >= OUTAGE_WARNING_AFTER) {
+                        warned_about = kind;
                         self.warn(&error);
                     }
                     if is_outage { PAUSE } else { INTERVAL_MAX }
@@ -167,7 +167,7 @@ const INTERVAL_MAX: Duration = Duration::from_secs(2);
 const RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 /// Time without a successful renewal after which an outage is reported. An election takes less.
-const QUIET: Duration = Duration::from_secs(5);
+const OUTAGE_WARNING_AFTER: Duration = Duration::from_secs(5);
 
 /// Time limit for leaving the group after the command has ended.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);

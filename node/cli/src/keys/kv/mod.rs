@@ -95,14 +95,15 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
                 if if_absent { ExpectArg::Revision(0) } else { if_version.map_or(ExpectArg::Any, ExpectArg::Revision) };
             let ttl =
                 ttl.as_deref().map(parse::duration).transpose().map_err(|why| Diagnostic::new(Code::Usage, why))?;
-            let request = kv::PUT.request(&key, &(PutQuery { session, ttl, seq }, given(value, file, frame)?.into()));
+            let request =
+                kv::PUT.request(&key, &(PutQuery { session, ttl, seq }, read_value(value, file, frame)?.into()));
             write(&key, expect, request, frame).await
         }
         Verb::Ls(args) => many::list(args, frame).await,
         Verb::Watch(args) => watch::watch(args, frame).await,
         Verb::Txn { file } => many::transact(&file, frame).await,
         Verb::Cas { key, revision, value, file } => {
-            let request = kv::PUT.at(&key).bytes(given(value, file, frame)?);
+            let request = kv::PUT.at(&key).bytes(read_value(value, file, frame)?);
             write(&key, ExpectArg::Revision(revision), request, frame).await
         }
         Verb::Del { key, if_version } => {
@@ -112,6 +113,7 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
     }
 }
 
+/// The condition of a write.
 #[derive(Clone, Copy)]
 enum ExpectArg {
     Any,
@@ -166,7 +168,7 @@ async fn write(
 }
 
 /// Returns the value for a key from the argument, the file or stdin.
-fn given(word: Option<OsString>, file: Option<PathBuf>, frame: &CommandFrame) -> Result<Vec<u8>, Diagnostic> {
+fn read_value(word: Option<OsString>, file: Option<PathBuf>, frame: &CommandFrame) -> Result<Vec<u8>, Diagnostic> {
     // The short form `-` means stdin, except after `--`, where the argument is taken literally.
     let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::Stdin };
     ByteSource::of(word.as_deref(), file.as_deref(), short).map_or(Ok(Vec::new()), ByteSource::read)

@@ -1,4 +1,5 @@
-//! How a run of `tenure map` recognises that the cluster's quota is full, and when it tells the user.
+//! The wait of `tenure map` for free quota. If the cluster refuses a submission because it is full, `map` pauses and
+//! tries again. A note tells the user why it waits, at most once a minute.
 
 use std::cell::Cell;
 use std::time::{Duration, Instant};
@@ -11,18 +12,18 @@ use crate::shell::output::Output;
 /// The notes of a run about a full cluster.
 pub(super) struct QuotaNotes {
     output: Output,
-    noted: Cell<Option<Instant>>,
+    last_note_at: Cell<Option<Instant>>,
 }
 
 impl QuotaNotes {
     pub(super) fn new(output: Output) -> Self {
-        Self { output, noted: Cell::new(None) }
+        Self { output, last_note_at: Cell::new(None) }
     }
 
     /// Tells the user why the run waits, unless that was done a short time ago.
     pub(super) fn note(&self, why: &str) {
-        if self.noted.get().is_none_or(|noted| noted.elapsed() >= NOTE_INTERVAL) {
-            self.noted.set(Some(Instant::now()));
+        if self.last_note_at.get().is_none_or(|at| at.elapsed() >= NOTE_INTERVAL) {
+            self.last_note_at.set(Some(Instant::now()));
             self.output.note(format!("waiting for space in the cluster: {why}"));
         }
     }
@@ -41,7 +42,8 @@ pub(super) fn is_full(error: &Diagnostic) -> bool {
     error.code == Code::Busy || compat::is_cluster_full(error)
 }
 
-/// A shorter wait gets no note, because the cluster evicts acknowledged outputs within this time.
+/// A shorter wait gets no note, because within this time the cluster frees the space of the results that `map` has
+/// already received and acknowledged.
 const NOTE_AFTER: Duration = Duration::from_secs(1);
 
 const NOTE_INTERVAL: Duration = Duration::from_secs(60);

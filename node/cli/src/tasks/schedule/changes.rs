@@ -1,4 +1,8 @@
-//! The differences between a schedule and the one that replaces it.
+//! The differences between a schedule and the one that replaces it, so that the CLI can tell the user what changes.
+//! Each difference is named by the flag that sets it, as in `--overlap from skip to parallel`.
+//!
+//! `between` compares an existing schedule with a request for a new one. `shown` and `resets` compare two schedules as
+//! a node has reported them.
 
 use std::collections::BTreeMap;
 use std::fmt::{self, Display};
@@ -77,17 +81,17 @@ pub(super) fn shown(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
         FlagChange::of("command", old.command.as_ref(), new.command.as_ref()),
         FlagChange::of("--on-failure", old.on_failure.as_ref(), new.on_failure.as_ref()),
     ];
-    work.into_iter().flatten().chain(of_flags(old, new)).collect()
+    work.into_iter().flatten().chain(changed_flags(old, new)).collect()
 }
 
 /// Returns the flags that have gone back to their defaults.
 pub(super) fn resets(old: &Schedule, new: &Schedule) -> Vec<FlagChange> {
     let options = Some(TaskOptions::from(&TaskDefinition::from(TaskSpec::new("", ""))));
     let defaults = flags(&Schedule { options, overlap: Overlap::Skip, missed: Missed::Once, ..Schedule::default() });
-    of_flags(old, new).filter(|change| defaults.contains(&(change.flag, change.to.clone()))).collect()
+    changed_flags(old, new).filter(|change| defaults.contains(&(change.flag, change.to.clone()))).collect()
 }
 
-fn of_flags(old: &Schedule, new: &Schedule) -> impl Iterator<Item = FlagChange> {
+fn changed_flags(old: &Schedule, new: &Schedule) -> impl Iterator<Item = FlagChange> {
     flags(old).into_iter().zip(flags(new)).filter_map(|((flag, from), (_, to))| FlagChange::of(flag, from, to))
 }
 

@@ -1,6 +1,7 @@
 //! Converts a job of a crontab into a schedule: its name, its command, and notes on where it differs from cron.
 //!
-//! A job's *scope* is the `--name` and the `--needs` of its import.
+//! `tenure schedule import` calls this file. A *job* here is one line of a crontab, not a Tenure job. Its *scope* is
+//! the `--name` and the `--needs` of the import.
 //!
 //! # Invariants
 //!
@@ -61,17 +62,17 @@ pub(super) fn mail_note(all: &[FoundCrontab]) -> Option<String> {
 pub(super) fn number(jobs: &mut [Planned], present: &BTreeMap<String, Schedule>) {
     let (mut taken, mut new) = (BTreeSet::new(), Vec::new());
     for job in jobs {
-        let mut equal = present.range(job.name.clone()..).take_while(|(name, _)| name.starts_with(&job.name));
-        match equal.find(|(name, known)| known.crontab == job.order.crontab && taken.insert((*name).clone())) {
+        let mut candidates = present.range(job.name.clone()..).take_while(|(name, _)| name.starts_with(&job.name));
+        match candidates.find(|(name, known)| known.crontab == job.order.crontab && taken.insert((*name).clone())) {
             Some((name, _)) => job.name.clone_from(name),
             None => new.push(job),
         }
     }
     for job in new {
-        let (first, mut count) = (job.name.clone(), 1);
+        let (base_name, mut count) = (job.name.clone(), 1);
         while !taken.insert(job.name.clone()) {
             count += 1;
-            job.name = format!("{first}-{count}");
+            job.name = format!("{base_name}-{count}");
         }
     }
 }
@@ -120,9 +121,10 @@ fn notes(job: &CronJob, user: Option<&String>) -> Vec<String> {
 
 /// Returns the name of the job's program with a hash of the job.
 fn name_of(job: &CronJob, order: &ExecPayload, scope: &Value) -> String {
-    // A change of these variables replaces the schedule. Any other makes a different job.
-    let is_ambient = |name: &str| ["PATH", "SHELL", "MAILTO", "MAILFROM"].contains(&name);
-    let variables: Vec<_> = order.env.iter().filter(|(name, _)| !is_ambient(name)).collect();
+    // These variables are not hashed, so a change of them keeps the name and replaces the schedule. A change of any
+    // other variable gives a new name, and so a new schedule.
+    let is_unhashed = |name: &str| ["PATH", "SHELL", "MAILTO", "MAILFROM"].contains(&name);
+    let variables: Vec<_> = order.env.iter().filter(|(name, _)| !is_unhashed(name)).collect();
     let facts = json!([job.cron, job.user, job.command, job.input, order.home, variables, scope]);
     format!("{}-{}", program_of(&job.command), hash(&facts, 5))
 }
@@ -143,7 +145,7 @@ fn program_of(command: &[u8]) -> String {
     if program.is_empty() { "crontab".to_owned() } else { program }
 }
 
-/// Returns the first bytes of a hash, as digits.
+/// Returns the first bytes of a hash, in hexadecimal.
 fn hash(facts: &Value, bytes: usize) -> String {
     hex(&Sha256::digest(facts.to_string())[..bytes])
 }

@@ -1,4 +1,7 @@
-//! The task of a job for a line of its input. A header or an empty line has no task, so the numbers may differ.
+//! Finds the task that a job has made from a line of its input.
+//!
+//! Users name a line, but the cluster looks tasks up by their *number* in the job. A header or an empty line has no
+//! task, so the two may differ: after a header, line 2 is task number 1.
 
 use api::client::Cluster;
 use api::diagnostic::Diagnostic;
@@ -16,7 +19,7 @@ pub(crate) struct JobLines<'a> {
 impl JobLines<'_> {
     /// Returns the number of the first task that does not come before a line. That task may not exist.
     pub(crate) async fn first_from(self, line: u64) -> Result<u64, Diagnostic> {
-        search(line, |number| async move { Ok(self.numbered(one_from(number)).await?.as_ref().map(number_of)) }).await
+        search(line, |number| async move { Ok(self.fetch_task(one_from(number)).await?.as_ref().map(number_of)) }).await
     }
 
     /// Returns the task of a line, without its output.
@@ -27,10 +30,10 @@ impl JobLines<'_> {
     /// Returns the task of a line, without its output, but with its input if `inputs` is set.
     pub(crate) async fn find(self, line: u64, inputs: bool) -> Result<Option<Task>, Diagnostic> {
         let query = JobTasksQuery { inputs, ..one_from(self.first_from(line).await?) };
-        Ok(self.numbered(query).await?.filter(|task| number_of(task) == line))
+        Ok(self.fetch_task(query).await?.filter(|task| number_of(task) == line))
     }
 
-    async fn numbered(self, query: JobTasksQuery) -> Result<Option<Task>, Diagnostic> {
+    async fn fetch_task(self, query: JobTasksQuery) -> Result<Option<Task>, Diagnostic> {
         let query = JobTasksQuery { id: Some(self.id), ..query };
         Ok(self.cluster.call(jobs::TASKS, self.name, &query).await?.tasks.pop())
     }
@@ -60,6 +63,8 @@ where
     while low < high {
         match line_at(probe).await? {
             Some(found) if found < line => low = probe + 1,
+            // Each task is at least one line after the previous one, so the wanted task is at most `found - line` tasks
+            // before this one.
             Some(found) => (low, high) = (low.max(probe.saturating_sub(found - line)), probe),
             None => high = probe,
         }

@@ -43,6 +43,7 @@ impl TaskName {
         let mut query = WorkQuery { key: Some(key.clone()), before: None };
         loop {
             let found = match cluster.call(history::FIND, (), &query).await {
+                // A node of an earlier release lacks this endpoint.
                 Err(error) if error.code == Code::NotFound => compat::holder_of_key(cluster, key).await?,
                 found => found?,
             };

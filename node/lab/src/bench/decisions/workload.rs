@@ -1,4 +1,4 @@
-//! The tasks and the workers of the benchmark.
+//! The tasks and the workers of the benchmark of the master's scheduling decisions.
 //!
 //! The tasks have 4 task types and 5 priorities. A third needs `zone=a`, a third `zone=b`, and the others no label.
 //!
@@ -16,9 +16,9 @@ pub(super) enum Workload {
     Limits,
     /// One worker for every 1,000 tasks.
     Fleet,
-    /// The same with 50 sizes. Each size belongs to one task type and zone, as in 50 jobs.
+    /// Like `Fleet`, but the tasks have 50 sizes. Each size belongs to one task type and zone, as in 50 jobs.
     Sizes,
-    /// The same with each size in every task type and zone, which makes 600 queues.
+    /// Like `Sizes`, but with each size in every task type and zone, which makes 600 queues.
     Queues,
 }
 
@@ -39,12 +39,14 @@ impl Workload {
         Operation::submit(numbers.map(|number| self.task(number)).collect())
     }
 
-    /// Returns the offers of the workers for this many tasks. They have three sizes, and the largest has GPUs.
+    /// Returns the offers of the workers for this many tasks. The workers are machines of three models, and the largest
+    /// has GPUs.
     pub(super) fn offers(self, waiting: u32) -> impl Iterator<Item = WorkerOffer> {
         let count = if self == Self::Limits { 2 } else { (waiting / 1_000).clamp(2, 1_000) };
         let sizes = [amounts(64, 256, 8), amounts(32, 128, 0), amounts(16, 64, 0)].into_iter().cycle();
         sizes.zip(ZONES.into_iter().cycle()).take(count as usize).map(move |(resources, zone)| WorkerOffer {
-            // About as many attempts run in the fleet with and without resources.
+            // In `Fleet`, only the slots limit the attempts. With fewer slots, it runs about as many attempts as the
+            // workloads in which resources are the limit.
             slots: if self == Self::Fleet { 8 } else { 64 },
             kinds: (0..KINDS).map(kind_name).collect(),
             labels: [("zone".to_owned(), zone.to_owned())].into(),

@@ -1,4 +1,5 @@
-//! The loads and faults of the benchmark. Each returns one number: milliseconds, or requests per second.
+//! The measurements of the benchmark that compares Tenure's gateway with ZooKeeper. Each returns one number:
+//! milliseconds, or requests per second.
 
 use std::time::{Duration, Instant};
 
@@ -33,10 +34,10 @@ struct LoadConnection {
 }
 
 /// Returns the median time of one request at a time.
-pub(super) async fn latency(address: &str, kind: LoadOperation, length: Duration) -> Result<f64, Diagnostic> {
+pub(super) async fn latency(address: &str, kind: LoadOperation, duration: Duration) -> Result<f64, Diagnostic> {
     let mut load = LoadConnection::begin(address, kind).await?;
     let (begin, mut times) = (Instant::now(), Vec::new());
-    while begin.elapsed() < length {
+    while begin.elapsed() < duration {
         let sent = Instant::now();
         load.send();
         load.receive().await?;
@@ -46,13 +47,13 @@ pub(super) async fn latency(address: &str, kind: LoadOperation, length: Duration
 }
 
 /// Returns the requests per second of several connections, each with many in flight.
-pub(super) async fn rate(roles: &Roles, kind: LoadOperation, length: Duration) -> Result<f64, Diagnostic> {
+pub(super) async fn rate(roles: &Roles, kind: LoadOperation, duration: Duration) -> Result<f64, Diagnostic> {
     let addresses = roles.followers.iter().chain([&roles.leader]).cycle().take(CONNECTIONS);
     let mut loads = try_join_all(addresses.map(|address| LoadConnection::begin(address, kind))).await?;
     let begin = Instant::now();
     let run = async |load: &mut LoadConnection| {
         (0..IN_FLIGHT).for_each(|_| load.send());
-        while begin.elapsed() < length {
+        while begin.elapsed() < duration {
             load.receive().await?;
             load.send();
         }
@@ -67,17 +68,17 @@ pub(super) async fn rate(roles: &Roles, kind: LoadOperation, length: Duration) -
 }
 
 /// Returns the median time from a write at one follower to its event at the other.
-pub(super) async fn watch(roles: &Roles, length: Duration) -> Result<f64, Diagnostic> {
+pub(super) async fn watch(roles: &Roles, duration: Duration) -> Result<f64, Diagnostic> {
     let mut writer = LoadConnection::begin(&roles.followers[0], LoadOperation::Set).await?;
-    let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION).await?;
+    let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION_TIMEOUT).await?;
     watcher.require(&Request::Sync { path: "/".into() }).await?;
     let (begin, mut times) = (Instant::now(), Vec::new());
-    while begin.elapsed() < length {
+    while begin.elapsed() < duration {
         watcher.require(&Request::GetData { path: writer.path.clone(), watch: true }).await?;
         let sent = Instant::now();
         writer.send();
-        let told = async { watcher.event().await.map(|_| sent.elapsed()) };
-        times.push(ms(tokio::try_join!(writer.receive(), told)?.1));
+        let notified = async { watcher.event().await.map(|_| sent.elapsed()) };
+        times.push(ms(tokio::try_join!(writer.receive(), notified)?.1));
     }
     watcher.require(&Request::CloseSession).await?;
     writer.end().await.map(|()| median(times))
@@ -85,15 +86,15 @@ pub(super) async fn watch(roles: &Roles, length: Duration) -> Result<f64, Diagno
 
 /// Returns the time by which an ephemeral znode outlives the timeout of its session, counted from the last request.
 pub(super) async fn expiry(roles: &Roles) -> Result<f64, Diagnostic> {
-    let mut owner = ZooKeeper::open(&roles.followers[0], SHORT_SESSION).await?;
-    let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION).await?;
+    let mut owner = ZooKeeper::open(&roles.followers[0], SHORT_SESSION_TIMEOUT).await?;
+    let mut watcher = ZooKeeper::open(&roles.followers[1], SESSION_TIMEOUT).await?;
     let path = new_path();
     // The flag 1 makes the znode ephemeral.
     owner.require(&Request::Create(Create { flags: 1, ..create(path.clone(), None) })).await?;
     watcher.require(&Request::Sync { path: "/".into() }).await?;
     watcher.require(&Request::Exists { path: path.clone(), watch: true }).await?;
     // ZooKeeper expires sessions only at its ticks. The random pause puts the last request anywhere between two ticks.
-    tokio::time::sleep((SHORT_SESSION / 2).mul_f64(rand::random())).await;
+    tokio::time::sleep((SHORT_SESSION_TIMEOUT / 2).mul_f64(rand::random())).await;
     let last = Instant::now();
     owner.require(&Request::Exists { path, watch: false }).await?;
     let timeout_ms = owner.session.timeout_ms;
@@ -113,7 +114,7 @@ pub(super) async fn failover(servers: &mut Servers) -> Result<f64, Diagnostic> {
     load.send();
     let mut addresses = roles.followers.iter().cycle();
     while let Err(error) = load.receive().await {
-        if killed.elapsed() > SESSION {
+        if killed.elapsed() > SESSION_TIMEOUT {
             return Err(error);
         }
         tokio::time::sleep(RETRY_PAUSE).await;
@@ -127,14 +128,14 @@ pub(super) async fn failover(servers: &mut Servers) -> Result<f64, Diagnostic> {
     load.end().await?;
     servers.restart(roles.leader_at)?;
     servers.roles().await?;
-    tokio::time::sleep(REST).await;
+    tokio::time::sleep(RESTART_PAUSE).await;
     Ok(gap)
 }
 
 impl LoadConnection {
     async fn begin(address: &str, kind: LoadOperation) -> Result<Self, Diagnostic> {
         let hello = ConnectRequest {
-            timeout_ms: SESSION.as_millis() as i32,
+            timeout_ms: SESSION_TIMEOUT.as_millis() as i32,
             read_only: Some(kind == LoadOperation::GetOld),
             ..ConnectRequest::default()
         };
@@ -179,12 +180,12 @@ fn new_path() -> String {
 const DATA: Option<Bytes> = Some(Bytes::from_static(&[b'x'; 100]));
 const CONNECTIONS: usize = 6;
 const IN_FLIGHT: usize = 32;
-const SESSION: Duration = Duration::from_secs(30);
+const SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The shortest timeout that both systems allow by default.
-const SHORT_SESSION: Duration = Duration::from_secs(4);
+const SHORT_SESSION_TIMEOUT: Duration = Duration::from_secs(4);
 
 const RETRY_PAUSE: Duration = Duration::from_millis(5);
 
 /// The pause after a restart, in which the server catches up and a JVM ends its start.
-const REST: Duration = Duration::from_secs(2);
+const RESTART_PAUSE: Duration = Duration::from_secs(2);

@@ -1,11 +1,11 @@
 //! References: local actors that stand for sharded actors, so that code can use an ordinary `ActorRef`. A reference
 //! forwards each message to the sharded actor with its key.
 //!
-//! Some services take a reference for each request and stop it afterwards, so references must not be shared. Other
-//! services take one for each request and never stop it. These references would pile up, because ractor does not tell
-//! when the last clone of an `ActorRef` is gone. So a client creates up to [`SPARE_MAX`] additional references for keys
-//! that already have one. Beyond that, it returns an existing reference, unless it has seen a reference for that key
-//! being stopped.
+//! Some services take a reference for each request and stop it afterwards, so references must not be shared: one
+//! request would stop another's. Other services take one for each request and never stop it. These references would
+//! pile up, because ractor does not tell when the last clone of an `ActorRef` is gone. So a client creates up to
+//! [`SPARE_MAX`] additional references for keys that already have one. Beyond that, it returns an existing reference,
+//! unless it has seen a reference for that key being stopped.
 //!
 //! # Invariants
 //!
@@ -56,6 +56,7 @@ struct KeyReferences {
 struct ReferenceMailbox {
     number: u64,
     actor: ActorCell,
+    /// Puts a marker into the reference's mailbox, to learn when the messages before it have been handled.
     mark: MailboxMarker,
     /// Cancelled when the reference forwards no more messages.
     closed: CancellationToken,
@@ -180,7 +181,7 @@ impl<M: Message> Reference<M> {
     }
 }
 
-/// The state is the wait for the earlier references.
+/// The actor's state is a future that resolves when the earlier references for its key have forwarded their messages.
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<M: Message> Actor for Reference<M> {
     type Msg = M;

@@ -1,4 +1,8 @@
 //! The delivery of the messages for sharded actors that a client still buffers when its node shuts down.
+//!
+//! These messages exist only in memory, so the shutdown calls three functions to save them. `finish_work` delivers them
+//! while the node still hosts its actors. `hurry_after` keeps handlers from waiting too long for an actor that has no
+//! host. `flush_all` sends what is left, and logs what could not be delivered. A *kind* is one type of sharded actor.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -39,7 +43,9 @@ pub async fn finish_work(client: &Client, hosts: &ActorHosts, give_up: impl Futu
     }
 }
 
-/// After this time, or soon after `no_quorum` has resolved, lets the calls of handlers fail if no host takes them.
+/// Waits for `time`, or until shortly after `no_quorum` has resolved. From then on, a call that a handler makes fails
+/// if no host takes it, instead of waiting. Never returns.
+///
 /// Otherwise a `post_stop` that calls an actor which has stopped on the last node would be killed before it has saved
 /// its state.
 pub async fn hurry_after(client: &Client, time: Duration, no_quorum: impl Future) -> Infallible {

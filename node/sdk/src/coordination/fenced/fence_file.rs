@@ -24,7 +24,8 @@ pub(super) struct FenceFile {
     is_durable: bool,
 }
 
-/// Locks the fence file of a name, and then the fence file of its target. All writers lock in this order.
+/// Locks the fence file of a name, and then the fence file of its target, the file to which its symbolic links lead.
+/// All writers lock in this order.
 pub(super) fn lock(name: &Path, target: &Path) -> Result<Vec<FenceFile>, Error> {
     let (name_path, target_path) = (fence_path(name), fence_path(target));
     let target_file = open(&target_path).map_err(failed("open", &target_path))?;
@@ -32,6 +33,7 @@ pub(super) fn lock(name: &Path, target: &Path) -> Result<Vec<FenceFile>, Error> 
         // A second lock on the same file would wait for the first one.
         Ok(file) if identity(&file, &name_path)? == identity(&target_file, &target_path)? => None,
         Ok(file) => Some(file),
+        // A link in a read-only directory gets no fence file. The target's fence file still protects the file.
         Err(error) if is_read_only(&error) && !name_path.exists() => None,
         Err(error) => return Err(failed("open", &name_path)(error)),
     };

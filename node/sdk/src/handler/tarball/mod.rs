@@ -1,14 +1,16 @@
 //! The tar archives in which files travel to a command and back.
 //!
-//! A [`PackList`] packs an archive. A node unpacks the sent archives into a private directory (`unpack`), and a client
-//! moves the returned files into the user's directory through a [`Staging`] directory.
+//! A user can send files with a command (`--send`), and get back files that it has written (`--return`). A [`PackList`]
+//! packs an archive for either direction. A node unpacks the sent archives into a private directory (`unpack`), and a
+//! client moves the returned files into the user's directory through a [`Staging`] directory.
 //!
 //! # Invariants
 //!
 //! * An archive has only regular files and directories. Symbolic links are followed when it is packed, and refused when
 //!   it is unpacked.
 //! * A **plain** archive has no modification times. The same names, modes and content always give the same plain
-//!   archive, so its hash identifies them. Other archives keep the times in notes (see `note`).
+//!   archive, so its hash identifies them. Other archives keep the times in an unused field of each entry's header (see
+//!   `note`).
 //! * Unpacking writes nothing outside its directory, whatever names and links the archive or the directory contains.
 
 mod entries;
@@ -92,7 +94,8 @@ fn is_restricted(mode: u32, allowed: u32) -> bool {
 /// Closes a file, and waits until no other process has it open for writing.
 ///
 /// A process that another thread is starting holds a copy of each descriptor for a moment. Meanwhile, running the file
-/// would fail with "Text file busy". A lock lasts until all copies are closed.
+/// would fail with "Text file busy". A file lock lasts until all copies are closed, so this locks the file before
+/// closing it, and then waits for that lock to end.
 fn close_everywhere(file: File, path: &Path) -> io::Result<()> {
     let is_locked = file.try_lock().is_ok();
     drop(file);

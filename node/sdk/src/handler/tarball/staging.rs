@@ -3,6 +3,9 @@
 //! A file in the hidden directory is a *draft*. An entry's *note* is metadata from the node, such as its modification
 //! time there, and whether the command has written it.
 //!
+//! The node's clock may differ from this machine's, so the files that the command has written do not keep the node's
+//! modification times. They get times just before their *arrival* here, in the order in which they were written.
+//!
 //! # Invariants
 //!
 //! * No file gets its name before all files of the archive are whole and durable.
@@ -94,14 +97,14 @@ impl Staging {
     /// If the archive is invalid, or cannot be written.
     pub fn fill(archive: impl Read, root: &Path) -> io::Result<Self> {
         // A draft may belong in a directory that is closed to other users.
-        let closed = Permissions::from_mode(OWNER_BITS);
-        let directory = tempfile::Builder::new().prefix(STAGING_PREFIX).permissions(closed).tempdir_in(root)?;
+        let owner_only = Permissions::from_mode(OWNER_BITS);
+        let directory = tempfile::Builder::new().prefix(STAGING_PREFIX).permissions(owner_only).tempdir_in(root)?;
         let lock = File::create(directory.path().join(LOCK))?;
         // On a file system without locks, no other process gets the lock either.
         let _ = lock.lock();
         let (root, directories, files) = (root.to_owned(), BTreeMap::new(), Vec::new());
         let mut staging = Self { root, directories, files, trees: Vec::new(), arrival_ns: 0, _lock: lock, directory };
-        let rest = entries::for_each(archive, |entry| {
+        let trailer = entries::for_each(archive, |entry| {
             match entry {
                 TarEntry::Replacement(_) => {}
                 TarEntry::Directory { name, mode, note } => {
@@ -111,7 +114,7 @@ impl Staging {
             }
             Ok(())
         })?;
-        staging.trees = sent_tree::read_trailer(rest)?;
+        staging.trees = sent_tree::read_trailer(trailer)?;
         let last = staging.files.last().map_or(staging.directory.path(), |file| file.draft.as_path());
         staging.arrival_ns = modified_ns(&fs::metadata(last)?);
         Ok(staging)
@@ -236,7 +239,8 @@ impl Staging {
         Ok(())
     }
 
-    /// Returns times up to the arrival for the writes of the command, in their order.
+    /// Returns the local times for the writes of the command. The last write gets the time of the arrival, and each
+    /// earlier write a slightly earlier time.
     fn new_times(&self) -> NewTimes {
         let notes = self.files.iter().map(|file| file.note).chain(self.directories.values().map(|it| it.note));
         let order = BTreeSet::from_iter(notes.flatten().filter(|note| note.is_new).map(|note| note.modified_ns));

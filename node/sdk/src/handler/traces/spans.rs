@@ -1,4 +1,11 @@
 //! The OpenTelemetry spans of submissions and attempts.
+//!
+//! A task's trace has up to three kinds of span. `submit` covers the submission, and is stored with the task. Its
+//! children are the spans `attempt`, which the workers begin. A successful attempt has the child `result`, which lasts
+//! until the cluster has recorded the task as done.
+//!
+//! The type `Span` is not OpenTelemetry's: it holds the W3C headers `traceparent` and `tracestate`, in which a span
+//! travels between processes.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -16,9 +23,9 @@ use crate::client::{Client, ClientInternals as _};
 use crate::compat;
 use crate::error::Error;
 
-/// Lets work be a part of the caller's trace. An invalid `traceparent` is ignored.
+/// Runs `work` as a part of the caller's trace. An invalid `traceparent` is ignored.
 pub fn within<F: Future>(caller: Option<Span>, work: F) -> impl Future<Output = F::Output> + use<F> {
-    work.with_context(caller.map_or_else(Context::new, parse))
+    work.with_context(caller.map_or_else(Context::new, context_from_headers))
 }
 
 /// The span of one submission.
@@ -27,19 +34,19 @@ pub struct SubmitSpan(Context);
 impl SubmitSpan {
     pub(crate) fn begin(tasks: &[TaskDefinition]) -> Self {
         let kind = tasks.first().map(|task| KeyValue::new("tenure.kind", task.spec.kind.clone()));
-        let attributes = kind.into_iter().chain([number("tenure.tasks", tasks.len() as u64)]);
+        let attributes = kind.into_iter().chain([number_attribute("tenure.tasks", tasks.len() as u64)]);
         Self(start("submit", SpanKind::Producer, attributes, &Context::current()))
     }
 
     /// Returns the span as the tasks store it.
     pub(crate) fn exported(&self) -> Option<Span> {
-        format(&self.0)
+        headers_of(&self.0)
     }
 
     pub(crate) fn end(self, result: &Result<Vec<Submitted>, Error>) {
         let span = self.0.span();
         match result {
-            Ok(tasks) => span.set_attributes(tasks.first().map(|first| task(first.task))),
+            Ok(tasks) => span.set_attributes(tasks.first().map(|first| task_attribute(first.task))),
             Err(error) => span.set_status(Status::error(error.to_string())),
         }
         span.end();
@@ -57,18 +64,18 @@ impl AttemptSpan {
         let Some(parent) = compat::traces::read_trace(client, run).await else { return Self(None) };
         let submission = Span { parent, state: run.options.trace_state.clone() };
         let attributes = [
-            task(id),
+            task_attribute(id),
             KeyValue::new("tenure.kind", grant.kind.clone()),
-            number("tenure.attempt", grant.attempt.number.into()),
-            number("tenure.fence", grant.fence.0),
-            number("tenure.epoch", run.epoch.0),
+            number_attribute("tenure.attempt", grant.attempt.number.into()),
+            number_attribute("tenure.fence", grant.fence.0),
+            number_attribute("tenure.epoch", run.epoch.0),
         ];
-        Self(Some((id, start("attempt", SpanKind::Consumer, attributes, &parse(submission)))))
+        Self(Some((id, start("attempt", SpanKind::Consumer, attributes, &context_from_headers(submission)))))
     }
 
     /// Returns the span as a header or variable, for handlers outside of this process.
     pub fn exported(&self) -> Option<Span> {
-        format(&self.0.as_ref()?.1)
+        headers_of(&self.0.as_ref()?.1)
     }
 
     /// Makes this the current span of a handler.
@@ -76,12 +83,12 @@ impl AttemptSpan {
         work.with_context(self.0.as_ref().map_or_else(Context::new, |(_, context)| context.clone()))
     }
 
-    /// Ends the span. There is no outcome if the attempt must stop.
+    /// Ends the span. `outcome` is `None` if the attempt was stopped.
     pub fn end(self, client: &Client, outcome: Option<&Outcome>) {
         let Some((id, context)) = self.0.filter(|(_, context)| context.span().is_recording()) else { return };
         match outcome {
             Some(Outcome::Done { .. }) => {
-                let result = start("result", SpanKind::Internal, [task(id)], &context);
+                let result = start("result", SpanKind::Internal, [task_attribute(id)], &context);
                 tokio::spawn(until_recorded(client.clone(), id, result));
             }
             Some(Outcome::Failed { message, .. } | Outcome::Faulted { message, .. }) => {
@@ -116,7 +123,7 @@ fn start(
     )
 }
 
-fn parse(Span { parent, state }: Span) -> Context {
+fn context_from_headers(Span { parent, state }: Span) -> Context {
     let headers = HashMap::from([(HEADER.to_owned(), parent), (STATE_HEADER.to_owned(), state.unwrap_or_default())]);
     TraceContextPropagator::new().extract_with_context(&Context::new(), &headers)
 }
@@ -124,7 +131,7 @@ fn parse(Span { parent, state }: Span) -> Context {
 /// Returns the current span in the form of W3C trace headers. A span that is not sampled is returned, too, because the
 /// next program would otherwise begin a trace of its own. A sampled span that this process does not record is not
 /// returned.
-fn format(context: &Context) -> Option<Span> {
+fn headers_of(context: &Context) -> Option<Span> {
     if !context.span().is_recording() && context.span().span_context().is_sampled() {
         return None;
     }
@@ -136,11 +143,11 @@ fn format(context: &Context) -> Option<Span> {
     })
 }
 
-fn task(id: TaskId) -> KeyValue {
+fn task_attribute(id: TaskId) -> KeyValue {
     KeyValue::new("tenure.task", id.to_string())
 }
 
-fn number(name: &'static str, value: u64) -> KeyValue {
+fn number_attribute(name: &'static str, value: u64) -> KeyValue {
     KeyValue::new(name, i64::try_from(value).unwrap_or(i64::MAX))
 }
 

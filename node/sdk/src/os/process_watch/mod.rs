@@ -79,7 +79,8 @@ pub fn is_trusted(user: u32) -> bool {
 /// The length of a message, in bytes.
 const MESSAGE: usize = 9;
 
-/// The length of the greeting, in bytes. The client must send it back.
+/// The length of the node's first message on a socket, in bytes. The client must send it back, which shows that the
+/// client is still alive after the node has taken the handle.
 const GREETING: usize = 16;
 
 /// Maximum number of processes that a node watches.

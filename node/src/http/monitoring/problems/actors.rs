@@ -10,16 +10,21 @@ use sdk::error::Error;
 use super::report::{ProblemReport, critical_if, warning};
 use crate::compat;
 
+/// Checks all singletons and all kinds of durable actor, and adds their problems to the report.
 pub(super) async fn all(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     if !compat::has_actors(client).await? {
         return Ok(());
     }
     let mut page = client.singletons("", u32::MAX).await?;
     while let Some(last) = page.last() {
-        for one in &page {
-            check_messages(one, ("singleton", "has"), report);
-            if one.counts.waiting >= MAX_MAILBOX.into() {
-                report_full_mailbox(&one.name, &format!("the singleton `{}`", one.name.escape_debug()), report);
+        for singleton in &page {
+            check_messages(singleton, ("singleton", "has"), report);
+            if singleton.counts.waiting >= MAX_MAILBOX.into() {
+                report_full_mailbox(
+                    &singleton.name,
+                    &format!("the singleton `{}`", singleton.name.escape_debug()),
+                    report,
+                );
             }
         }
         page = client.singletons(&last.name, u32::MAX).await?;
@@ -55,12 +60,13 @@ fn check_messages(
     }
 }
 
-/// Reports the first full mailbox of a kind. It lists actors only while the remaining messages could fill one.
+/// Reports the first full mailbox of a kind. It stops listing actors as soon as those that it has not listed have too
+/// few waiting messages in total to fill a mailbox.
 async fn check_mailboxes(client: &Client, kind: &ActorKindView, report: &ProblemReport) -> Result<(), Error> {
-    let (name, mut unseen, mut after) =
+    let (name, mut unseen_messages, mut after) =
         (kind.name.escape_debug(), kind.counts.waiting, ActorId::durable(kind.name.clone(), ""));
     for _ in 0..PAGES_MAX {
-        if unseen < MAX_MAILBOX.into() {
+        if unseen_messages < MAX_MAILBOX.into() {
             return Ok(());
         }
         let query = ActorQuery::Actors { after: after.clone(), limit: u32::MAX };
@@ -75,7 +81,7 @@ async fn check_mailboxes(client: &Client, kind: &ActorKindView, report: &Problem
         }
         let Some(last) = page.last() else { return Ok(()) };
         after.key = last.key.clone();
-        unseen = unseen.saturating_sub(page.iter().map(|actor| u64::from(actor.waiting)).sum());
+        unseen_messages = unseen_messages.saturating_sub(page.iter().map(|actor| u64::from(actor.waiting)).sum());
     }
     report.unchecked(&format!("mailboxes of `{name}`"), "there are too many to look at all");
     Ok(())

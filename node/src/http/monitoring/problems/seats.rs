@@ -8,9 +8,9 @@ use sdk::error::Error;
 use super::report::{ProblemReport, warning};
 use crate::cluster::node_access::{Member, name_of};
 
-/// Checks the voters that have a session. `count` is the number of all voters.
+/// Checks the voters that have a session. `voter_count` is the number of all voters.
 pub(super) async fn check(
-    count: usize,
+    voter_count: usize,
     members: &[Member],
     client: &Client,
     report: &ProblemReport,
@@ -18,11 +18,11 @@ pub(super) async fn check(
     let voters = client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes).await?.unwrap_or_default();
     let zones: Vec<&str> = voters.iter().filter_map(|voter| voter.offer.zone()).collect();
     // A majority in one zone is a problem only if the cluster has a node in another zone.
-    if let Some((zone, voters_in_zone)) = majority_zone(&zones, count)
+    if let Some((zone, voters_in_zone)) = majority_zone(&zones, voter_count)
         && (voters_in_zone < zones.len() || has_other_zone(zone, client).await?)
     {
         let message = format!(
-            "{voters_in_zone} of {count} voters are in the zone {}; its failure stops the cluster",
+            "{voters_in_zone} of {voter_count} voters are in the zone {}; its failure stops the cluster",
             zone.escape_debug()
         );
         let hint = "run nodes that may vote in three zones: votes then move, except those of promoted nodes";

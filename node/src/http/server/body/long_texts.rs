@@ -22,7 +22,8 @@ pub(super) fn check(json: &[u8]) -> Result<(), serde_json::Error> {
 }
 
 /// Walks through a JSON value, and fails at the first string that is too long. It also reads the keys of objects, and
-/// its result matters only there: it is true if the key is in `CONTENT`, so that the field's value is not checked.
+/// its result matters only there: it is true if the key is in `CONTENT_FIELDS`, so that the field's value is not
+/// checked.
 struct RefuseLongStrings;
 
 impl<'de> DeserializeSeed<'de> for RefuseLongStrings {
@@ -44,7 +45,7 @@ impl<'de> Visitor<'de> for RefuseLongStrings {
         if text.len() > MAX_COMMAND {
             return Err(E::custom(format!("a string of {} bytes is too long for its field", text.len())));
         }
-        Ok(CONTENT.contains(&text))
+        Ok(CONTENT_FIELDS.contains(&text))
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut list: A) -> Result<bool, A::Error> {
@@ -86,7 +87,7 @@ impl<'de> Visitor<'de> for RefuseLongStrings {
 
 /// The fields for content. No error quotes them, and their routes truncate them or have their own error for a value
 /// that is too long.
-const CONTENT: [&str; 12] = [
+const CONTENT_FIELDS: [&str; 12] = [
     "payload",
     "payload_text",
     "payload_base64",

@@ -44,7 +44,8 @@ fn show(item: &InputItem, kind: Option<&str>, output: &Output) {
     }
 }
 
-/// Returns the command in a payload. With a kind, returns the command that submits the payload.
+/// Returns the shell command for a task's input. Without a task type (`--kind`), the input contains that command. With
+/// one, it is the `tenure submit` that would submit the input.
 pub(super) fn command(payload: &[u8], kind: Option<&str>) -> String {
     #[derive(Deserialize)]
     struct Payload {

@@ -1,5 +1,7 @@
-//! The names of text encodings. `encoding_rs` knows the labels of the web, but users also type the names from Python,
-//! `iconv` and Windows.
+//! Finds the text encoding that a user names for the input table of `tenure map`.
+//!
+//! `encoding_rs` knows only the names ("labels") of the WHATWG Encoding Standard, such as `shift_jis`. Users also type
+//! the names from Python, `iconv` and Windows, such as `cp932`, so several spellings of a name are tried.
 
 use encoding_rs::{Encoding, UTF_16BE, UTF_16LE};
 

@@ -1,5 +1,6 @@
-//! The files that the lines of a run send and return. A path with a placeholder, as in `--send {}`, names a different
-//! file for each line. All lines share any other path.
+//! The files that the tasks of `tenure map` send and return. Each line of the input becomes one task. A path with a
+//! placeholder, as in `--send {}`, names a different file for each line. A path without a placeholder is shared by all
+//! lines.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -59,12 +60,13 @@ impl LineFiles {
         Ok(Self { shared, per_line, returned: template(options.returned.iter().collect())?, known: RefCell::default() })
     }
 
-    /// Returns a note about text in a path that looks like a placeholder and is none.
+    /// Returns a note about text in a path that looks like a placeholder but is not one.
     pub(super) fn hint(&self) -> Option<&String> {
         self.per_line.hint.as_ref().or(self.returned.hint.as_ref())
     }
 
-    /// Reads the files of a line. Returns them with the fields of its command, or the reason why it cannot run.
+    /// Reads the files of a line. Returns the paths to send and their description for the task's input, or the reason
+    /// why the line cannot run.
     pub(super) fn of(&self, line: u64, cells: &[Vec<u8>]) -> Result<(Vec<SentPath>, CommandFiles), String> {
         let mut sent = self.shared.paths.clone();
         for Word(path) in self.per_line.command(line, cells)? {
