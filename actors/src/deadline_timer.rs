@@ -1,4 +1,8 @@
 //! The timer of a driver, for the next deadline of its state machine.
+//!
+//! After each step, a state machine names the time at which it must be woken, and `MachineDriver` passes that time to
+//! this timer. The deadline changes often, and each change of the system's timer is a system call. So this type skips
+//! the changes that can wait.
 
 use std::io;
 use std::sync::Arc;
@@ -10,19 +14,20 @@ use protocol::Nanos;
 
 use crate::clock::Clock;
 
-/// A timer that is reset only if it would fire too late, or too early by [`EARLY`] or more. If it fires a little early,
-/// the state machine finds nothing due, and the timer is set again. That costs less than resetting it for each input.
+/// A timer that is reset only if it would fire too late, or too early by [`EARLY_TOLERANCE`] or more. If it fires a
+/// little early, the state machine finds nothing due, and the timer is set again. That costs less than resetting it for
+/// each input.
 ///
 /// Under load, each request adds a deadline in the near future and removes it again. So the timer is postponed at most
-/// once per [`EARLY`], which saves up to three system calls per write.
+/// once per [`EARLY_TOLERANCE`], which saves up to three system calls per write.
 pub(crate) struct DeadlineTimer {
     /// The time for which the timer is set, if it is.
-    set: Option<Nanos>,
+    fires_at: Option<Nanos>,
     /// The time before which the timer is not postponed again.
     stays_until: Nanos,
     timer: Box<dyn SleepAwareTimer>,
     /// True if the timer has fired since the last call of `set`.
-    has_rung: Arc<AtomicBool>,
+    has_fired: Arc<AtomicBool>,
 }
 
 impl DeadlineTimer {
@@ -32,26 +37,27 @@ impl DeadlineTimer {
     ///
     /// The system has no timer left.
     pub(crate) fn new(ring: impl Fn() + Send + 'static) -> io::Result<Self> {
-        let has_rung = Arc::new(AtomicBool::new(false));
-        let rung_flag = has_rung.clone();
+        let has_fired = Arc::new(AtomicBool::new(false));
+        let fired_flag = has_fired.clone();
         let timer = platform::system().timer(Box::new(move || {
-            rung_flag.store(true, Ordering::Relaxed);
+            fired_flag.store(true, Ordering::Relaxed);
             ring();
         }))?;
-        Ok(Self { set: None, stays_until: Nanos(0), timer, has_rung })
+        Ok(Self { fires_at: None, stays_until: Nanos(0), timer, has_fired })
     }
 
     /// Sets the timer for `deadline`. It may fire earlier, and must then be set again. A deadline in the past is due in
     /// a millisecond.
     pub(crate) fn set(&mut self, deadline: Nanos, clock: &Clock) {
-        if self.has_rung.swap(false, Ordering::Relaxed) {
-            self.set = None;
+        if self.has_fired.swap(false, Ordering::Relaxed) {
+            self.fires_at = None;
         }
         if deadline == Nanos::NEVER {
             return;
         }
-        if let Some(at) = self.set.filter(|at| *at <= deadline) {
-            if deadline.since(at) < EARLY {
+        // A timer that fires no later than the deadline is correct already, so postponing it is optional.
+        if let Some(at) = self.fires_at.filter(|at| *at <= deadline) {
+            if deadline.since(at) < EARLY_TOLERANCE {
                 return;
             }
             let now = clock.now();
@@ -59,21 +65,21 @@ impl DeadlineTimer {
             if at <= now || now < self.stays_until {
                 return;
             }
-            self.stays_until = now + EARLY;
+            self.stays_until = now + EARLY_TOLERANCE;
         }
-        self.set = Some(deadline);
-        self.timer.set(clock.until(deadline).clamp(SOONEST, LATEST));
+        self.fires_at = Some(deadline);
+        self.timer.set(clock.until(deadline).clamp(WAIT_MIN, WAIT_MAX));
     }
 }
 
 /// A timer that is early by less than this is not moved.
-const EARLY: Duration = Duration::from_millis(5);
+const EARLY_TOLERANCE: Duration = Duration::from_millis(5);
 
 /// The shortest wait. A state machine that always has something due must leave time for others.
-const SOONEST: Duration = Duration::from_millis(1);
+const WAIT_MIN: Duration = Duration::from_millis(1);
 
 /// The longest wait. A later deadline is checked again then.
-const LATEST: Duration = Duration::from_secs(3600);
+const WAIT_MAX: Duration = Duration::from_secs(3600);
 
 #[cfg(test)]
 mod tests {
@@ -127,8 +133,8 @@ mod tests {
     #[tokio::test]
     async fn it_is_advanced_immediately_and_postponed_only_by_a_large_step() {
         let soon = Duration::from_millis(30);
-        assert!(rings_after(&[LATEST, soon, soon + EARLY / 2, Duration::MAX]).await >= soon);
-        assert!(rings_after(&[soon, soon + 3 * EARLY]).await >= soon + 3 * EARLY);
+        assert!(rings_after(&[WAIT_MAX, soon, soon + EARLY_TOLERANCE / 2, Duration::MAX]).await >= soon);
+        assert!(rings_after(&[soon, soon + 3 * EARLY_TOLERANCE]).await >= soon + 3 * EARLY_TOLERANCE);
     }
 
     #[tokio::test]
@@ -138,12 +144,12 @@ mod tests {
         loop {
             let (mut timer, _heard) = timer();
             let start = clock.now();
-            let (near, far) = (start + LATEST / 2, start + LATEST);
+            let (near, far) = (start + WAIT_MAX / 2, start + WAIT_MAX);
             let set = [near, far, near, far].map(|deadline| {
                 timer.set(deadline, &clock);
-                timer.set
+                timer.fires_at
             });
-            if clock.now() < start + EARLY {
+            if clock.now() < start + EARLY_TOLERANCE {
                 return assert_eq!(set, [near, far, near, near].map(Some));
             }
         }

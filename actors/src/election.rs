@@ -46,7 +46,8 @@ pub(crate) enum Message {
     SkipTime { duration: Duration, date: Duration, reply: oneshot::Sender<bool> },
 }
 
-/// A function that reads the applied state. It runs on the control thread, so it must be short and must not panic.
+/// A function that reads the applied state. It runs on the thread that all actors of the node share, so it must be
+/// short and must not panic.
 pub type Inspection = Box<dyn FnOnce(&State) + Send>;
 
 /// The channels and handles through which the actor publishes its events.
@@ -91,7 +92,7 @@ impl KnownMaster {
 pub(crate) struct ElectionActor {
     driver: MachineDriver<Replica>,
     views: Views,
-    /// The voters that were seen last.
+    /// The voters after the previous step, so that a change can be recorded in the audit log.
     voters: BTreeSet<NodeId>,
     tree_feed: Option<TreeFeed>,
     history_feed: Option<HistoryFeed>,
@@ -188,11 +189,12 @@ impl ElectionActor {
                 outbound.deliver(LocalInput::Replica(Input::Applied(applied)));
             }
         };
-        // A thread that cannot start drops its closure. So the errand is sent through a channel after the start.
+        // If a thread cannot start, its closure is dropped, and an errand inside it would be lost. So the errand is
+        // sent through a channel after the start, and can otherwise still run here.
         let (sender, receiver) = mpsc::channel::<Errand>();
-        let run_there = run.clone();
+        let run_in_thread = run.clone();
         let builder = thread::Builder::new().name("tenure-apply".into());
-        match builder.spawn(move || receiver.into_iter().for_each(run_there)) {
+        match builder.spawn(move || receiver.into_iter().for_each(run_in_thread)) {
             Ok(_) => assert!(sender.send(errand).is_ok(), "the thread waits for its errand"),
             Err(error) => {
                 tracing::warn!(target: "actors::election", %error, "no thread for a heavy entry: heartbeats wait for it");
@@ -219,15 +221,15 @@ impl ElectionActor {
 
 impl Views {
     fn publish_workers(&self, workers: Option<&Arc<WorkerList>>) {
-        self.workers.send_if_modified(|shown| {
+        self.workers.send_if_modified(|published| {
             // The list is shared until it changes.
-            let is_same = match (&*shown, workers) {
-                (Some(shown), Some(workers)) => Arc::ptr_eq(shown, workers),
+            let is_same = match (&*published, workers) {
+                (Some(published), Some(workers)) => Arc::ptr_eq(published, workers),
                 (None, None) => true,
                 _ => false,
             };
             if !is_same {
-                *shown = workers.cloned();
+                *published = workers.cloned();
             }
             !is_same
         });
@@ -268,9 +270,9 @@ impl Views {
             Event::Authority(authority) => {
                 // The lease is extended with every heartbeat. Watchers are woken only when it begins or ends.
                 self.mastership.send_if_modified(|view| {
-                    let is_news = view.authority.is_some() != authority.is_some();
+                    let has_begun_or_ended = view.authority.is_some() != authority.is_some();
                     view.authority = authority;
-                    is_news
+                    has_begun_or_ended
                 });
             }
             Event::Warning(line) => tracing::warn!("{line}"),

@@ -4,6 +4,18 @@
 //! input to a state machine. The state machine answers with effects, for example data to store and messages to send.
 //! The crate `actors` carries out these effects in a real node, and the simulator does it in a simulated cluster.
 //!
+//! | module | state machine |
+//! |---|---|
+//! | `replica` | the log and the replicated state of one node; it contains `consensus` and `founding` (bootstrap) |
+//! | `master` | assigns tasks to workers, on the leader |
+//! | `worker` | starts and stops the attempts on one node |
+//! | `client` | sends and retries the requests of one process |
+//! | `archive`, `files` | a node's copy of the archive, and its files of tasks |
+//! | `hosting`, `sharding` | the hosts of actors, and the senders of sharded actors |
+//! | `link_plan` | the links that a node opens and closes |
+//!
+//! The other modules have the messages, effects and helpers that these machines share.
+//!
 //! The data that these machines replicate is the crate [`state`]. It is re-exported here with its basic modules.
 
 pub mod access;

@@ -1,5 +1,7 @@
-//! The second certificate authority that is derived from a secret. It signs with ECDSA and the curve P-256, because
-//! browsers accept neither keys nor signatures of Ed25519.
+//! The certificate authority (CA) for browsers.
+//!
+//! Each node derives two CAs from the cluster's secret. The main one uses Ed25519, whose keys and signatures browsers
+//! do not accept. So this second one signs with ECDSA and the curve P-256.
 //!
 //! It serves only HTTPS. Links, join tokens and the certificates of workers know only the [`CertificateAuthority`].
 //!
@@ -48,8 +50,8 @@ impl BrowserAuthority {
         self.sign(self.params.clone(), &self.key).expect("the parameters are valid")
     }
 
-    /// Issues a certificate for the other authority of the secret. With it, a client that trusts only this authority
-    /// accepts the certificates of both.
+    /// Cross-signs the main authority of the same secret. With this certificate, a client that trusts only the browser
+    /// authority also accepts the certificates that the main one has issued.
     pub(crate) fn endorse(&self, other: &CertificateAuthority) -> Result<CertificateDer<'static>, Error> {
         let (mut params, key) = other.subject();
         params.use_authority_key_identifier_extension = true;

@@ -63,7 +63,9 @@ pub struct TokenView {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Tokens {
     tokens: OrdMap<TokenHash, Arc<Token>>,
+    /// The wall-clock expiry of the tokens that have a TTL.
     dates: ExpiryDates,
+    /// The sum of the hashes of the records. It is part of the state's hash, by which replicas are compared.
     digest: Sum,
 }
 
@@ -154,11 +156,12 @@ impl Tokens {
         all
     }
 
-    /// Returns the longest prefix of a token that may submit under all these names. It is empty if there is none.
+    /// Finds the tokens that may submit work and whose prefix covers all these names, and returns the longest of their
+    /// prefixes. Returns an empty string if there is no such token.
     pub(super) fn longest_prefix_for(&self, names: &[&str]) -> &str {
         let fits = |it: &&Access| it.role >= ClientRole::Submitter && names.iter().all(|name| it.covers(name));
-        let teams = self.tokens.values().map(|token| &token.access).filter(fits);
-        teams.map(|team| team.prefix.as_str()).max_by_key(|prefix| prefix.len()).unwrap_or_default()
+        let submitters = self.tokens.values().map(|token| &token.access).filter(fits);
+        submitters.map(|access| access.prefix.as_str()).max_by_key(|prefix| prefix.len()).unwrap_or_default()
     }
 
     fn is_valid(&self, hash: &TokenHash, token: &Token, now: Now) -> bool {
@@ -188,8 +191,8 @@ impl Tokens {
 
     /// Adds a token from a snapshot image. Returns false if it is invalid or a duplicate, or if there are too many.
     pub(super) fn restore(&mut self, hash: TokenHash, token: Arc<Token>) -> bool {
-        let is_sound = token.check().is_ok();
-        self.insert(hash, token) && is_sound && self.tokens.len() <= MAX_TOKENS
+        let is_well_formed = token.check().is_ok();
+        self.insert(hash, token) && is_well_formed && self.tokens.len() <= MAX_TOKENS
     }
 
     /// Adds a token. Returns false if there was one with this hash.

@@ -1,11 +1,14 @@
 //! The envelope: the only kind of frame on a link. It names the sender, the receiver and the link.
 //!
+//! A link is the connection between two processes. Each message on it has a *class*, such as control or bulk, with flow
+//! control of its own: the sender needs *credit*, which the receiver returns when it has handled earlier messages.
+//!
 //! # Invariants
 //!
 //! * Every field is mandatory (F8 in `docs/internals/rules.md`). So neither another node at the same address nor an
 //!   earlier process of the same node can respond in place of the receiver.
-//! * `link` is a random number that the receiver chose and told only this peer in its hello. All peers write to the
-//!   same gateway, and this number shows over which session an envelope came.
+//! * `link` is a random number that the receiver chose and told only this peer in its hello. The envelopes of all peers
+//!   arrive at the same actor, the gateway, and this number shows over which connection each one came.
 //! * An envelope has at most [`MAX_ENVELOPE`] bytes. Longer messages are sent in pieces.
 
 use bytes::Bytes;

@@ -1,8 +1,10 @@
-//! The removal of absent members from the table.
+//! The part of the gossip engine that removes absent members from its table, and keeps them from reappearing.
 //!
 //! A member is *absent* if it is down or has left. It stays listed for a while, and is then forgotten. Another node may
 //! still report it as alive, so the engine keeps a *tombstone*, its last identity, and ignores such reports. A
 //! forgotten member that is alive after all must *renew* its identity, that is, join again under a greater one.
+//!
+//! An *identity*, in variables called `name`, identifies one process of a node. foca is the SWIM library.
 //!
 //! # Invariants
 //!
@@ -31,18 +33,19 @@ impl Engine {
         if broadcasts.tombstones.covering(row.id()).is_some() {
             return false;
         }
-        let is_adopted = row.state() == State::Alive || broadcasts.holds_log(row.id().node);
-        if !is_adopted && row.state() == State::Down {
+        let is_listed = row.state() == State::Alive || broadcasts.holds_log(row.id().node);
+        if !is_listed && row.state() == State::Down {
             broadcasts.bury(row.id());
         }
-        is_adopted
+        is_listed
     }
 
     /// Returns true if a message of `sender` is handled. A forgotten member is told to renew its identity first,
     /// because a newer identity is not covered by any node's tombstone.
     pub(super) fn admit_sender(&mut self, sender: Identity, from: SocketAddr, effects: &mut GossipEffects) -> bool {
         let tombstone = self.broadcasts.lock().tombstones.covering(&sender);
-        // The tombstone of a later process may come from a copy of the data directory, and no renewal would exceed it.
+        // Only a tombstone of the sender's own incarnation counts. One with a later incarnation may come from a copy of
+        // the data directory. A renewal could never exceed it, so the sender would be shut out.
         let tombstone = tombstone.filter(|tombstone| tombstone.incarnation == sender.incarnation);
         if tombstone.is_some_and(|tombstone| !tombstone.has_left) {
             self.send_message(from, &Message::SeenDown { name: sender }, effects);
@@ -69,8 +72,8 @@ impl Engine {
     pub(super) fn apply_removals(&mut self, effects: &mut GossipEffects) {
         let removals = std::mem::take(&mut self.broadcasts.lock().removals);
         for name in removals {
-            // An active member stays until it is absent, and so does a later process. An unlisted node gets a
-            // tombstone.
+            // An active member stays until it is absent. A process that is newer than the removed one stays, too. An
+            // unlisted node gets a tombstone.
             match self.peers.get(name.node).map(|peer| !peer.is_active() && peer.id.incarnation <= name.incarnation) {
                 Some(true) => self.forget(name.node, effects),
                 None if name.node != self.me().node => self.broadcasts.lock().bury(&name),
@@ -83,11 +86,12 @@ impl Engine {
     /// has never been listed.
     pub(super) fn forget_expired(&mut self, now: Nanos, effects: &mut GossipEffects) {
         let timing = self.timing;
-        for (absence, kept) in
+        // `Holder` is an absent member that holds the log.
+        for (absence, listed_for) in
             [(Absence::Left, timing.forget_left), (Absence::Down, timing.forget_down), (Absence::Holder, timing.forget)]
         {
             while let Some(&(since, node)) = self.peers.absent(absence).first()
-                && (now.since(since) >= kept || self.peers.len() - self.peers.active().len() > MAX_ABSENT)
+                && (now.since(since) >= listed_for || self.peers.len() - self.peers.active().len() > MAX_ABSENT)
             {
                 self.forget(node, effects);
             }
@@ -112,6 +116,6 @@ impl Engine {
 /// Maximum number of absent members that are listed.
 const MAX_ABSENT: usize = 4096;
 
-/// The time for which the tags of an unlisted member are kept. Gossip about them ends earlier, so they do not return as
-/// news.
+/// The time for which the tags of an unlisted member are kept. Other nodes stop gossiping these tags sooner than that,
+/// so dropped tags do not arrive again and count as new.
 const UNLISTED_TAGS: Duration = Duration::from_secs(120);

@@ -1,8 +1,12 @@
 //! Responses that released nodes distinguish only by their message.
 //!
+//! For example, a node responds with `NotFound` both for a missing task and for an endpoint that it does not have. A
+//! client that must tell these apart calls a function of this file, so that all comparisons of messages are in one
+//! place.
+//!
 //! Released clients compare these messages too, so nodes must not change them. A new distinction gets a field instead.
-//! These cases have no more specific code, because no field or variant can be added to the public types [`Diagnostic`]
-//! and [`Code`].
+//! These cases have no more specific error code, because no field or variant can be added to the public types
+//! [`Diagnostic`] and [`Code`].
 
 use protocol::state::bounds::NO_ROOM_FOR_RESULT;
 

@@ -27,7 +27,7 @@ pub fn open(cluster: &str, secret: Option<PathBuf>, tls: Option<TlsFiles>) -> Re
     }
 }
 
-/// Reads the file with the secrets of a client, which follows the changes of that file.
+/// Reads the file with the secrets of a client. The keyring reloads the file when it changes.
 pub fn of_client(cluster: &str, file: &Path) -> Result<Arc<Keyring>, Diagnostic> {
     let unusable = |why| Diagnostic::new(Code::Config, format!("the path of the secret cannot be used: {why}"));
     Keyring::of_client(cluster, &paths::expand_home(file).map_err(unusable)?).map_err(|error| explain(&error))

@@ -8,7 +8,7 @@ use cli::shell::value::{cell, quoted};
 /// Tells the operator how to start the first node of the new cluster, and how to get to `voters` voters.
 pub(crate) fn note_next_steps(cluster: &str, data: &Path, voters: u8, output: &Output) {
     output.note("Next:");
-    output.note(format!("  {}", starting(cluster, data)));
+    output.note(format!("  {}", start_command(cluster, data)));
     if voters > 1 {
         output.note(format!(
             "  then start {} new nodes together, with empty data directories and `tenure node --join ADDRESS`: \
@@ -19,7 +19,7 @@ pub(crate) fn note_next_steps(cluster: &str, data: &Path, voters: u8, output: &O
 }
 
 /// Returns the command that starts a node of a new cluster with this data directory, and the other flags that it needs.
-fn starting(cluster: &str, data: &Path) -> String {
+fn start_command(cluster: &str, data: &Path) -> String {
     // The name comes from a file that cannot be trusted. `cell` escapes control characters, and `quoted` adds quotes
     // for the shell.
     let word = |text: &str| quoted(&cell(Some(text), None));
@@ -33,9 +33,9 @@ mod tests {
 
     #[test]
     fn the_command_that_starts_a_node_can_be_copied_into_a_shell() {
-        let plain = starting("photos", Path::new("/srv/tenure"));
+        let plain = start_command("photos", Path::new("/srv/tenure"));
         assert!(plain.starts_with("tenure node --cluster photos --data /srv/tenure  "), "{plain}");
-        let quoted = starting("my photos", Path::new("/srv/it's new"));
+        let quoted = start_command("my photos", Path::new("/srv/it's new"));
         assert!(quoted.starts_with(r"tenure node --cluster 'my photos' --data '/srv/it'\''s new'  "), "{quoted}");
         assert!(quoted.contains("--secret") && quoted.contains("--store"), "{quoted}");
     }

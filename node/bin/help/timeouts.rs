@@ -1,4 +1,7 @@
 //! Detects a `--timeout` that was probably meant as `--attempt-timeout`.
+//!
+//! Suppose that a user types `tenure submit backup --timeout 1h` to limit the task to an hour. That flag limits only
+//! the request, so the task would run without that limit. The binary prints a warning in this case.
 
 use std::ffi::OsString;
 
@@ -8,14 +11,15 @@ use clap::{ArgMatches, Command};
 /// them. `--timeout` then limits only the request, which the user hardly intends. A `--timeout` in front of the
 /// command's name does not count, because there it is clearly a global option.
 pub(crate) fn is_mistaken(command: &Command, matches: &ArgMatches, words: &[OsString]) -> bool {
+    // Descend to the innermost subcommand, and keep only the words after its name.
     if let Some((name, inner)) = matches.subcommand() {
         let rest = words.splitn(2, |word| word == name).nth(1).unwrap_or_default();
         return command.find_subcommand(name).is_some_and(|command| is_mistaken(command, inner, rest));
     }
-    let has = |id: &str| command.get_arguments().any(|flag| flag.get_id() == id);
-    let waits = || has("wait") && matches.get_flag("wait") || has("detach") && !matches.get_flag("detach");
+    let has_flag = |id: &str| command.get_arguments().any(|flag| flag.get_id() == id);
+    let waits = || has_flag("wait") && matches.get_flag("wait") || has_flag("detach") && !matches.get_flag("detach");
     let mut flags = words.iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
-    has("attempt_timeout")
+    has_flag("attempt_timeout")
         && !matches.contains_id("attempt_timeout")
         // `tenure run` always waits for its task.
         && command.get_name() != "run"

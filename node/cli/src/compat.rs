@@ -1,4 +1,8 @@
 //! Requests to nodes of earlier releases, and facts that they send or store only as text.
+//!
+//! The CLI may be newer than the nodes that it talks to. These helpers are independent of each other. Some check the
+//! cluster version before a command uses a newer field, some replace an endpoint that an old node lacks, and some
+//! extract a fact from a message text because an old node sends no field for it.
 
 use std::time::Duration;
 
@@ -21,7 +25,7 @@ use sdk::tasks::attached;
 /// fields were added in later releases, so the cluster version decides which of them may be sent.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct KnownFields {
-    /// See [`knows_places`].
+    /// True for the fields for home directories, preferred directories and background processes; see [`knows_places`].
     pub(crate) places: bool,
     pub(crate) short_result: bool,
     pub(crate) split_log: bool,
@@ -61,11 +65,11 @@ pub(crate) async fn previews_replays(cluster: &Cluster) -> Result<bool, Diagnost
 }
 
 /// Returns a command without the fields that nodes before cluster version 5 refuse.
-pub(crate) fn for_older_nodes(order: &ExecPayload) -> ExecPayload {
-    let mut order = ExecPayload { keep_background: false, crontab: None, ..order.clone() };
-    order.folder = order.home.take();
-    order.env.extend(order.folder.clone().map(|home| ("HOME".to_owned(), home)));
-    order
+pub(crate) fn for_older_nodes(payload: &ExecPayload) -> ExecPayload {
+    let mut payload = ExecPayload { keep_background: false, crontab: None, ..payload.clone() };
+    payload.folder = payload.home.take();
+    payload.env.extend(payload.folder.clone().map(|home| ("HOME".to_owned(), home)));
+    payload
 }
 
 /// Returns the tasks that have ended, with one request for each. This is for nodes that lack the request for many
@@ -89,8 +93,8 @@ pub(crate) async fn holder_of_key(cluster: &Cluster, key: &str) -> Result<FoundW
     Ok(found)
 }
 
-/// Returns a note if an idempotency key has led to a dead task. A node before release 0.9.0 sends neither that nor the
-/// state.
+/// Returns a note for the user if a submission has created nothing, because a dead task has its idempotency key. A node
+/// before release 0.9.0 does not send the state of that task, so this reads it.
 pub(crate) async fn note_if_dead(cluster: &Cluster, recorded: &Recorded) -> Option<String> {
     if recorded.fresh || recorded.state.is_some() {
         return None;
@@ -133,8 +137,9 @@ pub(crate) fn error_in_text(event: &TaskEvent) -> Option<&str> {
     event.text.split_once(": ").filter(|_| event.event == TaskEventKind::Failed).map(|(_, error)| error)
 }
 
-/// Returns the session with which a task ends, and its idempotency key unless that only names the session. A node
-/// before release 0.8.0 does not send `attached_to`, so the session is then read from the key, in which it is encoded.
+/// Returns the session to which a task is attached, which means that the task is cancelled when the session ends. Also
+/// returns its idempotency key, unless the key only serves to name that session. A node before release 0.8.0 does not
+/// send `attached_to`, so the session is then read from the key, in which it is encoded.
 pub(crate) fn session_and_key(task: &Task) -> (Option<String>, Option<&str>) {
     let key = task.once_key.as_deref();
     let in_key = key.and_then(attached_to).filter(|_| !task.is_detached);

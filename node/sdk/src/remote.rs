@@ -1,4 +1,7 @@
 //! Client connections from processes that are not nodes.
+//!
+//! `Client::connect` opens links to some nodes, and runs the client state machine in this process. The process neither
+//! stores the log nor runs tasks. `RemoteBackend` passes the calls of the `Client` to that state machine.
 
 use std::collections::BTreeMap;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -121,9 +124,11 @@ impl Client {
             .map_err(StartError::new)?;
         let settings = RemoteSettings { cluster, nodes, profile, keyring, insecure, hub: None };
         let remote = Arc::new(Remote::connect(settings).await.map_err(start::node_runtime)?);
-        let linked = Arc::downgrade(&remote);
+        // The process watch tells the nodes on this machine which sessions this process owns, so that they can end them
+        // as soon as it dies. The closure gives it the linked nodes of the current cluster.
+        let weak_remote = Arc::downgrade(&remote);
         let watch_client = WatchClient::new(move || {
-            let remote = linked.upgrade()?;
+            let remote = weak_remote.upgrade()?;
             let (cluster, nodes) = (remote.cluster(), remote.peers().into_iter().map(|(node, _)| node));
             let peers = nodes.filter(|node| cluster.is_some() && remote.cluster_of(*node) == cluster).collect();
             Some(Look { cluster, peers, own: None })
@@ -179,7 +184,8 @@ impl Backend for RemoteBackend {
 }
 
 impl RemoteBackend {
-    /// Converts the error of a call. If nodes have refused this client, their reason replaces a plain lack of a quorum.
+    /// Converts the error of a call. If the nodes have refused this client's links, the call has found no quorum, but
+    /// the reason for the refusal is the more useful error.
     fn convert_error<T>(&self, result: Result<T, CallError>) -> Result<T, Error> {
         match (result.map_err(Error::from), self.remote.refusal()) {
             // No node has ever accepted this client, so the client could wait forever. The refusal is the better error.

@@ -19,16 +19,16 @@ pub(crate) fn known(keyring: &Keyring, view: &View, cluster: ClusterId) -> Vec<S
         .filter(|member| member.state != MemberState::Left && member_tags::foreign_cluster(member, cluster).is_none());
     let others: Vec<&membership::Member> = others.collect();
     let ids = keyring.keys().ids().into_iter().enumerate();
-    let secret = |(position, id): (usize, String)| {
-        let knows = |member: &membership::Member| {
-            member.tags.get(TAG).is_some_and(|known| known.split(',').any(|known| known == id))
+    let describe = |(position, id): (usize, String)| {
+        let has_secret = |member: &membership::Member| {
+            member.tags.get(TAG).is_some_and(|tag| tag.split(',').any(|listed| listed == id))
         };
         let unknown_to: Vec<String> =
-            others.iter().filter(|member| !knows(member)).map(|member| member_tags::row(member).name).collect();
+            others.iter().filter(|member| !has_secret(member)).map(|member| member_tags::row(member).name).collect();
         // A node sends with its first secret, and only accepts the others. The `+ 1` counts this node.
         Secret { is_sending: position == 0, known_by: others.len() + 1 - unknown_to.len(), unknown_to, id }
     };
-    ids.map(secret).collect()
+    ids.map(describe).collect()
 }
 
 /// Returns the value of the tag that names the secrets of this node, if it has some.

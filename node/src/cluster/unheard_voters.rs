@@ -14,12 +14,13 @@ use tokio::sync::watch;
 
 use crate::cluster::alarms::Alarms;
 
-/// One process of a voter. An alarm does not apply to the next one, so a voter that restarts immediately counts as up.
+/// One process of a voter. An alarm does not apply to the voter's next process, so a voter that restarts immediately
+/// counts as up.
 pub(crate) type VoterProcess = (NodeId, Incarnation);
 
 /// Keeps [`Alarms::unheard_voters`] up to date, as long as the node runs.
 pub(crate) async fn watch(
-    probe: StatusReader,
+    status_reader: StatusReader,
     mut mastership: watch::Receiver<KnownMaster>,
     membership: Membership,
     traces: Traces,
@@ -32,10 +33,11 @@ pub(crate) async fn watch(
         let mut unheard = Unheard::default();
         loop {
             tokio::time::sleep(INTERVAL).await;
-            let Some(status) = probe.status().await.filter(|status| status.role == Role::Leader) else { break };
+            let Some(status) = status_reader.status().await.filter(|status| status.role == Role::Leader) else { break };
             let process = |voter: &NodeId| {
                 let listed = membership.members().members.get(voter).map(|member| member.incarnation);
                 let linked = traces.links().into_iter().find(|peer| peer.node == *voter).map(|peer| peer.incarnation);
+                // Gossip and the links (from `traces`) each know an incarnation of the voter, and the newer one counts.
                 // If UDP is blocked, only the link shows the current process.
                 Some((*voter, listed.max(linked)?))
             };

@@ -1,8 +1,8 @@
 //! Schedules in a cluster of version 3: the master's node writes the current date, which is its wall-clock time, to the
 //! log, and proposes the ticks of schedules.
 //!
-//! This works only while a node of release 0.3.0 is in the cluster. From version 4 on, the log has the date, and the
-//! state decides about schedules.
+//! This code is needed only while a node of release 0.3.0 is in the cluster. From version 4 on, the log has the date,
+//! and the state decides about schedules.
 //!
 //! # Invariants
 //!
@@ -61,6 +61,7 @@ impl ScheduleTicker {
             if self.refused.contains_key(&tick.name) {
                 continue;
             }
+            // Without an operation, either the tick is still in the future, or its next time cannot be computed.
             let Some(operation) = tick.due(now, cron::next) else {
                 if tick.next <= now {
                     tracing::warn!(
@@ -91,7 +92,7 @@ impl ScheduleTicker {
         let date = unix_time(SystemTime::now());
         if let Some((last_written, at)) = self.last_written {
             let computed = last_written.0.saturating_add(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX));
-            if computed.abs_diff(date.0) <= ERROR_MS && at.elapsed() < REWRITE_INTERVAL {
+            if computed.abs_diff(date.0) <= DATE_ERROR_MAX_MS && at.elapsed() < REWRITE_INTERVAL {
                 return Ok(());
             }
         }
@@ -105,8 +106,9 @@ impl ScheduleTicker {
 /// The longest time between two checks of the schedules. A new schedule or date is noticed after this time.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// The error of the stored date that is corrected, in milliseconds.
-const ERROR_MS: u64 = 100;
+/// The difference between the cluster's date and this node's clock above which the date is written again, in
+/// milliseconds.
+const DATE_ERROR_MAX_MS: u64 = 100;
 
 /// The time after which the date is written again, because clocks drift.
 const REWRITE_INTERVAL: Duration = Duration::from_secs(60);

@@ -1,5 +1,6 @@
-//! The scrubber: a slow check of all files in the background. It finds damage early, before a read needs the file or
-//! its other copies are lost, too.
+//! The scrubber: a slow check of all archive files of this node, which the archiver runs in the background. A *pass*
+//! checks each file once, in the order of their bundles. It finds damage early, before a read needs the file or its
+//! other copies are lost, too.
 
 use std::time::Duration;
 
@@ -26,6 +27,7 @@ impl Scrubber {
 
     /// Checks one file if that is due. Returns true if it has found new damage.
     pub(super) fn step(&mut self, now: Nanos, copies: &mut LocalCopies<impl ArchiveDisk>) -> Result<bool, String> {
+        // The first call at a node with a disk schedules the first pass.
         if self.due_at == Nanos::NEVER && copies.disk.is_some() {
             self.due_at = now + FIRST_PASS_AFTER;
         }
@@ -39,6 +41,7 @@ impl Scrubber {
         *self = Self { next_bundle: file.bundle.saturating_add(1), due_at: now + BETWEEN_FILES };
         let seemed_intact = copies.has(file);
         let bytes = copies.check(file)?;
+        // The pause grows with the size of the file, which limits the load on the disk.
         self.due_at = self.due_at + Duration::from_millis(bytes * 1_000 / BYTES_PER_SECOND);
         Ok(seemed_intact && !copies.has(file))
     }

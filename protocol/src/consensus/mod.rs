@@ -1,9 +1,13 @@
 //! The consensus core: a replicated log with at most one leader per epoch.
 //!
 //! This is Raft with the extensions that etcd uses: pre-vote, check-quorum, a lease that a quorum acknowledges, joint
-//! configurations and learners. The core is a pure state machine. The caller gives it the current time and an
-//! [`Input`], and it returns [`Effect`]s. It never reads a clock, and its random numbers come from a seed in its own
-//! state. It can be cloned, compared and hashed, so that a simulator and a model checker can run it.
+//! configurations and learners. The core is a pure state machine. The caller, which is the replica, gives it the
+//! current time and an [`Input`], and it returns [`Effect`]s. It never reads a clock, and its random numbers come from
+//! a seed in its own state. It can be cloned, compared and hashed, so that a simulator and a model checker can run it.
+//!
+//! A *batch* is the data that one step asks the caller to write to disk. Batches are numbered, and the caller reports
+//! which of them are durable. Codes such as C1 or E12 are rules in `docs/internals/rules.md`. Fields that begin with
+//! `told_` remember what was last reported, so that only changes are reported.
 //!
 //! # Invariants
 //!
@@ -146,8 +150,8 @@ pub struct Consensus {
     excluded_at: Index,
     /// The responses in the current election or pre-vote. True means that the voter has granted its vote.
     votes: Vec<(NodeId, bool)>,
-    /// The epoch and the index that the last entry of a log must both reach. Only such a log can hold the entries that
-    /// a leader has called committed and that this node lacks. Zero if there are none (E10).
+    /// Set if this node lacks entries that a leader has called committed, and zero otherwise. A log can hold those
+    /// entries only if its last entry reaches both this epoch and this index (E10).
     required: LogId,
 
     /// Linearizable reads for which this node asks the leader.
@@ -262,6 +266,7 @@ impl Consensus {
             told_role: (Role::Follower, hard_state.epoch, None),
             told_authority: None,
         };
+        // A sole voter may start an election immediately. Any other node waits for a random timeout first.
         if !core.is_alone() {
             core.boot = core.is_founded().then_some(now);
             core.deadline = core.draw_deadline();
@@ -378,11 +383,11 @@ impl Consensus {
             let election = if self.may_campaign() { self.deadline } else { Nanos::NEVER };
             return election.min(self.follower_reads.due(self.profile.heartbeat));
         }
-        let shown = self.told_authority.map_or(Nanos::NEVER, |authority| authority.until);
+        let lease_end = self.told_authority.map_or(Nanos::NEVER, |authority| authority.until);
         // Check-quorum fails when more than an election timeout has passed, so one nanosecond later.
-        let alone = (self.quorum_contact() + self.profile.election_timeout).next();
-        let given_up = self.transfer.as_ref().map_or(Nanos::NEVER, |transfer| transfer.until);
-        self.heartbeat_due.min(self.tell_at).min(alone).min(shown).min(given_up)
+        let quorum_lost_at = (self.quorum_contact() + self.profile.election_timeout).next();
+        let transfer_end = self.transfer.as_ref().map_or(Nanos::NEVER, |transfer| transfer.until);
+        self.heartbeat_due.min(self.tell_at).min(quorum_lost_at).min(lease_end).min(transfer_end)
     }
 
     /// Returns the role of this node.
@@ -447,7 +452,7 @@ impl Consensus {
         self.peers.iter().map(|peer| peer.matched).fold(self.log.durable(), Index::max)
     }
 
-    /// Returns the epoch and the vote. They may still be on their way to the disk.
+    /// Returns the epoch and the vote. They may not be durable yet.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.hard
@@ -539,9 +544,12 @@ impl Consensus {
         assert!(self.log.last().epoch <= self.hard.epoch, "an entry of an epoch that has not begun");
         if self.role == Role::Leader {
             assert!(self.hard.vote == Some(self.node) || is_on_for_votes(), "a leader voted for itself");
-            let begins = self.log.epoch_at(self.noop).is_none_or(|epoch| epoch == self.hard.epoch);
-            let is_held = self.noop > self.log.base().index && self.noop <= self.log.last().index;
-            assert!(begins && (is_held || self.noop <= self.applied), "a leader's epoch begins with its no-op");
+            let is_noop_of_this_epoch = self.log.epoch_at(self.noop).is_none_or(|epoch| epoch == self.hard.epoch);
+            let is_noop_in_log = self.noop > self.log.base().index && self.noop <= self.log.last().index;
+            assert!(
+                is_noop_of_this_epoch && (is_noop_in_log || self.noop <= self.applied),
+                "a leader's epoch begins with its no-op"
+            );
         }
     }
 

@@ -1,5 +1,9 @@
 //! Inputs of the master, and its messages to workers.
 //!
+//! The master is a state machine on the leader's node. Its inputs come from the replica on the same node, from workers,
+//! and from the links. It changes the state only by proposing commands to the replica, and sees the result as
+//! `Applied`.
+//!
 //! # Invariants
 //!
 //! * Every message to a worker carries the epoch in which it was decided.

@@ -1,7 +1,8 @@
 //! The leader's batch: the commands that are gathered for the next log entry.
 //!
 //! While the disks are writing one entry, new commands wait here, and then form the next entry together. They wait in
-//! two lanes, so that a flood of client requests cannot delay the commands that keep sessions and tasks running.
+//! two lanes, so that a flood of client requests cannot delay the commands that keep sessions and tasks running. While
+//! the log is full, `has_room` is false, and only the urgent lane is served.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -42,7 +43,7 @@ pub(super) struct CommandBatch {
     /// too full for other commands.
     urgent: PriorityLane,
     /// Operations of clients, and grants for tasks that they submit.
-    asked: PriorityLane,
+    ordinary: PriorityLane,
 }
 
 /// Commands of one priority, in order.
@@ -105,7 +106,7 @@ impl CommandBatch {
         if size > limit {
             return Err(Full::Command { len: size as u64, limit: limit as u64 });
         }
-        let lane = if is_urgent(&command) { &mut self.urgent } else { &mut self.asked };
+        let lane = if is_urgent(&command) { &mut self.urgent } else { &mut self.ordinary };
         // An early grant, which assigns a task in the entry that records it, belongs to a submission that waits
         // already. Such grants are few, so no limit applies.
         let is_grant = matches!(command, Command::Master(MasterCommand::AssignSubmitted { .. }));
@@ -119,9 +120,9 @@ impl CommandBatch {
         Ok(())
     }
 
-    /// Returns the requests that wait for this write.
+    /// Returns the requests that wait for the write with this session and sequence number, if it is in the batch.
     pub(super) fn waiters_of(&mut self, write: (SessionId, Seq)) -> impl Iterator<Item = &mut WaitingRequest> {
-        let same = self.asked.waiting.iter_mut().filter(move |(command, ..)| write_of(command) == Some(write));
+        let same = self.ordinary.waiting.iter_mut().filter(move |(command, ..)| write_of(command) == Some(write));
         same.filter_map(|(.., waiter)| waiter.as_mut())
     }
 
@@ -143,11 +144,11 @@ impl CommandBatch {
     pub(super) fn take(&mut self, date: Option<Command>, renewal: Option<Command>, has_room: bool) -> EntryContents {
         let mut taken = renewal.as_ref().map_or(0, size_of);
         let urgent = self.urgent.count_fitting(&mut taken);
-        let asked = if has_room { self.asked.count_fitting(&mut taken) } else { 0 };
-        let mut commands: Vec<&Command> = Vec::with_capacity(2 + urgent + asked);
+        let ordinary = if has_room { self.ordinary.count_fitting(&mut taken) } else { 0 };
+        let mut commands: Vec<&Command> = Vec::with_capacity(2 + urgent + ordinary);
         commands.extend(date.iter().chain(&renewal));
         let mut proposed = Proposed { waiters: Vec::new(), has_decisions: false };
-        for (command, _, waiter) in self.urgent.waiting.range(..urgent).chain(self.asked.waiting.range(..asked)) {
+        for (command, _, waiter) in self.urgent.waiting.range(..urgent).chain(self.ordinary.waiting.range(..ordinary)) {
             match *waiter {
                 Some(waiter) => {
                     proposed.waiters.push(Placed { place: commands.len(), waiter, write: write_of(command) })
@@ -168,18 +169,18 @@ impl CommandBatch {
         let commands = commands.len();
         let ttls = self.urgent.waiting.range(..urgent).filter_map(|(command, ..)| ttl_set_by(command)).collect();
         self.urgent.remove_first(urgent);
-        self.asked.remove_first(asked);
+        self.ordinary.remove_first(ordinary);
         EntryContents { payload: Bytes::from(payload), commands, proposed, ttls }
     }
 
     /// Removes all commands and returns the requests that waited for them.
     pub(super) fn clear(&mut self) -> Vec<WaitingRequest> {
-        let Self { urgent, asked } = std::mem::take(self);
-        urgent.waiting.into_iter().chain(asked.waiting).filter_map(|(_, _, waiter)| waiter).collect()
+        let Self { urgent, ordinary } = std::mem::take(self);
+        urgent.waiting.into_iter().chain(ordinary.waiting).filter_map(|(_, _, waiter)| waiter).collect()
     }
 
     fn lanes(&self, has_room: bool) -> impl Iterator<Item = &PriorityLane> {
-        [Some(&self.urgent), has_room.then_some(&self.asked)].into_iter().flatten()
+        [Some(&self.urgent), has_room.then_some(&self.ordinary)].into_iter().flatten()
     }
 }
 
@@ -207,7 +208,7 @@ impl PriorityLane {
 fn is_urgent(command: &Command) -> bool {
     match command {
         Command::Renew { .. } | Command::Heard { .. } | Command::Expire { .. } => true,
-        // It refers to a task that an earlier command must record first.
+        // An early grant must stay behind the submission of its task, which is in the ordinary lane.
         Command::Master(MasterCommand::AssignSubmitted { .. }) => false,
         Command::Master(_) | Command::Raise { .. } | Command::Date(_) | Command::Ticks(_) | Command::Archive(_) => true,
         Command::Register { .. } | Command::RegisterWorker { .. } | Command::Client { .. } => false,
@@ -248,6 +249,7 @@ fn size_of(command: &Command) -> usize {
             | Command::Archive(_)
             | Command::Date(_) => 0,
             Command::Ticks(due) => due.iter().map(DueDates::size).sum(),
+            // An encoded id takes at most 10 bytes.
             Command::Renew { sessions } => sessions.len() * 10,
             Command::Client { operation, .. } => operation.size(),
             Command::Master(decision) => size_of_decision(decision),

@@ -10,6 +10,9 @@
 //! the master to its request. A node's *part* is its role in the log: voter, learner, or `Outside` if it does not hold
 //! the log.
 //!
+//! This file has the struct `Replica`, its `step` function, and the translation of the effects of consensus and
+//! bootstrap. Most submodules add further methods to `Replica`, each for one subject.
+//!
 //! # Invariants
 //!
 //! * The response to a write says what the log decided. It is sent only after the entry at its index was applied with
@@ -132,7 +135,8 @@ pub struct Config {
 /// * If a snapshot is more than [`REWRITTEN`](Compaction::REWRITTEN) times as large as `bytes`, they grow with it. So a
 ///   large state is not written again and again.
 /// * While another node fetches a snapshot of this node, they are eight times as high, and at least the standard ones.
-///   The log then waits for that node, at most until the second snapshot after the one that it fetches.
+///   The log entries that the other node needs next are then kept, at most until the second snapshot after the one that
+///   it fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Compaction {
     /// The number of entries since the last snapshot.
@@ -187,8 +191,11 @@ pub struct Replica {
     state: State,
     /// Commands that wait for their entry.
     batch: CommandBatch,
+    /// Decides how long the batch waits for further commands.
     gathering: Gathering,
+    /// The renewals of sessions that this node has accepted as the leader.
     renewals: Renewals,
+    /// The state of applying a heavy entry on another thread.
     heavy: Heavy,
     /// Submitted tasks in the batch that the master may grant in the same entry.
     early_grants: EarlyGrants,
@@ -204,6 +211,7 @@ pub struct Replica {
     explaining: BTreeMap<u64, WaitingRequest>,
     /// Queries that wait for a change.
     blocking_queries: BlockingQueries,
+    /// The age of this node's copy of the state. Waiting queries are refused if it is too old.
     freshness: Freshness,
     /// Recent changes of keys, for watches.
     change_history: ChangeHistory,
@@ -224,8 +232,8 @@ pub struct Replica {
     leader: Option<NodeId>,
     /// The master that has announced itself to this node. A node without the log learns of the master only in this way.
     known_master: Option<AnnouncedMaster>,
-    /// The first and the last time at which a master said that this node is removed. Cleared by any sign of the
-    /// opposite.
+    /// The first and the last time at which a master said that this node is removed from the cluster. Cleared by any
+    /// sign that the node still belongs to it.
     removed_since: Option<(Nanos, Nanos)>,
     known_nodes: KnownNodes,
     /// The factor by which this node's client lengthens its retry delays in a large cluster, as last passed to it; see
@@ -233,6 +241,7 @@ pub struct Replica {
     crowd: u32,
     /// Queries about the roster that wait for answers of the voters.
     roll_calls: Vec<RollCall>,
+    /// The progress of this process towards the commit index that a leader has told it.
     catch_up: CatchUp,
     /// The next time at which nodes without the log are told who leads.
     leads_at: Nanos,
@@ -247,8 +256,8 @@ pub struct Replica {
     now: Nanos,
     /// The next time at which expired requests are removed; never while none waits.
     sweep_at: Nanos,
-    /// The time until which this node asks for immediate commit notices, because a host of actors has just fetched
-    /// mail. A busy host is often between two queries, so its waiting queries alone would not show that need.
+    /// The time until which this node asks for immediate commit notices, because a host of durable actors has just
+    /// fetched their messages. A waiting query causes the same request, but a busy host is often between two queries.
     hosting_until: Nanos,
     /// An accepted genesis, with the number of the store's batch that contains it. It is published when that batch is
     /// durable.
@@ -389,9 +398,9 @@ impl Replica {
                 if self.founding.genesis().is_some() {
                     self.monitor.hear(from, &message, effects);
                 }
-                let told = voters::catch_up::commit_told(&message);
+                let leader_commit = voters::catch_up::commit_told(&message);
                 self.step_consensus(now, consensus::Input::Message { from, message }, effects);
-                self.note_goal(from, told);
+                self.note_goal(from, leader_commit);
             }
             Input::Founding { from, message: founding::Message::Leads { epoch } } => {
                 if self.founding.genesis().is_some() {
@@ -463,6 +472,9 @@ impl Replica {
                 self.step_consensus(now, consensus::Input::Suspected { node }, effects);
             }
         }
+        // Any input can make further work due, so each step ends with these checks. Among them, `install` installs a
+        // received snapshot, `propose_ticks` proposes the due ticks of schedules, `save` writes a snapshot, and
+        // `freeze` copies the state for clients that read all of it.
         self.note_crowd(effects);
         self.install(now, effects);
         self.propose_ticks(now);
@@ -470,8 +482,9 @@ impl Replica {
         self.propose_batch(now, effects);
         self.confirm_renewals(effects);
         self.end_stale_waits(now, effects);
-        let is_followed = self.tree_changes.as_ref().is_some_and(|tree_changes| tree_changes.is_eager);
-        self.consensus.want_commits(self.blocking_queries.wants_commits() || is_followed || now < self.hosting_until);
+        let tree_wants_commits = self.tree_changes.as_ref().is_some_and(|tree_changes| tree_changes.is_eager);
+        self.consensus
+            .want_commits(self.blocking_queries.wants_commits() || tree_wants_commits || now < self.hosting_until);
         self.publish_part(effects);
         self.check_catch_up();
         self.end_roll_calls(now, effects);
@@ -622,14 +635,15 @@ impl Replica {
     ) {
         let mut out = Vec::new();
         step(&mut self.founding, &mut out);
-        let mut core = std::mem::take(&mut self.scratch);
+        let mut consensus_effects = std::mem::take(&mut self.scratch);
         for effect in out {
             match effect {
                 founding::Effect::Promise(ballot) => {
-                    self.promised_seq = self.consensus.persist(now, &mut core, |batch| batch.promised = Some(ballot));
+                    self.promised_seq =
+                        self.consensus.persist(now, &mut consensus_effects, |batch| batch.promised = Some(ballot));
                 }
                 founding::Effect::Accept(genesis) => {
-                    if let Some(seq) = self.consensus.adopt_genesis(now, &genesis, &mut core) {
+                    if let Some(seq) = self.consensus.adopt_genesis(now, &genesis, &mut consensus_effects) {
                         self.state.found(&genesis.voters, genesis.target);
                         self.promised_seq = seq;
                         self.accepted = Some((seq, genesis));
@@ -639,15 +653,16 @@ impl Replica {
                     let after = Some(self.promised_seq);
                     effects.send.push(OutgoingMessage { to, body: message.into(), after });
                 }
-                founding::Effect::Campaign => self.consensus.campaign_now(now, &mut core),
+                founding::Effect::Campaign => self.consensus.campaign_now(now, &mut consensus_effects),
                 founding::Effect::Note(line) => effects.note(line),
                 founding::Effect::Fatal(why) => effects.publish.push(Event::Fatal(why)),
             }
         }
-        self.carry_out(&mut core, effects);
-        self.scratch = core;
+        self.carry_out(&mut consensus_effects, effects);
+        self.scratch = consensus_effects;
     }
 
+    /// Turns the effects of consensus into the replica's own effects, or acts on them. Leaves `out` empty.
     fn carry_out(&mut self, out: &mut Vec<consensus::Effect>, effects: &mut Effects) {
         for effect in out.drain(..) {
             match effect {
@@ -658,6 +673,7 @@ impl Replica {
                 consensus::Effect::Apply { from, to } => self.apply(from..=to, effects),
                 consensus::Effect::Fetch { from, meta } => self.local_snapshots.named(self.now, from, meta, effects),
                 consensus::Effect::Installed { meta } => self.installed(&meta, effects),
+                // The read needs an entry that another thread has not finished applying, so it waits.
                 consensus::Effect::ReadReady { context, index } if index > self.consensus.applied() => {
                     self.heavy.hold_read(context);
                 }
@@ -724,6 +740,7 @@ impl Replica {
         }
     }
 
+    /// Returns a new number that identifies a request to consensus or to the master.
     fn context(&mut self) -> u64 {
         self.next_context += 1;
         self.next_context

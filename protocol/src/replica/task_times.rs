@@ -1,4 +1,4 @@
-//! Times and ends of tasks, and the statistics in which the replica reports them for the metrics.
+//! Statistics of tasks for the metrics: how long they wait and run, and how many finish in each state.
 //!
 //! Only the master counts. So each attempt counts once in the sum over all nodes, and followers spend no time on this.
 //! Times are cluster time, which stands still without a leader.
@@ -44,7 +44,7 @@ pub struct TaskTimes {
     pub cancelled: u64,
     /// Tasks that are lost, because they may run only once and their worker is gone.
     pub lost: u64,
-    /// The times of the live grants. Empty on other nodes than the master.
+    /// The time at which each running attempt was granted. Empty unless this node is the master.
     running: BTreeMap<TaskId, ClusterTime>,
 }
 

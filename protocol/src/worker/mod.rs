@@ -8,6 +8,19 @@
 //!
 //! A node also runs one such state machine for each external worker: see [`Workers`].
 //!
+//! | module | subject |
+//! |---|---|
+//! | `machine` | the state machine of one worker |
+//! | `workers` | all workers of a node |
+//! | `message` | inputs, orders to the executor, and messages to the master |
+//! | `attempts` | the attempts that a worker knows |
+//! | `allocations` | the resources and GPUs that they hold |
+//! | `announcement` | tracks if the master has heard the present offer |
+//! | `interrupted` | attempts that were lost with a session, while the process kept running |
+//! | `loans` | the slots that waiting handlers lend |
+//! | `outside` | an external worker at its node |
+//! | `prefetch` | attempts that wait at the node for a slot |
+//!
 //! # Invariants
 //!
 //! * Messages from an epoch below the highest one seen are ignored (F8 in `docs/internals/rules.md`).

@@ -32,7 +32,7 @@ impl Actors {
         }
         if self.has_notes {
             // The stored reply holds the idempotency key, so it must not expire while the dead letter exists. The note
-            // remembers for how long to keep the key afterwards.
+            // remembers for how long to keep the key after the dead letter is removed. `once` is that key.
             self.notes.add(id, Note { origin, keep: once.map(|_| keep), ..Note::default() });
             self.keep_reply(id, ClusterTime::NEVER);
         }
@@ -41,7 +41,8 @@ impl Actors {
         self.add_dead(&actor.kind, letter);
     }
 
-    /// Appends a dead letter to its mailbox. Returns false if there is no such letter, or the mailbox is full.
+    /// Replays a dead letter, by appending it to its actor's mailbox again. Returns false if there is no such letter,
+    /// or the mailbox is full.
     pub(super) fn retry_dead(&mut self, kind: &SetId, id: MessageId, step: &mut Step<'_>) -> bool {
         let Some(DeadLetter { key, body, .. }) = self.dead.get(&(kind.clone(), id)).cloned() else { return false };
         let (actor, mut letter) = (ActorId { kind: kind.clone(), key }, Letter::one_way(body));
@@ -49,6 +50,7 @@ impl Actors {
             return false;
         }
         self.take_dead(kind, id);
+        // `grant` takes the next revision, which sorts the letter after all that are in the mailbox.
         let place = MessageId(step.grant().0);
         if self.has_notes && !is_on(Bug::ReplaysAsNew) {
             // The letter keeps its id, and takes its idempotency key back from the stored reply. Its note records its

@@ -1,5 +1,6 @@
 //! Converts operations to the oldest encoding that can express them, so that an old cluster can read them. A
-//! submission, for example, has three variants.
+//! submission, for example, has three variants: `Submit` has only the tasks, `SubmitPlanned` adds their plans, and
+//! `SubmitWith` adds options.
 //!
 //! `since` returns the first cluster version that has an operation. Tasks have typed options from version 4 on. For
 //! older versions, `write_labels` encodes the options in a task's labels and idempotency key, and returns false if one
@@ -19,7 +20,7 @@ impl Operation {
     /// Returns the operation that records these tasks, all or none, in the oldest variant that holds them.
     #[must_use]
     pub fn submit(definitions: Vec<TaskDefinition>) -> Self {
-        let (mut tasks, mut plans, mut packed) =
+        let (mut tasks, mut plans, mut packed_options) =
             (Vec::with_capacity(definitions.len()), BTreeMap::new(), BTreeMap::new());
         let no_plan = TaskPlan::default();
         for (index, task) in (0..).zip(definitions) {
@@ -28,13 +29,13 @@ impl Operation {
                 plans.insert(index, task.plan);
             }
             if !task.options.is_empty() {
-                packed.insert(index, task.options.into());
+                packed_options.insert(index, task.options.into());
             }
         }
-        if packed.is_empty() {
+        if packed_options.is_empty() {
             without_options(tasks, plans)
         } else {
-            Self::SubmitWith { tasks, plans, options: packed }
+            Self::SubmitWith { tasks, plans, options: packed_options }
         }
     }
 
@@ -88,10 +89,10 @@ impl Operation {
 
     /// Changes the options of each task that the operation defines.
     fn edit_options(&mut self, edit: fn(&mut Options)) {
-        let of_task = |task: &mut TaskDefinition| edit(&mut task.options);
-        let of_setting = |setting: &mut JobSetting| {
+        let edit_task = |task: &mut TaskDefinition| edit(&mut task.options);
+        let edit_setting = |setting: &mut JobSetting| {
             if let JobSetting::OnFailure(Some(hook)) = setting {
-                of_task(&mut hook.task);
+                edit_task(&mut hook.task);
             }
         };
         match self {
@@ -102,20 +103,20 @@ impl Operation {
                     *packed = options.into();
                 }
             }
-            Self::AddUndo { by, .. } | Self::Step { action: StepAction::Undo { by, .. }, .. } => of_task(by),
+            Self::AddUndo { by, .. } | Self::Step { action: StepAction::Undo { by, .. }, .. } => edit_task(by),
             Self::Step { action: StepAction::Children { part, .. }, .. } => {
-                part.tasks.iter_mut().map(|task| &mut task.definition).chain(&mut part.undo).for_each(of_task);
+                part.tasks.iter_mut().map(|task| &mut task.definition).chain(&mut part.undo).for_each(edit_task);
             }
             Self::Schedule(
                 ScheduleOperation::Define { schedule, .. } | ScheduleOperation::Replace { schedule, .. },
             ) => {
-                of_task(&mut schedule.task);
-                schedule.on_failure.iter_mut().for_each(|hook| of_task(&mut hook.task));
+                edit_task(&mut schedule.task);
+                schedule.on_failure.iter_mut().for_each(|hook| edit_task(&mut hook.task));
             }
-            Self::Job(_, JobAction::Open(job)) => job.settings.iter_mut().for_each(of_setting),
-            Self::Job(_, JobAction::Configure(settings)) => settings.iter_mut().for_each(of_setting),
+            Self::Job(_, JobAction::Open(job)) => job.settings.iter_mut().for_each(edit_setting),
+            Self::Job(_, JobAction::Configure(settings)) => settings.iter_mut().for_each(edit_setting),
             Self::Job(_, JobAction::Add { tasks, .. }) => {
-                tasks.iter_mut().for_each(|task| of_task(&mut task.definition))
+                tasks.iter_mut().for_each(|task| edit_task(&mut task.definition))
             }
             _ => {}
         }

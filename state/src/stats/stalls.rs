@@ -1,4 +1,8 @@
 //! Stalls: work that makes no progress although all its processes are alive, such as a deadlock.
+//!
+//! For example, two tasks may each wait for the other's result, or a process may never release a shard that it should
+//! give up. No session expires in such cases, so an operator needs to be told. Each feature finds its own stalls, and
+//! this file collects them into one answer. The search is bounded, and can be limited to the names with one prefix.
 
 use serde::{Deserialize, Serialize};
 
@@ -33,7 +37,7 @@ impl State {
         let mut sets = self.rights.shards.stuck(prefix, self.time);
         let shards = sets.by_ref().take(MAX_PAGE).flatten().collect();
         let mut kinds = self.stuck_actors(prefix);
-        let actors = kinds.by_ref().take(KINDS_VISITED).flatten().collect();
+        let actors = kinds.by_ref().take(ACTOR_KINDS_MAX).flatten().collect();
         let (paused, has_more_paused) = self.tasks.paused_tasks(prefix);
         let is_cut = found.is_cut || has_more_paused || kinds.next().is_some() || sets.next().is_some();
         Stalls { deadlocks: found.cycles, shards, is_cut, blocked: found.blocked, actors, paused }
@@ -41,4 +45,4 @@ impl State {
 }
 
 /// The number of kinds of actor with waiting messages that one query visits.
-const KINDS_VISITED: usize = 128;
+const ACTOR_KINDS_MAX: usize = 128;

@@ -1,4 +1,8 @@
 //! Requests, answers and changes of the tree.
+//!
+//! The *tree* is ZooKeeper's view of the keys: `a/b` is a child of `a`, and each key has versions and an access list.
+//! The ZooKeeper gateway and `Client::tree` send these requests. A *step* is one operation of a transaction, and is
+//! unrelated to the steps of workflows.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -299,8 +303,9 @@ pub enum TreeChange {
     /// The connection of this session has ended, because the session has ended or was resumed. This comes before the
     /// removal of its keys.
     Disconnected(SessionId),
-    /// The batch of a connection has reached a transaction without steps. Its server answers the reads that the client
-    /// has sent between two writes from this copy.
+    /// The batch of a connection has reached a transaction without steps. Such a transaction marks the place of reads
+    /// that the client has sent between two writes. The gateway answers them from this copy of the tree, so that they
+    /// see the first write and not the second.
     ReadPoint {
         /// The connection.
         connection: Connection,
@@ -372,6 +377,8 @@ impl TreeImport {
             if !is_path(key) {
                 return Err(refusal("the key is not a valid path"));
             }
+            // Add up the lengths of the paths above the key that no earlier key has had, from the longest to the
+            // shortest.
             let above = key.rmatch_indices('/').map(|(end, _)| &key[..end]);
             bytes += above.take_while(|parent| parents.insert(*parent)).map(str::len).sum::<usize>();
             check_size(bytes, MAX_IMPORTED_PARENTS)?;

@@ -1,4 +1,8 @@
 //! The replies and the watch events that a server sends in ZooKeeper's protocol.
+//!
+//! The names are ZooKeeper's: a *znode* is a key of its tree, an *xid* numbers the requests of one connection, a *zxid*
+//! numbers the changes, and a `multi` is a transaction. The gateway encodes these messages, and our ZooKeeper client
+//! decodes them.
 
 use bytes::{Bytes, BytesMut};
 
@@ -177,6 +181,7 @@ impl Reply {
                         Err(code) => _ = out.int(-1).flag(false).int(code.0).int(code.0),
                     }
                 }
+                // This header marks the end of the list.
                 out.int(-1).flag(true).int(-1)
             }
         };
@@ -218,6 +223,7 @@ impl WatchNotification {
     /// Appends the frame.
     pub fn encode(&self, out: &mut BytesMut) {
         JuteWriter::frame(out, |out| {
+            // An event has the header of a reply, with no zxid (-1) and no error (0).
             _ = out.int(EVENT_XID).long(-1).int(0).int(self.kind as i32).int(CONNECTED).text(&self.path)
         });
     }

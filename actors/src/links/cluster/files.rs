@@ -1,8 +1,11 @@
 //! The [exchange](super::exchange) of files between nodes: copies of outputs and logs, and the history.
 //!
+//! An *exchange* is a series of requests and responses on a connection of its own, so that large files do not delay the
+//! links. This file connects the requests for files to that mechanism, and checks who may send which.
+//!
 //! # Invariants
 //!
-//! * Members, the nodes that have the secret, may ask any node. Clients get no connection.
+//! * Members, the nodes that have the secret, may ask any node. Clients may not ask at all.
 //! * A worker that has joined with a token needs the same admission as for a link. It only sends files, asks if
 //!   they have arrived, and reads the uploads that commands receive.
 //! * A node holds at most [`LONG_REQUESTS_MAX`](super::exchange::LONG_REQUESTS_MAX) long requests in memory. These are

@@ -1,5 +1,9 @@
 //! The [exchange](super::exchange) of stored outputs, from the node that has their files to a member or a client.
 //!
+//! The output of a command that is too large for its result is *stored* in a file on the node that ran it, the
+//! *holder*. A reader fetches that file in parts. The exchange uses a connection of its own, so that it does not delay
+//! the links. A *member* is a node that has the cluster's secret.
+//!
 //! # Invariants
 //!
 //! * Members may ask any node, and clients any member. A worker that has joined with a token gets no response.

@@ -1,7 +1,8 @@
 """State that belongs to one process.
 
 The child of a ``fork`` has the sockets of its parent, none of its other threads, and locks that these threads may hold
-forever. So it uses none of them, and makes its own.
+forever. So the child must use none of these, and makes its own. For example, a web server may create a client and then
+fork its workers, each of which needs its own connections.
 """
 
 from __future__ import annotations
@@ -34,7 +35,9 @@ if hasattr(os, "register_at_fork"):
 def process() -> tuple[int, int]:
     """Return an identity of this process that differs from the identities of all its ancestors.
 
-    The id alone may be used again. The count alone misses servers that fork in C, as uWSGI does.
+    The identity is the process id and the number of forks that led to this process. The id alone is not enough, because
+    the id of an ancestor that has exited may be used again. The count alone misses servers that fork in C, as uWSGI
+    does.
     """
     return os.getpid(), _forks
 
@@ -55,7 +58,11 @@ class PerProcess(Generic[T]):
 
 @contextmanager
 def ending_children() -> Iterator[None]:
-    """End a process that is forked in the block when it leaves the block. Only its parent may report a result."""
+    """Make a process that is forked inside the block exit when it leaves the block.
+
+    Suppose that the function of a task calls ``os.fork``, and returns in both processes. The child would then run on
+    in the worker's code and report a second result.
+    """
     own, code = process(), 1
     try:
         yield
@@ -75,6 +82,7 @@ def ending_children() -> Iterator[None]:
 class OwnFuture(Future[T]):
     """A future that only its own process can complete. After a fork, the child's copy fails unless it is done."""
 
+    # `Future` has no hook for this, so the class replaces its private attribute `_condition` with a property.
     def __init__(self) -> None:
         self._process = process()
         self._conditions: dict[tuple[int, int], threading.Condition] = {}

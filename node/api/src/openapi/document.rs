@@ -1,4 +1,6 @@
 //! Builds the OpenAPI document from the endpoints and the schemas of their types.
+//!
+//! Only tests compile this file. They compare its result with the checked-in `openapi.json`, which the nodes serve.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +18,7 @@ pub(crate) fn build() -> Value {
     let mut document = OpenApiBuilder::new();
     for route in routes::all() {
         for (path, kind) in route.paths() {
+            // The router writes a parameter that may contain slashes as `{*name}`. OpenAPI has only `{name}`.
             let path = path.replace("{*", "{");
             let mut operation =
                 OpenApiOperation::new(route, &path, kind, &mut document.requests, &mut document.answers);
@@ -91,7 +94,8 @@ impl OpenApiBuilder {
     }
 }
 
-/// Gives an integer one of the two formats that OpenAPI defines. Generators take any other for a number of 32 bits.
+/// Gives an integer one of the two formats that OpenAPI defines. Generators of client code treat any other format, such
+/// as `uint64`, as a number of 32 bits.
 fn with_known_format(schema: &mut Schema) {
     let known = match schema.get("format").and_then(Value::as_str) {
         Some("uint8" | "uint16") => "int32",

@@ -20,6 +20,7 @@ use crate::shell::retry::retrying;
 /// The session of a client that waits for tasks. If it is dropped without [`WaitingSession::end`], the session expires.
 pub(crate) struct WaitingSession {
     cluster: Cluster,
+    /// The name under which the session is listed.
     label: &'static str,
     /// Time limit for opening a session while the cluster gives no usable response.
     timeout: Duration,
@@ -47,21 +48,22 @@ impl WaitingSession {
         Self { ttl: (TTL + outage).min(MAX_TTL), ..self }
     }
 
-    /// Creates a client whose tasks do not end with it, for tests without a cluster.
+    /// Creates a stand-in that opens no session, so that its tasks do not end with the client. It is for tests without
+    /// a cluster.
     #[cfg(test)]
     pub(crate) fn detached(cluster: Cluster) -> Self {
-        let opened = AttachedSession { held: None, prefix: "test".to_owned() };
-        Self { session: Mutex::new(Some(opened)), ..Self::new(cluster, "test", Duration::ZERO) }
+        let current = AttachedSession { held: None, prefix: "test".to_owned() };
+        Self { session: Mutex::new(Some(current)), ..Self::new(cluster, "test", Duration::ZERO) }
     }
 
     /// Returns the prefix for the idempotency keys of tasks that end with this client. It changes when the cluster has
     /// ended the client's session.
     pub(crate) async fn prefix(&self) -> Result<String, Diagnostic> {
         let mut session = self.session.lock().await;
-        if let Some(opened) = &*session
-            && !opened.held.as_ref().is_some_and(HeldSession::is_ended)
+        if let Some(current) = &*session
+            && !current.held.as_ref().is_some_and(HeldSession::is_ended)
         {
-            return Ok(opened.prefix.clone());
+            return Ok(current.prefix.clone());
         }
         let held = retrying(self.timeout, || HeldSession::without_rights(&self.cluster, self.ttl, self.label)).await?;
         let prefix = attached::prefix(held.id());
@@ -75,7 +77,7 @@ impl WaitingSession {
         let mut session = self.session.lock().await;
         // Several tasks may have been cancelled together. After the call for the first one, a new session may have been
         // opened, and the calls for the others must not forget it.
-        session.take_if(|opened| once_key.starts_with(&opened.prefix));
+        session.take_if(|current| once_key.starts_with(&current.prefix));
     }
 
     /// Ends the session: this client no longer waits. The nodes cancel the tasks that the client has not cancelled.
@@ -91,5 +93,6 @@ impl WaitingSession {
 /// task may run for a minute without a client that prints its result. A node on the same machine notices the end of the
 /// client process immediately.
 ///
-/// The time beyond a minute covers the last renewal before a gap, and the first one after it.
+/// The session should survive a minute without a connection. The six further seconds cover the time from the last
+/// renewal to the start of that gap, and from its end to the next renewal.
 const TTL: Duration = Duration::from_secs(66);

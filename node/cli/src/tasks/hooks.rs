@@ -1,4 +1,7 @@
 //! The flags for the hook of a task, a schedule or a job.
+//!
+//! A hook is a task that the cluster submits after a failure. For example, `--on-failure './alert.sh'` runs a shell
+//! command, and `--on-failure-kind alert` submits a task of that type. The other flags are the options of that task.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -49,8 +52,9 @@ impl HookArgs {
         self.task_for(&NewTask::default(), &CommandOptions::default())
     }
 
-    /// Returns the hook of a task, with its `--queue` and `--env`. The hook runs in the current directory and not in
-    /// `--folder`, because a missing `--folder` is one of the failures that it must report.
+    /// Returns the hook for `task`, if the user has named one. The hook inherits the task's `--queue` and `--env`. The
+    /// hook runs in the current directory and not in `--folder`, because a missing `--folder` is one of the failures
+    /// that it must report.
     pub(crate) fn task_for(&self, task: &NewTask, options: &CommandOptions) -> Result<Option<NewTask>, Diagnostic> {
         let needs: BTreeMap<_, _> = self.on_failure_needs.iter().cloned().collect_tree();
         if let Some((label, _)) = self.on_failure_needs.iter().find(|(label, value)| needs[label] != *value) {
@@ -75,7 +79,7 @@ impl HookArgs {
         };
         let command = ["sh", "-c", script.as_str()].map(|word| Word(word.into())).into();
         let preferred_folder = Some(Word(folder(None)?.into()));
-        let order = ExecPayload { command, preferred_folder, env: options.env(), ..ExecPayload::default() };
-        Ok(Some(command_task(&order, &settings)))
+        let payload = ExecPayload { command, preferred_folder, env: options.env(), ..ExecPayload::default() };
+        Ok(Some(command_task(&payload, &settings)))
     }
 }

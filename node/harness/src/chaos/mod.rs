@@ -1,5 +1,8 @@
 //! Seeded schedules of faults, and the one loop that injects them into any test cluster.
 //!
+//! A *schedule* here is a random sequence of faults, and is unrelated to the schedules of tasks. Each of its *rounds*
+//! injects one fault, and lets the cluster recover. This file has the list of faults and the public settings, `Chaos`.
+//!
 //! | module | subject |
 //! |---|---|
 //! | `schedule` | the rounds that follow from a seed |

@@ -46,22 +46,23 @@ pub(super) async fn measure(
     length: Duration,
     output: &Output,
 ) -> Result<Vec<Figure>, Diagnostic> {
-    let empty = repeat(rig, "backlog.master_killed_task_empty", BacklogCase::MasterKilled, rounds, output).await?;
+    let empty =
+        measure_case(rig, "backlog.master_killed_task_empty", BacklogCase::MasterKilled, rounds, output).await?;
     rig.mend().await?;
     // A new cluster begins with the first cluster version, whose capacity is too small for this many tasks.
     let has_capacity = |status: &Status| status.version >= Some(Version::NEWEST.0);
     until(rig, 0, has_capacity, "the cluster did not reach the version for a large backlog").await?;
     let mut figures = Vec::from(fill(&rig.client, waiting, output).await?);
     figures.extend(measure_requests(rig, length).await?);
-    let largest = resident(rig)?;
+    let largest = largest_resident_mib(rig)?;
     output.note(format!("the largest node has {largest:.0} MiB in RAM"));
     figures.push(Figure::new("backlog.rss", largest, "MiB"));
-    let full = repeat(rig, "backlog.master_killed_task", BacklogCase::MasterKilled, rounds, output).await?;
+    let full = measure_case(rig, "backlog.master_killed_task", BacklogCase::MasterKilled, rounds, output).await?;
     // The first figure of each pair is the median.
     let ratio = full[0].value / empty[0].value;
     figures.extend(full.into_iter().chain(empty));
     figures.push(Figure::new("backlog.master_killed_task.ratio", ratio, ""));
-    figures.extend(repeat(rig, "backlog.restart", BacklogCase::Restarted, rounds, output).await?);
+    figures.extend(measure_case(rig, "backlog.restart", BacklogCase::Restarted, rounds, output).await?);
     Ok(figures)
 }
 
@@ -72,41 +73,41 @@ enum BacklogCase {
 }
 
 /// Measures one case `rounds` times. Returns the median and the maximum.
-async fn repeat(
+async fn measure_case(
     rig: &mut Rig,
     name: &str,
     case: BacklogCase,
     rounds: u32,
     output: &Output,
 ) -> Result<[Figure; 2], Diagnostic> {
-    let mut spans = Vec::new();
+    let mut durations = Vec::new();
     for round in 1..=rounds {
         rig.mend().await?;
-        let span = match case {
-            BacklogCase::MasterKilled => to_next_result(rig).await?,
-            BacklogCase::Restarted => to_catch_up(rig).await?,
+        let duration = match case {
+            BacklogCase::MasterKilled => time_to_next_result(rig).await?,
+            BacklogCase::Restarted => time_to_catch_up(rig).await?,
         };
-        output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
-        spans.push(span);
+        output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(duration)));
+        durations.push(duration);
     }
-    Ok(median_and_max(name, &spans))
+    Ok(median_and_max(name, &durations))
 }
 
 /// Kills the master and submits a task immediately. Returns the time until a worker has finished the task.
-async fn to_next_result(rig: &mut Rig) -> Result<Duration, Diagnostic> {
+async fn time_to_next_result(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     // After this task, the client has its session and has found the master. So only the failover is measured.
     run_one(&rig.client).await?;
     let master = rig.master().await?;
     let begin = Instant::now();
     rig.own_mut()?.kill(master);
     run_one(&rig.client).await?;
-    let span = begin.elapsed();
+    let duration = begin.elapsed();
     restart(rig, master).await?;
-    Ok(span)
+    Ok(duration)
 }
 
 /// Kills a follower and restarts it. Returns the time from its start until it has caught up.
-async fn to_catch_up(rig: &mut Rig) -> Result<Duration, Diagnostic> {
+async fn time_to_catch_up(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     let master = rig.master().await?;
     let follower = (master + 1) % rig.own()?.len();
     rig.own_mut()?.kill(follower);
@@ -126,16 +127,16 @@ async fn restart(rig: &mut Rig, index: usize) -> Result<Duration, Diagnostic> {
 }
 
 /// Waits until the status of a node meets a condition.
-async fn until(rig: &Rig, index: usize, is_met: impl Fn(&Status) -> bool, otherwise: &str) -> Result<(), Diagnostic> {
+async fn until(rig: &Rig, index: usize, is_met: impl Fn(&Status) -> bool, failure: &str) -> Result<(), Diagnostic> {
     let processes = rig.own()?;
     let begin = Instant::now();
     while begin.elapsed() < TIMEOUT {
         if processes.status(index).await.is_some_and(|status| is_met(&status)) {
             return Ok(());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
-    Err(Diagnostic::new(Code::Timeout, format!("{otherwise} within {} s", TIMEOUT.as_secs())))
+    Err(Diagnostic::new(Code::Timeout, format!("{failure} within {} s", TIMEOUT.as_secs())))
 }
 
 /// Submits all waiting tasks in ten parts. Returns the rates of the first part and of the last.
@@ -166,7 +167,7 @@ async fn submit(client: &Client, count: u32) -> Result<f64, Error> {
     let begin = Instant::now();
     let mut left = count;
     while left > 0 {
-        let batch = left.min(BATCH);
+        let batch = left.min(TASKS_PER_SUBMISSION);
         client.submit_all(vec![spec.clone(); batch as usize]).await?;
         left -= batch;
     }
@@ -205,11 +206,11 @@ async fn request<A: Clone>(
 
 /// Submits a task that every worker can run, and waits for its result.
 async fn run_one(client: &Client) -> Result<(), Error> {
-    client.submit_raw(KIND, "").keep(KEEP).await?.result().await.map(drop)
+    client.submit_raw(KIND, "").keep(RETENTION).await?.result().await.map(drop)
 }
 
 /// Returns the memory of the node that holds most, in MiB.
-fn resident(rig: &Rig) -> Result<f64, Diagnostic> {
+fn largest_resident_mib(rig: &Rig) -> Result<f64, Diagnostic> {
     let processes = rig.own()?;
     let nodes = (0..processes.len()).filter_map(|index| resident_mib(processes.pid(index)?));
     Ok(nodes.fold(f64::NAN, f64::max))
@@ -219,15 +220,15 @@ const KIND: &str = "tenure.noop";
 
 const PAYLOAD: &[u8] = &[b'p'; 100];
 
-const BATCH: u32 = 500;
+const TASKS_PER_SUBMISSION: u32 = 500;
 
 /// Long enough for reading the result, and short enough not to fill the cluster.
-const KEEP: Duration = Duration::from_secs(120);
+const RETENTION: Duration = Duration::from_secs(120);
 
 /// Longer than in other benchmarks, because a node that starts reads all waiting tasks from its disk.
 const TIMEOUT: Duration = Duration::from_secs(120);
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 #[cfg(test)]
 mod tests {

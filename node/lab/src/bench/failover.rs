@@ -11,6 +11,9 @@
 //!
 //! The command of a task appends the time to a file (the *ledger*), which shows that the attempt runs. All times are
 //! from the wall clock of one machine.
+//!
+//! The `Rig` is the cluster under test, with a client. Its `own` gives access to the processes of the nodes, and `mend`
+//! restarts the killed ones.
 
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -29,21 +32,21 @@ use super::rig::Rig;
 pub(super) async fn measure(rig: &mut Rig, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     for (name, case) in CASES {
-        let mut spans = Vec::new();
+        let mut durations = Vec::new();
         for round in 1..=rounds {
             rig.mend().await?;
-            let span = match case {
+            let duration = match case {
                 FailoverCase::MasterKilled => kill_master(rig).await?,
-                FailoverCase::MasterPaused => to_next_write(rig, FailoverFault::Pause).await?,
-                FailoverCase::Graceful => to_next_write(rig, FailoverFault::Terminate).await?,
-                FailoverCase::MasterKilledTask => to_new_run(rig).await?,
-                FailoverCase::WorkerKilled => to_next_run(rig, false).await?,
-                FailoverCase::BothKilled => to_next_run(rig, true).await?,
+                FailoverCase::MasterPaused => time_to_next_write(rig, FailoverFault::Pause).await?,
+                FailoverCase::Graceful => time_to_next_write(rig, FailoverFault::Terminate).await?,
+                FailoverCase::MasterKilledTask => time_to_new_task(rig).await?,
+                FailoverCase::WorkerKilled => time_to_next_attempt(rig, false).await?,
+                FailoverCase::BothKilled => time_to_next_attempt(rig, true).await?,
             };
-            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
-            spans.push(span);
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(duration)));
+            durations.push(duration);
         }
-        figures.extend(median_and_max(name, &spans));
+        figures.extend(median_and_max(name, &durations));
     }
     Ok(figures)
 }
@@ -84,10 +87,10 @@ async fn warm_up(client: &Client) -> Result<(), Diagnostic> {
 
 /// Kills the master. Returns the time until the next write is acknowledged.
 pub(super) async fn kill_master(rig: &mut Rig) -> Result<Duration, Diagnostic> {
-    to_next_write(rig, FailoverFault::Kill).await
+    time_to_next_write(rig, FailoverFault::Kill).await
 }
 
-async fn to_next_write(rig: &mut Rig, fault: FailoverFault) -> Result<Duration, Diagnostic> {
+async fn time_to_next_write(rig: &mut Rig, fault: FailoverFault) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
     let client = rig.client.clone();
@@ -99,21 +102,21 @@ async fn to_next_write(rig: &mut Rig, fault: FailoverFault) -> Result<Duration, 
         FailoverFault::Terminate => processes.ask_to_end(master),
     }
     let written = client.kv().put(KEY, "after").await;
-    let span = begin.elapsed();
+    let duration = begin.elapsed();
     processes.resume(master);
     written?;
     if let FailoverFault::Terminate = fault {
         // The node is restarted only after it has exited on its own, because the whole shutdown belongs to this case.
         let begin = Instant::now();
         while rig.own_mut()?.is_alive(master) && begin.elapsed() < TIMEOUT {
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
-    Ok(span)
+    Ok(duration)
 }
 
 /// Kills the master and submits a task immediately. Returns the time until the task runs.
-async fn to_new_run(rig: &mut Rig) -> Result<Duration, Diagnostic> {
+async fn time_to_new_task(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
     let ledger = new_ledger(rig)?;
@@ -121,8 +124,8 @@ async fn to_new_run(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     let begin = since_epoch();
     rig.own_mut()?.kill(master);
     let task = rig.client.submit_raw(KIND, exec.payload()).retries(5).await?.id();
-    let result = until(|| !runs(&ledger).is_empty(), "the new task did not start").await;
-    let first = runs(&ledger).first().copied().unwrap_or_default();
+    let result = until(|| !attempt_starts(&ledger).is_empty(), "the new task did not start").await;
+    let first = attempt_starts(&ledger).first().copied().unwrap_or_default();
     rig.client.task(task).cancel("measured").await?;
     result?;
     Ok(first.saturating_sub(begin))
@@ -130,18 +133,18 @@ async fn to_new_run(rig: &mut Rig) -> Result<Duration, Diagnostic> {
 
 /// Kills the node that runs a task, and returns the time until the next attempt runs. `on_master` chooses whether that
 /// node is the master.
-async fn to_next_run(rig: &mut Rig, on_master: bool) -> Result<Duration, Diagnostic> {
+async fn time_to_next_attempt(rig: &mut Rig, on_master: bool) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
     let node = rig.node(master).await?;
     let ledger = new_ledger(rig)?;
-    let (task, runner) = placed(&rig.client, &node, on_master, &ledger).await?;
-    until(|| runs(&ledger).len() == 1, "the first attempt did not start").await?;
-    let index = index_of(rig, &runner).await?;
+    let (task, victim) = place_task(&rig.client, &node, on_master, &ledger).await?;
+    until(|| attempt_starts(&ledger).len() == 1, "the first attempt did not start").await?;
+    let index = index_of(rig, &victim).await?;
     let begin = since_epoch();
     rig.own_mut()?.kill(index);
-    let result = until(|| runs(&ledger).len() >= 2, "the task did not start again").await;
-    let again = runs(&ledger).get(1).copied().unwrap_or_default();
+    let result = until(|| attempt_starts(&ledger).len() >= 2, "the task did not start again").await;
+    let again = attempt_starts(&ledger).get(1).copied().unwrap_or_default();
     rig.client.task(task).cancel("measured").await?;
     result?;
     Ok(again.saturating_sub(begin))
@@ -150,22 +153,27 @@ async fn to_next_run(rig: &mut Rig, on_master: bool) -> Result<Duration, Diagnos
 /// Starts the measured task on the master if `on_master` is true, and on another node otherwise. Returns the task and
 /// its node. The benchmark does not choose the node directly: it submits filler tasks until one lands on a suitable
 /// node, and then replaces that one. All fillers are cancelled at the end.
-async fn placed(client: &Client, master: &str, on_master: bool, ledger: &Path) -> Result<(TaskId, String), Diagnostic> {
+async fn place_task(
+    client: &Client,
+    master: &str,
+    on_master: bool,
+    ledger: &Path,
+) -> Result<(TaskId, String), Diagnostic> {
     let script = script(ledger);
-    let idle = Exec { command: ["sleep", "600"].map(String::from).into(), ..Exec::default() };
+    let filler_command = Exec { command: ["sleep", "600"].map(String::from).into(), ..Exec::default() };
     // Tasks that take the slots where the measured task should not run.
     let mut fillers = Vec::new();
     let mut found = None;
     for _ in 0..PLACEMENTS_MAX {
-        let filler = client.submit_raw(KIND, idle.payload()).retries(5).await?.id();
-        let node = runner(client, filler).await?;
+        let filler = client.submit_raw(KIND, filler_command.payload()).retries(5).await?.id();
+        let node = node_of(client, filler).await?;
         fillers.push(filler);
         if (node == master) == on_master {
             // The next task would go to another node, so this one is cancelled to free its slot.
             client.task(filler).cancel("makes room").await?;
             let exec = Exec { command: ["sh", "-c", &script].map(String::from).into(), ..Exec::default() };
             let task = client.submit_raw(KIND, exec.payload()).retries(5).await?.id();
-            let node = runner(client, task).await?;
+            let node = node_of(client, task).await?;
             if (node == master) == on_master {
                 found = Some((task, node));
                 break;
@@ -182,13 +190,13 @@ async fn placed(client: &Client, master: &str, on_master: bool, ledger: &Path) -
 }
 
 /// Returns the node that runs a task.
-async fn runner(client: &Client, task: TaskId) -> Result<String, Diagnostic> {
+async fn node_of(client: &Client, task: TaskId) -> Result<String, Diagnostic> {
     let begin = Instant::now();
     while begin.elapsed() < TIMEOUT {
         if let TaskState::Assigned { node, .. } = client.task(task).view().await?.state {
             return Ok(node.to_string());
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(Diagnostic::new(Code::Timeout, format!("{task} was not assigned within {} s", TIMEOUT.as_secs())))
 }
@@ -202,13 +210,13 @@ async fn index_of(rig: &Rig, node: &str) -> Result<usize, Diagnostic> {
     Err(Diagnostic::new(Code::Internal, format!("no process has the node id {node}")))
 }
 
-async fn until(is_so: impl Fn() -> bool, otherwise: &str) -> Result<(), Diagnostic> {
+async fn until(is_met: impl Fn() -> bool, failure: &str) -> Result<(), Diagnostic> {
     let begin = Instant::now();
-    while !is_so() {
+    while !is_met() {
         if begin.elapsed() > TIMEOUT {
-            return Err(Diagnostic::new(Code::Timeout, format!("{otherwise} within {} s", TIMEOUT.as_secs())));
+            return Err(Diagnostic::new(Code::Timeout, format!("{failure} within {} s", TIMEOUT.as_secs())));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }
@@ -228,7 +236,7 @@ fn since_epoch() -> Duration {
 }
 
 /// Returns the start times of the attempts, since the Unix epoch.
-fn runs(ledger: &Path) -> Vec<Duration> {
+fn attempt_starts(ledger: &Path) -> Vec<Duration> {
     let text = std::fs::read_to_string(ledger).unwrap_or_default();
     // A line that is still being written has no line end.
     text.split_inclusive('\n')
@@ -243,4 +251,4 @@ const PLACEMENTS_MAX: usize = 12;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-const LOOK_EVERY: Duration = Duration::from_millis(2);
+const POLL_INTERVAL: Duration = Duration::from_millis(2);

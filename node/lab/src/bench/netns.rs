@@ -155,6 +155,7 @@ impl FaultTotals {
     }
 }
 
+/// Measures each fault of a single node `rounds` times, and adds its consequences to `totals`.
 async fn failovers(
     network_cluster: &mut NetworkCluster,
     rounds: u32,
@@ -162,15 +163,15 @@ async fn failovers(
     output: &Output,
 ) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
-    for (name, harm) in HARMS {
+    for (name, fault) in FAULTS {
         let mut gaps = Vec::new();
         for round in 1..=rounds {
-            let outcome = network_cluster.harm(harm).await?;
+            let outcome = network_cluster.inject(fault).await?;
             let epochs = outcome.healed_epochs;
-            let back = outcome.healed.map_or(String::new(), |span| {
-                format!(", writes again {:.0} ms after the end of the fault, {epochs} new epochs", ms(span))
+            let healing_note = outcome.healed.map_or(String::new(), |duration| {
+                format!(", writes again {:.0} ms after the end of the fault, {epochs} new epochs", ms(duration))
             });
-            output.note(format!("{name} {round}/{rounds}: {:.0} ms{back}", ms(outcome.gap)));
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms{healing_note}", ms(outcome.gap)));
             gaps.push(outcome.gap);
             totals.healed.extend(outcome.healed);
             totals.minority_acks += outcome.minority_acks;
@@ -192,24 +193,24 @@ async fn outages(
 ) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     for (name, outage) in [("all_killed", Outage::AllKilled), ("quorum_regained", Outage::QuorumLost)] {
-        let mut spans = Vec::new();
+        let mut durations = Vec::new();
         for round in 1..=rounds {
             network_cluster.rig.mend().await?;
             let keys: Vec<String> = (0..KEYS).map(|number| format!("{KEY}/{name}/{round}/{number}")).collect();
             for key in &keys {
                 network_cluster.rig.client.kv().put(key, "acknowledged").await?;
             }
-            let span = match outage {
+            let duration = match outage {
                 Outage::AllKilled => network_cluster.kill_all().await?,
                 Outage::QuorumLost => network_cluster.lose_quorum(totals).await?,
             };
-            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
-            spans.push(span);
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(duration)));
+            durations.push(duration);
             for key in &keys {
                 totals.lost_acks += usize::from(network_cluster.rig.client.kv().get(key).await?.is_none());
             }
         }
-        figures.extend(median_and_max(&format!("failover.netns.{name}"), &spans));
+        figures.extend(median_and_max(&format!("failover.netns.{name}"), &durations));
     }
     Ok(figures)
 }
@@ -222,16 +223,18 @@ async fn partial_cuts(network_cluster: &mut NetworkCluster, output: &Output) -> 
         for round in 1..=PARTIAL_ROUNDS {
             network_cluster.rig.mend().await?;
             let (master, before) = network_cluster.leader_and_epoch().await?;
-            // For `bridge`, the master and one more node form one pair (`is_near`), and only `joint` reaches both
-            // pairs.
-            let joint = (master + 1) % 5;
-            let is_near = |index| index == master || index == (master + 2) % 5;
+            // For `bridge`, the master and one more node form one pair (`is_in_master_pair`), and only `bridge_node`
+            // reaches both pairs.
+            let bridge_node = (master + 1) % 5;
+            let is_in_master_pair = |index| index == master || index == (master + 2) % 5;
             let cut_result = match name {
-                "bridge" => network_cluster.network.allow(|a, b| a == joint || b == joint || is_near(a) == is_near(b)),
+                "bridge" => network_cluster
+                    .network
+                    .allow(|a, b| a == bridge_node || b == bridge_node || is_in_master_pair(a) == is_in_master_pair(b)),
                 _ => network_cluster.network.allow(|a, b| (a + 1) % 5 == b || (b + 1) % 5 == a),
             };
             cut_result?;
-            let acks = repeat(&network_cluster.rig.client, 1, PARTIAL_LENGTH).await;
+            let acks = write_repeatedly(&network_cluster.rig.client, 1, PARTIAL_LENGTH).await;
             let longest = acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(PARTIAL_LENGTH);
             let (_, after) = network_cluster.leader_and_epoch().await?;
             network_cluster.network.heal()?;
@@ -245,6 +248,7 @@ async fn partial_cuts(network_cluster: &mut NetworkCluster, output: &Output) -> 
     Ok(figures)
 }
 
+/// Measures the rate of writes while some of the packets between the nodes are lost.
 async fn losses(network_cluster: &mut NetworkCluster, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     let mut lossless = f64::NAN;
@@ -252,7 +256,7 @@ async fn losses(network_cluster: &mut NetworkCluster, output: &Output) -> Result
         network_cluster.rig.mend().await?;
         let (_, before) = network_cluster.leader_and_epoch().await?;
         network_cluster.network.lose(percent)?;
-        let acks = repeat(&network_cluster.rig.client, LOSS_WIDTH, LOSS_LENGTH).await;
+        let acks = write_repeatedly(&network_cluster.rig.client, LOSS_CONCURRENCY, LOSS_LENGTH).await;
         network_cluster.network.lose(0)?;
         let rate = acks.len() as f64 / LOSS_LENGTH.as_secs_f64();
         let (_, after) = network_cluster.leader_and_epoch().await?;
@@ -277,18 +281,18 @@ impl NetworkCluster {
 
     /// Injects one fault, and measures the time until the next write. After a freeze or a cut, it then ends the fault,
     /// and checks the writes of a client that has used only the victim meanwhile.
-    async fn harm(&mut self, harm: NetworkFault) -> Result<FaultOutcome, Diagnostic> {
+    async fn inject(&mut self, fault: NetworkFault) -> Result<FaultOutcome, Diagnostic> {
         self.rig.mend().await?;
         let (master, _) = self.leader_and_epoch().await?;
         let count = self.rig.own()?.len();
-        let victim = if harm == NetworkFault::Follower { (master + 1) % count } else { master };
+        let victim = if fault == NetworkFault::Follower { (master + 1) % count } else { master };
         let single_node_client = SingleNodeClient::begin(self.rig.client_of(victim).await?).await?;
         let client = self.rig.client.clone();
         for _ in 0..3 {
             client.kv().put(KEY, "before").await?;
         }
         let begin = Instant::now();
-        match harm {
+        match fault {
             NetworkFault::Killed => self.rig.own_mut()?.kill(victim),
             NetworkFault::Frozen => self.rig.own_mut()?.pause(victim),
             NetworkFault::CutOff | NetworkFault::Follower => {
@@ -300,14 +304,14 @@ impl NetworkCluster {
         let cut = Instant::now();
         client.kv().put(KEY, "after").await?;
         let mut outcome = FaultOutcome { gap: begin.elapsed(), ..FaultOutcome::default() };
-        if harm == NetworkFault::Killed {
+        if fault == NetworkFault::Killed {
             single_node_client.end().await;
             return Ok(outcome);
         }
-        tokio::time::sleep(HOLD).await;
+        tokio::time::sleep(FAULT_DURATION).await;
         let (_, before) = self.leader_and_epoch().await?;
         let heal = Instant::now();
-        match harm {
+        match fault {
             NetworkFault::Frozen => self.rig.own_mut()?.resume(victim),
             _ => self.network.heal()?,
         }
@@ -345,13 +349,13 @@ impl NetworkCluster {
         let single_node_client = SingleNodeClient::begin(self.rig.client_of(master).await?).await?;
         self.network.allow(|_, _| false)?;
         let cut = Instant::now();
-        tokio::time::sleep(HOLD).await;
+        tokio::time::sleep(FAULT_DURATION).await;
         let heal = Instant::now();
         self.network.heal()?;
-        let span = single_node_client.first_ack_after(heal).await?;
+        let duration = single_node_client.first_ack_after(heal).await?;
         let acks = single_node_client.end().await;
         totals.minority_acks += acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
-        Ok(span)
+        Ok(duration)
     }
 
     /// Returns the index of the leader and its epoch. If several nodes report to be the leader, the one with the
@@ -370,7 +374,7 @@ impl NetworkCluster {
             if let Some(found) = found {
                 return Ok(found);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Err(Diagnostic::new(Code::NoQuorum, format!("no master within {} s", TIMEOUT.as_secs())))
     }
@@ -379,7 +383,7 @@ impl NetworkCluster {
 /// A client that knows only one node, and writes a greater number to it repeatedly.
 struct SingleNodeClient {
     acks: tokio::sync::watch::Receiver<Vec<Ack>>,
-    is_over: Arc<AtomicBool>,
+    should_stop: Arc<AtomicBool>,
     writer: JoinHandle<()>,
 }
 
@@ -397,39 +401,39 @@ impl SingleNodeClient {
         client.kv().put(SINGLE_NODE_KEY, "0").await?;
         let client = client.timeout(REQUEST_TIMEOUT);
         let (sender, acks) = tokio::sync::watch::channel(Vec::new());
-        let is_over = Arc::new(AtomicBool::new(false));
-        let over = is_over.clone();
+        let should_stop = Arc::new(AtomicBool::new(false));
+        let stop_flag = should_stop.clone();
         let writer = tokio::spawn(async move {
-            for number in (1..).take_while(|_| !over.load(Ordering::Relaxed)) {
+            for number in (1..).take_while(|_| !stop_flag.load(Ordering::Relaxed)) {
                 let begin = Instant::now();
                 match client.kv().put(SINGLE_NODE_KEY, number.to_string()).await {
                     Ok(_) => sender.send_modify(|acks| acks.push(Ack { number, begin, end: Instant::now() })),
                     Err(error) => tracing::debug!(%error, "the lonely client"),
                 }
-                tokio::time::sleep(LOOK_EVERY).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         });
-        Ok(Self { acks, is_over, writer })
+        Ok(Self { acks, should_stop, writer })
     }
 
     /// Returns the time from `from` until the first write was acknowledged that had begun after `from`.
     async fn first_ack_after(&self, from: Instant) -> Result<Duration, Diagnostic> {
         let mut acks = self.acks.clone();
-        let is_there = |acks: &Vec<Ack>| acks.iter().any(|ack| ack.begin >= from);
-        let late = || {
+        let has_later_ack = |acks: &Vec<Ack>| acks.iter().any(|ack| ack.begin >= from);
+        let timed_out = || {
             Diagnostic::new(
                 Code::Timeout,
                 format!("no write succeeded within {} s after the end of the fault", TIMEOUT.as_secs()),
             )
         };
-        let acks = tokio::time::timeout(TIMEOUT, acks.wait_for(is_there)).await.map_err(|_| late())?;
-        let first = acks.map_err(|_| late())?.iter().find(|ack| ack.begin >= from).map(|ack| ack.end - from);
-        first.ok_or_else(late)
+        let acks = tokio::time::timeout(TIMEOUT, acks.wait_for(has_later_ack)).await.map_err(|_| timed_out())?;
+        let first = acks.map_err(|_| timed_out())?.iter().find(|ack| ack.begin >= from).map(|ack| ack.end - from);
+        first.ok_or_else(timed_out)
     }
 
     /// Ends the client, and returns the acknowledged writes.
     async fn end(self) -> Vec<Ack> {
-        self.is_over.store(true, Ordering::Relaxed);
+        self.should_stop.store(true, Ordering::Relaxed);
         // The writer ends on its own. A panic in it would be a defect of this benchmark, and shows as missing
         // acknowledgements.
         let _ = self.writer.await;
@@ -437,11 +441,11 @@ impl SingleNodeClient {
     }
 }
 
-/// Writes repeatedly, with `width` writes at a time. Returns the time of the start and of each acknowledgement, in
-/// order.
-async fn repeat(client: &Client, width: usize, length: Duration) -> Vec<Instant> {
+/// Writes repeatedly, with `concurrency` writes at a time. Returns the time of the start and of each acknowledgement,
+/// in order.
+async fn write_repeatedly(client: &Client, concurrency: usize, length: Duration) -> Vec<Instant> {
     let begin = Instant::now();
-    let loops = (0..width).map(|index| async move {
+    let loops = (0..concurrency).map(|index| async move {
         let (kv, key) = (client.kv(), format!("{KEY}/{index}"));
         let mut acks = Vec::new();
         while begin.elapsed() < length {
@@ -458,7 +462,7 @@ async fn repeat(client: &Client, width: usize, length: Duration) -> Vec<Instant>
     acks
 }
 
-const HARMS: [(&str, NetworkFault); 6] = [
+const FAULTS: [(&str, NetworkFault); 6] = [
     ("killed", NetworkFault::Killed),
     ("frozen", NetworkFault::Frozen),
     ("cut_off", NetworkFault::CutOff),
@@ -468,25 +472,27 @@ const HARMS: [(&str, NetworkFault); 6] = [
 ];
 
 /// Duration of a freeze or cut after the other nodes have continued. Gossip has noticed it by then.
-const HOLD: Duration = Duration::from_secs(3);
+const FAULT_DURATION: Duration = Duration::from_secs(3);
 
 /// Number of keys that are written before an outage and read after it.
 const KEYS: u32 = 30;
 
+/// The number of rounds for `bridge` and `ring`, and the length of each.
 const PARTIAL_ROUNDS: u32 = 3;
 
 const PARTIAL_LENGTH: Duration = Duration::from_secs(5);
 
+/// The length of the measurement for one rate of packet loss, and the number of concurrent writes in it.
 const LOSS_LENGTH: Duration = Duration::from_secs(20);
 
-const LOSS_WIDTH: usize = 16;
+const LOSS_CONCURRENCY: usize = 16;
 
 /// Time for which a client of a single node waits for one response.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(250);
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 const KEY: &str = "bench/netns";
 

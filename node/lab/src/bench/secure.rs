@@ -1,4 +1,5 @@
-//! Benchmark of the encryption between nodes: clusters with a secret, beside clusters without one.
+//! Benchmark of the encryption between nodes: it compares clusters that have a secret, and so encrypt their traffic,
+//! with clusters that have none.
 //!
 //! | figure | meaning |
 //! |---|---|
@@ -60,6 +61,7 @@ pub(super) async fn measure(
         }
         modes.reverse();
     }
+    // The rounds have swapped the modes, and `compare` expects the open one first.
     modes.order_by_key(|mode| mode.secret.is_some());
     Ok(COMPARED.into_iter().flat_map(|(name, unit)| compare(name, unit, &modes)).collect())
 }

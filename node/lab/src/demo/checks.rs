@@ -1,4 +1,7 @@
 //! The checks at the end of the demo.
+//!
+//! `tenure demo` renders frames, one task each, while it injects faults. Afterwards each function here checks one
+//! promise of the cluster, and returns a line for the user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -45,18 +48,18 @@ pub(super) fn frames(results: &BTreeMap<u32, FrameResult>) -> DemoCheck {
 
 /// Checks that every task has exactly one recorded result, by the histories of the tasks and by the cluster's count.
 pub(super) async fn results(cluster: &Cluster, results: &BTreeMap<u32, FrameResult>) -> Result<DemoCheck, Diagnostic> {
-    let (mut recorded, mut attempts, mut doubled) = (0, 0, 0);
+    let (mut recorded, mut attempts, mut duplicates) = (0, 0, 0);
     for result in results.values() {
         let history = job::history(cluster, &result.task).await?;
         let count = |event: TaskEventKind| history.iter().filter(|line| line.event == event).count();
         recorded += count(TaskEventKind::Done);
         attempts += count(TaskEventKind::Assigned);
-        doubled += count(TaskEventKind::Done).saturating_sub(1);
+        duplicates += count(TaskEventKind::Done).saturating_sub(1);
     }
     let counted = counted(cluster).await?;
-    let pass = recorded == FRAMES as usize && doubled == 0 && counted == Some(FRAMES.into());
+    let pass = recorded == FRAMES as usize && duplicates == 0 && counted == Some(FRAMES.into());
     let mut text =
-        format!("{recorded} results recorded for {FRAMES} tasks · {attempts} attempts · {doubled} duplicates");
+        format!("{recorded} results recorded for {FRAMES} tasks · {attempts} attempts · {duplicates} duplicates");
     if counted != Some(FRAMES.into()) {
         text = format!("{text} (the cluster counts {})", counted.map_or("?".into(), |count| count.to_string()));
     }
@@ -74,7 +77,7 @@ async fn counted(cluster: &Cluster) -> Result<Option<u64>, Diagnostic> {
         if counted >= Some(FRAMES.into()) || begin.elapsed() > TIMEOUT {
             return Ok(counted);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
@@ -90,12 +93,12 @@ pub(super) fn late(faults: &BTreeSet<DemoFault>, late: Option<&Late>) -> Option<
 
 /// Checks that no epoch had two masters.
 pub(super) fn masters(leaders: &BTreeMap<u64, BTreeSet<usize>>) -> DemoCheck {
-    let doubled: Vec<u64> = leaders.iter().filter(|(_, nodes)| nodes.len() > 1).map(|(epoch, _)| *epoch).collect();
-    let text = match doubled.first() {
+    let duplicates: Vec<u64> = leaders.iter().filter(|(_, nodes)| nodes.len() > 1).map(|(epoch, _)| *epoch).collect();
+    let text = match duplicates.first() {
         None => format!("never two masters in one epoch (epochs seen: {})", leaders.len()),
         Some(epoch) => format!("two masters in epoch {epoch}"),
     };
-    DemoCheck { name: "masters", pass: doubled.is_empty() && !leaders.is_empty(), text }
+    DemoCheck { name: "masters", pass: duplicates.is_empty() && !leaders.is_empty(), text }
 }
 
 /// Checks that all nodes hold the same state. They are compared at the same index of the log, which each of them must
@@ -104,11 +107,11 @@ pub(super) async fn states(processes: &Processes) -> DemoCheck {
     let begin = Instant::now();
     let mut text = "the nodes were never seen at the same log index, so their states could not be compared".to_owned();
     while begin.elapsed() < TIMEOUT {
-        let asked = (0..processes.len()).map(|index| processes.status(index));
-        let statuses = futures_util::future::join_all(asked).await;
+        let requests = (0..processes.len()).map(|index| processes.status(index));
+        let statuses = futures_util::future::join_all(requests).await;
         let Some(statuses) = statuses.into_iter().collect::<Option<Vec<Status>>>() else {
             text = "not every node answers".into();
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             continue;
         };
         let first = &statuses[0];
@@ -121,7 +124,7 @@ pub(super) async fn states(processes: &Processes) -> DemoCheck {
             text = format!("state of {} {word} at revision {revision} (digest {state_hash})", names.join(", "));
             return DemoCheck { name: "states", pass, text };
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     DemoCheck { name: "states", pass: false, text }
 }
@@ -130,7 +133,7 @@ const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Pause between two checks. It divides no timer interval of the nodes, so that the checks do not always coincide with
 /// a change.
-const LOOK_EVERY: Duration = Duration::from_millis(37);
+const POLL_INTERVAL: Duration = Duration::from_millis(37);
 
 #[cfg(test)]
 mod tests {

@@ -1,5 +1,8 @@
 //! The job of the demo: one task per frame, and the result of each task.
 //!
+//! `tenure demo` renders the frames of an animation while it injects faults into the cluster. This file submits the
+//! tasks and collects their results. They are plain tasks, and do not use the cluster's feature of jobs.
+//!
 //! # Invariants
 //!
 //! * A frame is one task, even if its submission is repeated.
@@ -20,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 pub(super) struct RenderJob {
     cluster: Cluster,
     /// A random prefix for the idempotency keys of the tasks, unique to this run of the demo.
-    run: String,
+    key_prefix: String,
     /// Number of frames that were submitted.
     submitted: u32,
 }
@@ -45,7 +48,7 @@ pub(super) struct Result {
 
 impl RenderJob {
     pub(super) fn new(cluster: Cluster) -> Self {
-        Self { cluster, run: format!("demo-{:032x}", rand::random::<u128>()), submitted: 0 }
+        Self { cluster, key_prefix: format!("demo-{:032x}", rand::random::<u128>()), submitted: 0 }
     }
 
     /// Records tasks for the next `count` frames; returns the frame of each task.
@@ -55,7 +58,7 @@ impl RenderJob {
         let task = |frame: &u32| NewTask {
             retries: Some(3),
             backoff_ms: Some(100),
-            once_key: Some(format!("{}-{frame}", self.run)),
+            once_key: Some(format!("{}-{frame}", self.key_prefix)),
             ..NewTask::new(KIND, frame)
         };
         let tasks = NewTasks { tasks: frames.iter().map(task).collect() };
@@ -70,11 +73,11 @@ impl RenderJob {
 }
 
 /// Waits for all tasks that come through `tasks`, until the channel is closed and all of them have ended. Publishes the
-/// progress through `open`, and returns the results by frame number.
+/// progress through `progress`, and returns the results by frame number.
 pub(super) async fn collect(
     cluster: Cluster,
     mut tasks: mpsc::Receiver<(u32, String)>,
-    open: watch::Sender<JobProgress>,
+    progress: watch::Sender<JobProgress>,
 ) -> std::result::Result<BTreeMap<u32, Result>, Diagnostic> {
     let mut waits = FuturesUnordered::new();
     let mut results = BTreeMap::new();
@@ -83,8 +86,8 @@ pub(super) async fn collect(
         tokio::select! {
             task = tasks.recv(), if may_receive_more => match task {
                 Some((frame, task)) => {
-                    open.send_modify(|open| {
-                        open.tasks.insert(task.clone());
+                    progress.send_modify(|progress| {
+                        progress.tasks.insert(task.clone());
                     });
                     waits.push(wait(&cluster, frame, task));
                 }
@@ -92,9 +95,9 @@ pub(super) async fn collect(
             },
             Some(result) = waits.next() => {
                 let result: Result = result?;
-                open.send_modify(|open| {
-                    open.tasks.remove(&result.task);
-                    open.ended += 1;
+                progress.send_modify(|progress| {
+                    progress.tasks.remove(&result.task);
+                    progress.ended += 1;
                 });
                 results.insert(result.frame, result);
             }

@@ -30,16 +30,16 @@ enum ControlCommand {
     Heal,
     Recover,
     Chaos(ChaosSettings),
-    /// Shuts down the copies of the tested program, of which one runs beside each node.
+    /// Shuts down the program under test. The testbed runs one copy of that program beside each node.
     End,
 }
 
-/// Carries out commands until stdin ends. Sets `is_followed` during a `chaos` command, which makes the testbed's
+/// Carries out commands until stdin ends. Sets `prints_events` during a `chaos` command, which makes the testbed's
 /// timeline print its events on stdout, too.
 ///
 /// If a program fails between two commands, the cluster keeps running, and the next `recover`, `chaos` or `end` reports
 /// it.
-pub(super) async fn run(testbed: &mut Testbed, is_followed: &AtomicBool, output: &Output) {
+pub(super) async fn run(testbed: &mut Testbed, prints_events: &AtomicBool, output: &Output) {
     let mut lines = read_lines();
     loop {
         let line = tokio::select! {
@@ -50,18 +50,19 @@ pub(super) async fn run(testbed: &mut Testbed, is_followed: &AtomicBool, output:
             }
         };
         let Some(line) = line else { return };
-        let order =
+        let command =
             ControlCommand::parse(&line, testbed.processes.len()).map_err(|why| Diagnostic::new(Code::Usage, why));
-        let (is_chaos, earlier) = (matches!(order, Ok(ControlCommand::Chaos(_))), testbed.timeline.faults().len());
+        let (is_chaos, earlier_faults) =
+            (matches!(command, Ok(ControlCommand::Chaos(_))), testbed.timeline.faults().len());
         testbed.timeline.note(format_args!("order: {line}"));
-        is_followed.store(is_chaos, Ordering::Relaxed);
-        let mut reply = match async { order?.carry_out(testbed).await }.await {
+        prints_events.store(is_chaos, Ordering::Relaxed);
+        let mut reply = match async { command?.carry_out(testbed).await }.await {
             Ok(()) => json!({ "ok": true }),
             Err(error) => json!({ "ok": false, "error": error.message, "causes": error.causes }),
         };
-        is_followed.store(false, Ordering::Relaxed);
+        prints_events.store(false, Ordering::Relaxed);
         if is_chaos {
-            reply["faults"] = testbed.timeline.faults()[earlier..].iter().map(describe).collect();
+            reply["faults"] = testbed.timeline.faults()[earlier_faults..].iter().map(describe).collect();
         }
         output.json_line(reply);
     }
@@ -119,7 +120,7 @@ impl ControlCommand {
             ("heal", "") => Ok(Self::Heal),
             ("recover", "") => Ok(Self::Recover),
             ("end", "") => Ok(Self::End),
-            ("chaos", settings) => parse_plan(settings).map(Self::Chaos),
+            ("chaos", settings) => parse_chaos_settings(settings).map(Self::Chaos),
             _ => Err(format!(
                 "{line:?} is not an order; use `kill`, `shutdown`, `restart`, `pause` or `resume` with a node, \
                  `partition n1 | n2 n3`, `heal`, `recover`, `chaos DURATION SEED` or `end`"
@@ -138,14 +139,14 @@ impl ControlCommand {
             Self::Heal => testbed.heal()?,
             Self::Recover => testbed.recover().await?,
             Self::End => testbed.shut_down_copies().await?,
-            Self::Chaos(plan) => plan.run(testbed).await?,
+            Self::Chaos(chaos) => chaos.run(testbed).await?,
         }
         Ok(())
     }
 }
 
 /// Parses `DURATION SEED FAULT…`.
-fn parse_plan(settings: &str) -> Result<ChaosSettings, String> {
+fn parse_chaos_settings(settings: &str) -> Result<ChaosSettings, String> {
     let mut words = settings.split_whitespace();
     let (duration, seed) = words.next().zip(words.next()).ok_or("use `chaos DURATION SEED`, such as `chaos 30s 7`")?;
     let fault = |word| FaultName::from_str(word, false).map_err(|_| format!("{word:?} is not a fault"));
@@ -172,8 +173,8 @@ mod tests {
             ControlCommand::parse("partition n1|n2  n3", 3),
             Ok(ControlCommand::Partition(vec![vec![0], vec![1, 2]]))
         );
-        let plan = ChaosSettings { duration: Duration::from_secs(30), seed: 7, faults: vec![FaultName::KillAll] };
-        assert_eq!(ControlCommand::parse("chaos 30s 7 kill-all", 3), Ok(ControlCommand::Chaos(plan)));
+        let chaos = ChaosSettings { duration: Duration::from_secs(30), seed: 7, faults: vec![FaultName::KillAll] };
+        assert_eq!(ControlCommand::parse("chaos 30s 7 kill-all", 3), Ok(ControlCommand::Chaos(chaos)));
         for line in [
             "chaos 30s",
             "chaos 30s 7 fire",

@@ -1,12 +1,17 @@
 //! Finds the processes that belong to a Unix session, or that have a [`ProcessMark`].
 //!
-//! Linux has no system call for that, and listing thousands of processes takes longer than running a short command. So
-//! all searches share one recent list, the *census*. A process gets the session or the mark of another process only
-//! when it is created, and the kernel assigns ids in ascending order. So each process that a search must find is either
-//! in the census, or has an id that was assigned since. For example, if the last id was 500 at the time of the census
-//! and is now 510, a search also tests the ids 501 to 510.
+//! When a task's command ends or is stopped, the worker must find every process that the command has started. They are
+//! in the command's Unix session, unless they have begun a session of their own, as a daemon does. The *mark* is a
+//! number that all descendants of a command inherit, so it finds those, too. An *id* is a process id.
 //!
-//! A session that this process has just started needs no census: its leader has the first of those ids.
+//! Linux has no system call for such a search, and listing thousands of processes takes longer than running a short
+//! command. So all searches share one recent list, the *census*. A process gets the session or the mark of another
+//! process only when it is created, and the kernel assigns ids in ascending order. So each process that a search must
+//! find is either in the census, or has an id that was assigned since. For example, if the last id was 500 at the time
+//! of the census and is now 510, a search also tests the ids 501 to 510.
+//!
+//! A session that this process has just started needs no census: its leader is the oldest of its processes, so a search
+//! tests the ids from the leader's on.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;
@@ -26,13 +31,14 @@ use crate::ProcessMark;
 
 /// Returns the running processes of a session. The list may also have the ids of their threads.
 pub(super) fn members(session: Pid) -> Vec<Pid> {
-    let later = ids_from_now_on(last_id);
+    let ids_during_search = ids_from_now_on(last_id);
     let candidates = STARTS
         .candidates(session, last_id)
         .unwrap_or_else(|| with_census(|census, last| census.candidates(session, last)));
     let members: BTreeSet<Pid> = BTreeSet::from_iter(candidates)
         .into_iter()
-        .chain(later)
+        .chain(ids_during_search)
+        // The id of a session is the process id of its leader.
         .filter(|&id| id != session || !is_ended_child(id))
         // A process that `/proc` hides counts as running. The leader is an exception, because it stays a zombie until
         // its parent reaps it.
@@ -49,8 +55,8 @@ pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, V
     let (mut found, mut seen) = (Vec::new(), BTreeSet::from([session]));
     let mut marks = BTreeSet::from_iter(mark);
     let marked = mark.into_iter().flat_map(marked_sessions);
-    let mut unread: Vec<Pid> = marked.filter(|inner| seen.insert(*inner)).chain([session]).collect();
-    while let Some(session) = unread.pop().filter(|_| found.len() < SESSIONS_MAX) {
+    let mut unvisited: Vec<Pid> = marked.filter(|inner| seen.insert(*inner)).chain([session]).collect();
+    while let Some(session) = unvisited.pop().filter(|_| found.len() < SESSIONS_MAX) {
         let (members, mut threads) = (members(session), BTreeSet::new());
         for &member in &members {
             // A member may be a thread of a process whose threads are already listed.
@@ -59,9 +65,9 @@ pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, V
             }
         }
         let sessions = threads.into_iter().flat_map(proc::children_of).filter_map(|child| getsid(Some(child)).ok());
-        let others = members.iter().filter(|_| mark.is_some()).filter_map(|&member| mark_of(member));
-        let marked = others.filter(|other| marks.insert(*other)).flat_map(marked_sessions);
-        unread.extend(sessions.chain(marked).filter(|inner| seen.insert(*inner)));
+        let member_marks = members.iter().filter(|_| mark.is_some()).filter_map(|&member| mark_of(member));
+        let marked = member_marks.filter(|other| marks.insert(*other)).flat_map(marked_sessions);
+        unvisited.extend(sessions.chain(marked).filter(|inner| seen.insert(*inner)));
         found.push((session, members));
     }
     found
@@ -69,9 +75,11 @@ pub(super) fn with_inner(session: Pid, mark: Option<ProcessMark>) -> Vec<(Pid, V
 
 /// Returns the session of each process that has this mark.
 fn marked_sessions(mark: ProcessMark) -> impl Iterator<Item = Pid> {
-    let later = ids_from_now_on(last_id);
+    let ids_during_search = ids_from_now_on(last_id);
     let ids = with_census(|census, last| census.marked_candidates(mark, last));
-    ids.into_iter().chain(later).filter_map(move |id| getsid(Some(id)).ok().filter(|_| mark_of(id) == Some(mark)))
+    ids.into_iter()
+        .chain(ids_during_search)
+        .filter_map(move |id| getsid(Some(id)).ok().filter(|_| mark_of(id) == Some(mark)))
 }
 
 /// Returns the ids that the kernel gives out until the iterator is exhausted. A search tests them after its candidates,
@@ -235,8 +243,8 @@ mod tests {
     #[test]
     fn a_search_continues_with_the_ids_that_are_given_out_while_it_runs() {
         let mut readings = [1_000, 1_002, 1_003, 1_003, 1_004].into_iter();
-        let later = ids_from_now_on(|| readings.next()).map(Pid::as_raw);
-        assert_eq!(Vec::from_iter(later), [1_001, 1_002, 1_003]);
+        let ids_during_search = ids_from_now_on(|| readings.next()).map(Pid::as_raw);
+        assert_eq!(Vec::from_iter(ids_during_search), [1_001, 1_002, 1_003]);
 
         let mut endless = 1_000..;
         assert_eq!(ids_from_now_on(|| endless.next()).count(), ROUNDS_MAX);

@@ -3,6 +3,9 @@
 //!
 //! A *patch* is a step that records whether a workflow uses a changed part of its code. To *withdraw* a wait for a
 //! signal is to tell the cluster that the handler does not await it, so that the signal stays available to other waits.
+//!
+//! The functions come in two kinds. `fitting` and `why_unsupported` ask for the cluster version once. Those that use
+//! `knows` retry for as long as the cluster is unavailable, which ends only when their attempt is dropped.
 
 use std::time::Duration;
 
@@ -22,17 +25,21 @@ pub async fn fitting(client: &Client, action: StepAction) -> Result<StepAction, 
         StepAction::FailWithDetail { fence, message, took, .. } if !client.speaks(Version::V9).await? => {
             StepAction::Fail { fence, message, took }
         }
-        StepAction::Patch { fence, value } if !client.speaks(Version::V10).await? => plain(fence, value),
+        StepAction::Patch { fence, value } if !client.speaks(Version::V10).await? => patch_as_plain_value(fence, value),
         action => action,
     })
 }
 
 /// Returns the action that stores a patch in this cluster. Tries for as long as the attempt runs.
 pub(crate) async fn patch(client: &Client, fence: Fence, value: Bytes) -> StepAction {
-    if knows(client, Version::V10).await { StepAction::Patch { fence, value } } else { plain(fence, value) }
+    if knows(client, Version::V10).await {
+        StepAction::Patch { fence, value }
+    } else {
+        patch_as_plain_value(fence, value)
+    }
 }
 
-fn plain(fence: Fence, value: Bytes) -> StepAction {
+fn patch_as_plain_value(fence: Fence, value: Bytes) -> StepAction {
     StepAction::Store { fence, value, effects: Vec::new(), took: Duration::ZERO }
 }
 

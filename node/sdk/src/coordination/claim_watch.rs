@@ -88,6 +88,8 @@ async fn watch_claims(client: Client, session: SessionId, mut held: watch::Recei
             }
         }
         tokio::select! {
+            // `long` is a blocking query. A new claim ends it through `held.changed()`, so that the next one includes
+            // it.
             answer = long(&client, Query::AwaitEnd { session, claims }) => match answer {
                 Ok(Answer::Ended(ended)) => mark_ended(&held, &ended),
                 other => tracing::debug!(%session, ?other, "no answer about ended claims"),

@@ -42,7 +42,8 @@ use crate::handler::task_error::TaskError;
 pub struct Effects {
     /// `None` after the attempt has ended.
     gathered: Mutex<Option<Vec<TaskEffect>>>,
-    /// The effects of each step whose code is running.
+    /// The separate effects of each workflow step whose code is running. They are committed with the step's value, and
+    /// not with the result of the attempt (see `divert`).
     steps: Mutex<Vec<Arc<Self>>>,
 }
 
@@ -144,7 +145,8 @@ impl Effects {
         returned
     }
 
-    /// Drops the changes of the keys with these hashes, which a later step has written.
+    /// Drops the attempt's changes of the keys with these hashes, because a later step has written the same keys. The
+    /// attempt's effects are committed last, and would otherwise overwrite the step's newer values.
     pub(crate) fn supersede(&self, written: &[u64]) {
         if let Some(gathered) = self.gathered.lock().as_mut() {
             gathered.retain(|effect| effect.key().is_none_or(|key| !written.contains(&key_hash(key))));

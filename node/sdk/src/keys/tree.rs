@@ -129,7 +129,8 @@ impl Tree {
         }
     }
 
-    /// Stores keys of another system; see [`TreeImport`].
+    /// Imports keys from another system, such as ZooKeeper. The cluster's revisions continue above `above`; see
+    /// [`TreeImport`].
     #[doc(hidden)]
     pub async fn import(&self, above: Revision, keys: Vec<ImportedKey>) -> Result<Revision, Error> {
         Ok(self.write(TreeOperation::Import(TreeImport { above, date: date(), keys })).await?.try_into()?)

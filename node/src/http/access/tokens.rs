@@ -1,7 +1,7 @@
 //! The routes under `/v1/tokens`, which need the role `admin`, and `/v1/access`, which every client may read.
 //!
-//! The response to a creation contains the token. So a server that other machines reach without encryption creates
-//! none.
+//! The response to a creation contains the token. So a server refuses to create tokens if other machines can reach it
+//! without encryption, because they could read that response.
 
 use std::time::Duration;
 

@@ -33,14 +33,20 @@ impl Entrance {
     pub(crate) async fn pass(self: Arc<Self>, request: Box<Request>) -> Response {
         let Self { router, state, admission, is_guarded } = &*self;
         let next = |request| router.answer(state, request);
+        // Handles `?stale`, and refuses writes at a read-only node.
         let next = |request| stale::answer(state.node.read_only_since().is_some(), request, next);
         let next = |request| require_utf8(request, next);
         let next = |request| time_limit::bounded(time_limit::REQUEST_MAX, request, next);
+        // Checks the client's token.
         let next = |request| admission::admit(state, admission, request, next);
+        // Handles CORS for the web UI of other nodes.
         let next = |request| origins::share(state, *is_guarded, request, next);
+        // Refuses requests that a browser sends for another web site.
         let next = |request| guard::check(*is_guarded, request, next);
+        // Turns a panic into an error response.
         let next = |request| panics::answer(request, next);
         let next = |request| forbid_caching(request, next);
+        // Turns a temporary error into an event, so that a browser's `EventSource` reconnects.
         streams::reconnecting(request, next).await
     }
 }

@@ -1,5 +1,8 @@
 //! The TLS handshakes of new HTTP connections.
 //!
+//! A node with HTTPS passes each accepted TCP connection to `TlsHandshakes::accept` before it reads a request. A client
+//! has proved nothing at that point, so the number and the duration of handshakes are limited.
+//!
 //! # Invariants
 //!
 //! * A handshake must finish within [`TIMEOUT`]. If there are too many at the same time, the oldest one is ended. So

@@ -36,6 +36,8 @@ async fn decide(
     admission::allow_write(&Operation::DecideHeld(verdict, [].into()))?;
     let WantedHeldTasks { tasks, kind, all, after, .. } = parsed(body::counted(body, &shapes::TASK_IDS)?)?;
     let (client, mut answer) = (state.client(&headers), DecidedTasks::default());
+    // The request either lists the tasks, or selects them with `kind` or `all`. A selection covers one page, and `next`
+    // tells the client where to continue.
     let tasks: Vec<TaskId> = match (&tasks[..], &kind, all) {
         ([_, ..], None, false) if after.is_none() => {
             tasks.iter().map(|task| task_id(task)).collect::<Result<_, _>>()?

@@ -20,14 +20,15 @@ use sdk::error::Error;
 use crate::cluster::node_access::NodeAccess;
 use crate::http::access::admission;
 
-/// The known kinds.
+/// A cache of the kinds that workers have been found to offer.
 #[derive(Default)]
 pub(crate) struct KnownKinds(Mutex<BTreeSet<String>>);
 
 impl KnownKinds {
     /// Returns an error if no worker runs this kind.
     pub(crate) async fn check(&self, node: &dyn NodeAccess, kind: &str) -> Result<(), Diagnostic> {
-        // The submission of another team's kind is refused later, with the same response whether a node runs it or not.
+        // `covers` is false for a kind outside the prefix of the caller's token. Such a submission is refused later, so
+        // that the response does not reveal whether any worker runs that kind.
         if node.identity().kinds.contains(kind) || self.0.lock().contains(kind) || !admission::covers(kind) {
             return Ok(());
         }
@@ -39,24 +40,24 @@ impl KnownKinds {
         // The state of this node is nearly always sufficient, and is read immediately. The master is asked only if the
         // kind is missing there.
         let client = node.client().timeout(TIMEOUT);
-        let mut live = kinds(&client.clone().stale(), kind).await.unwrap_or_default();
-        if !live.contains(kind) {
-            match kinds(&client, kind).await {
-                Ok(found) => live = found,
+        let mut offered = offered_kinds(&client.clone().stale(), kind).await.unwrap_or_default();
+        if !offered.contains(kind) {
+            match offered_kinds(&client, kind).await {
+                Ok(found) => offered = found,
                 Err(_) => return Ok(()),
             }
         }
-        live.extend(node.identity().kinds.iter().cloned());
-        let is_known = live.contains(kind);
+        offered.extend(node.identity().kinds.iter().cloned());
+        let is_known = offered.contains(kind);
         let shown: Vec<&str> =
-            live.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN_MAX).collect();
+            offered.iter().map(String::as_str).filter(|kind| admission::covers(kind)).take(SHOWN_MAX).collect();
         let list = if shown.is_empty() { "none".to_owned() } else { shown.join(", ") };
         let mut known = self.0.lock();
         // Forgetting removes the kinds whose workers have left, and bounds the memory.
         if !is_known || known.len() > KNOWN_MAX {
             known.clear();
         }
-        known.extend(live);
+        known.extend(offered);
         if is_known {
             return Ok(());
         }
@@ -73,7 +74,8 @@ impl KnownKinds {
 }
 
 /// Returns some kinds that workers offer. They include `wanted` if any worker offers it.
-async fn kinds(client: &Client, wanted: &str) -> Result<BTreeSet<String>, Error> {
+async fn offered_kinds(client: &Client, wanted: &str) -> Result<BTreeSet<String>, Error> {
+    // A cluster that is too old for this query gives `None`. Then all nodes are listed instead.
     let workers = match client.read_if_known::<Vec<WorkerView>>(Query::Offering(wanted.to_owned())).await? {
         Some(workers) => workers,
         None => client.read(Query::Nodes).await?.try_into()?,

@@ -26,8 +26,13 @@ pub(super) fn recorded(submitted: &Submitted) -> RecordedTask {
 }
 
 /// Builds the response for a task. Every route that returns a task uses this function.
-pub(super) fn task(outcome: TaskOutcome, details: Details<'_>, own: &dyn NodeAccess, calendar: &Calendar) -> Task {
-    let mut task = from_view(&outcome.view, own);
+pub(super) fn task(
+    outcome: TaskOutcome,
+    details: Details<'_>,
+    local_node: &dyn NodeAccess,
+    calendar: &Calendar,
+) -> Task {
+    let mut task = from_view(&outcome.view, local_node);
     (task.warning, task.failure) = (outcome.warning, outcome.failure.map(Into::into));
     if let Some(output) = outcome.cancelled_output {
         (task.output, task.output_encoding) = encoded(&output);
@@ -42,7 +47,7 @@ pub(super) fn task(outcome: TaskOutcome, details: Details<'_>, own: &dyn NodeAcc
 }
 
 /// Converts the state and the history of a task.
-pub(super) fn from_view(view: &TaskView, own: &dyn NodeAccess) -> Task {
+pub(super) fn from_view(view: &TaskView, local_node: &dyn NodeAccess) -> Task {
     let mut task = Task {
         id: view.id.to_string(),
         kind: view.kind.clone(),
@@ -52,7 +57,7 @@ pub(super) fn from_view(view: &TaskView, own: &dyn NodeAccess) -> Task {
         once_key: view.once_key.clone(),
         submitted_ms: view.submitted.0,
         replay_of: view.replayed_task().map(|dead| dead.to_string()),
-        history: view.history.iter().map(|line| event(view, line, own)).collect(),
+        history: view.history.iter().map(|line| event(view, line, local_node)).collect(),
         ..Task::default()
     };
     match &view.state {
@@ -63,7 +68,7 @@ pub(super) fn from_view(view: &TaskView, own: &dyn NodeAccess) -> Task {
             task.attempt = Some(format!("{}#{number}", view.id));
             task.fence = Some(fence.0);
             task.node = Some(node.to_string());
-            task.label = Some(own.name_of(*node));
+            task.label = Some(local_node.name_of(*node));
             task.session = Some(session.to_string());
             task.since_ms = Some(since.0);
         }
@@ -81,8 +86,8 @@ pub(super) fn from_view(view: &TaskView, own: &dyn NodeAccess) -> Task {
             task.ended_ms = Some(at.0);
         }
         TaskState::Lost { at } => {
-            let usual = "it may or may not have run: its worker was lost, and it must not run twice";
-            task.message = Some(why_lost(view).unwrap_or_else(|| usual.into()));
+            let default_reason = "it may or may not have run: its worker was lost, and it must not run twice";
+            task.message = Some(why_lost(view).unwrap_or_else(|| default_reason.into()));
             task.ended_ms = Some(at.0);
         }
     }
@@ -97,17 +102,18 @@ pub(super) fn was_suspended(view: &TaskView, attempt: u32) -> bool {
 }
 
 /// Returns an event of a task's history, with fields for programs and a sentence for users.
-fn event(view: &TaskView, line: &HistoryLine, own: &dyn NodeAccess) -> TaskEvent {
+fn event(view: &TaskView, line: &HistoryLine, local_node: &dyn NodeAccess) -> TaskEvent {
     let attempt = format!("{}#{}", view.id, line.attempt);
     let mut label: Option<String> = None;
     let (event, text) = match &line.what {
         HistoryEvent::Assigned(node) => {
-            let name = label.insert(own.name_of(*node));
+            let name = label.insert(local_node.name_of(*node));
             (TaskEventKind::Assigned, [attempt.as_str(), " assigned to ", name.as_str()].concat())
         }
         HistoryEvent::Released(cause) => {
-            (TaskEventKind::Released, format!("{attempt} taken back: {}", explanation(*cause)))
+            (TaskEventKind::Released, format!("{attempt} taken back: {}", release_reason(*cause)))
         }
+        // The attempt number 0 marks an event that belongs to no attempt.
         HistoryEvent::Done if line.attempt == 0 => (TaskEventKind::Done, "done: a client gave its result".to_owned()),
         HistoryEvent::Done => (TaskEventKind::Done, attempt + " done: its result is recorded"),
         // The task ended between two attempts.
@@ -133,7 +139,7 @@ fn event(view: &TaskView, line: &HistoryLine, own: &dyn NodeAccess) -> TaskEvent
     event
 }
 
-fn explanation(cause: ReleaseCause) -> &'static str {
+fn release_reason(cause: ReleaseCause) -> &'static str {
     match cause {
         ReleaseCause::Evidence => "the worker is dead (its connection closed and a new one was refused)",
         ReleaseCause::SessionEnded => "the worker's session ended",

@@ -43,21 +43,23 @@ impl HookSlot {
 /// Places at most `limit` of the hooks that get such a slot.
 pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: usize) -> Vec<TaskPlacement> {
     let mut candidates = Candidates::new(cluster);
+    // With a limit of 0, this places nothing. It only excludes the workers that are kept free for the trials of
+    // suspects, which are tasks that may have killed their workers. Prefetching is off while a suspect waits.
     isolate(cluster, &mut candidates, 0);
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
     let mut queues =
         Vec::from_iter(cluster.live_tasks.ready_hooks().filter(|(class, _)| slot.suits(class.requirements)));
     queues.sort_by_cached_key(|(_, tasks)| tasks.ranks().next());
-    let (mut placements, mut served) = (Vec::new(), BTreeSet::new());
+    let (mut placements, mut workers_with_new_hook) = (Vec::new(), BTreeSet::new());
     for (class, tasks) in queues {
         for (Reverse(priority), _, task) in tasks.ranks().take(limit - placements.len()) {
             let class =
                 TaskClassRef { time_limit: cluster.live_tasks.time_limit(task, priority, class.requirements), ..class };
             let found = match slot {
                 HookSlot::Next => find_next_slot(class, task, &mut candidates),
-                HookSlot::Extra => find_extra_slot(class, &served, &mut candidates),
+                HookSlot::Extra => find_extra_slot(class, &workers_with_new_hook, &mut candidates),
             };
-            let Some(node) = found.filter(|&node| served.insert(node)) else { break };
+            let Some(node) = found.filter(|&node| workers_with_new_hook.insert(node)) else { break };
             placements.push(TaskPlacement::take(&mut candidates, node, task, priority, class.requirements));
         }
     }
@@ -75,13 +77,13 @@ fn find_next_slot<'a>(class: TaskClassRef<'a>, task: TaskId, candidates: &mut Ca
 
 fn find_extra_slot<'a>(
     class: TaskClassRef<'a>,
-    served: &BTreeSet<NodeId>,
+    workers_with_new_hook: &BTreeSet<NodeId>,
     candidates: &mut Candidates<'a>,
 ) -> Option<NodeId> {
     let (requirements, index) = (class.requirements, candidates.cluster_view().workers.with_extra_slot()?);
     let task = PlacementRequest::new(class, None, candidates)?;
     let admits = |&node: &NodeId| {
-        if served.contains(&node) || !candidates.fits(node, requirements) {
+        if workers_with_new_hook.contains(&node) || !candidates.fits(node, requirements) {
             return false;
         }
         candidates.open_extra_slot(node);
@@ -99,6 +101,7 @@ impl WorkerState {
     pub(in crate::master) fn has_extra_slot(&self) -> bool {
         let runs_commands =
             || self.session.as_ref().is_some_and(|it| it.offer.slots > 0 && it.offer.kinds.contains(EXEC));
+        // Only an external worker has a route.
         self.route.is_none() && !self.has_hook() && runs_commands() && !is_on(Bug::HasNoExtraSlot)
     }
 
@@ -108,6 +111,7 @@ impl WorkerState {
     }
 
     fn has_hook(&self) -> bool {
+        // Hooks have a depth of their own, so this is the number of slots that hooks take.
         self.ledger.slots_by_depth().0[Depth::HOOK.index()] > 0
     }
 }

@@ -1,5 +1,9 @@
 //! Overtaking: the decision whether a task may start ahead of larger tasks that found no worker in the same placement.
 //!
+//! A *placement* is one pass in which the master goes through the waiting tasks in order and picks workers. `next` is
+//! the task whose turn it is, and a *larger* task is one that came before it and found no worker. To *earmark* a worker
+//! is to reserve its resources for one task as they become free (see `earmarks`).
+//!
 //! Suppose that an older task needs 8 CPUs and finds no worker, and the next task needs only 1 CPU, which is free. If
 //! the smaller task would take resources that a larger task lacks, the larger task earmarks the worker instead (M3 in
 //! `docs/internals/rules.md`). So no resource is kept idle unless a task is about to be overtaken.
@@ -7,8 +11,8 @@
 //! A tenant gets no earmark for more than its share. Otherwise its large tasks would drive out the small tasks of other
 //! tenants.
 //!
-//! In a job with a concurrency limit, a larger member also reserves one place under that limit. Otherwise the job could
-//! be at its limit whenever a worker has enough free resources.
+//! In a job with a concurrency limit, a larger member also reserves a *place*: one of the concurrent attempts that the
+//! limit allows. Otherwise the job could be at its limit whenever a worker has enough free resources.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -25,9 +29,10 @@ use crate::types::{JobId, NodeId, TaskId};
 pub(in crate::master) struct Overtaking<'a> {
     /// The first task of each worker search that found no worker, in the order of the placement.
     passed: Vec<NextTask<'a>>,
+    /// The new earmarks, each with its worker, its task and the reserved amounts.
     pub(in crate::master) earmarks: Vec<(NodeId, WaitingTask, Resources)>,
-    /// The tasks of these earmarks.
-    served: BTreeSet<TaskId>,
+    /// The tasks for which these earmarks were made. A task gets at most one in each placement.
+    earmarking_tasks: BTreeSet<TaskId>,
     pub(in crate::master) kept_places: KeptPlaces<'a>,
 }
 
@@ -45,8 +50,8 @@ impl<'a> Overtaking<'a> {
     /// Returns true if all places that the job of `next` has left are reserved for larger members.
     pub(in crate::master) fn is_job_taken(&mut self, next: NextTask<'a>, candidates: &Candidates<'a>) -> bool {
         let Some(job) = next.class.requirements.job.filter(|_| !is_on(Bug::KeepsNoPlaceInJob)) else { return false };
-        let (cluster, left) = (candidates.cluster_view(), candidates.jobs.remaining(Some(job)));
-        if left == 0 || !cluster.live_tasks.is_limited(job) {
+        let (cluster, places_left) = (candidates.cluster_view(), candidates.jobs.remaining(Some(job)));
+        if places_left == 0 || !cluster.live_tasks.is_limited(job) {
             return false;
         }
         let passed =
@@ -54,12 +59,14 @@ impl<'a> Overtaking<'a> {
         let earmarked = cluster.workers.earmarks().of_job(job).map(|task| (task.id, &task.requirements));
         let larger: BTreeMap<_, _> =
             passed.map(|passed| (passed.task, passed.class.requirements)).chain(earmarked).collect();
-        if larger.len() < left || larger.contains_key(&next.task) {
+        if larger.len() < places_left || larger.contains_key(&next.task) {
             return false;
         }
-        // All places are taken if at least `left` of the larger members could ever start.
-        let last =
-            larger.into_iter().filter(|(_, requirements)| cluster.can_collect_anywhere(requirements)).nth(left - 1);
+        // All places are taken if at least `places_left` of the larger members could ever start.
+        let last = larger
+            .into_iter()
+            .filter(|(_, requirements)| cluster.can_collect_anywhere(requirements))
+            .nth(places_left - 1);
         self.kept_places.extend(last.map(|member| (job, member)));
         last.is_some()
     }
@@ -73,34 +80,40 @@ impl<'a> Overtaking<'a> {
         shares: &FairShares<'_>,
         candidates: &mut Candidates<'a>,
     ) -> bool {
-        let (cluster, asked) = (candidates.cluster_view(), &next.class.requirements.resources);
-        if asked.is_empty() || self.passed.is_empty() {
+        let (cluster, next_resources) = (candidates.cluster_view(), &next.class.requirements.resources);
+        if next_resources.is_empty() || self.passed.is_empty() {
             return false;
         }
         let offer = cluster.workers.offers().offer(node).expect("the worker was picked");
-        // An earmark that waits for parents to end would block only tasks without a parent.
-        let binds =
+        // If waiting parents hold what the larger task lacks, its earmark must let their children run. It would then
+        // stop `next` only if `next` has no parent, which is the depth `TOP`.
+        let would_block_next =
             |larger: &Resources| next.class.requirements.depth == Depth::TOP || !offer.needs_parents_to_end(larger);
         for passed in self.passed.iter().filter(|passed| !passed.yields_to(next)) {
             let (id, priority, requirements) = (passed.task, passed.priority, passed.class.requirements);
             let worker = candidates.examine(node);
             let wanted = worker.resource_holders.with_margin(requirements);
-            // The larger task earmarks the worker if `next` would take what it lacks, if it could start here later, and
-            // if it may have another earmark: one per placement, within its job's limit and within its fair share.
+            // The larger task earmarks the worker if all of these hold, in the order of the clauses:
+            // * The worker is large enough for it, and `next` would take a resource that it needs.
+            // * It could start here once attempts have ended, and its earmark would stop `next`.
+            // * Its job lets one more member start.
+            // * It has no earmark from this placement, and may have one more worker than it has.
+            // * Its submitter or tenant does not have its fair share already, compared with the one of `next`.
+            // * Earlier failures (`blame`) do not bar it from this worker or its free GPUs.
             if offer.resources.covers(&requirements.resources)
                 && worker.spare.is_contested(&worker.free, (id, wanted.as_ref()), next.class.requirements)
                 && cluster.can_collect(node, requirements)
-                && binds(&wanted.resources)
+                && would_block_next(&wanted.resources)
                 && candidates.jobs.has(requirements.job)
-                && !self.served.contains(&id)
+                && !self.earmarking_tasks.contains(&id)
                 && cluster.workers.earmarks().may_add(id, node, cluster.now)
                 && !(passed.is_rival_of(next) && shares.has_enough(requirements, next.class.requirements))
                 && let Some(larger) = PlacementRequest::new(passed.class, Some(node), candidates)
                 && larger.blame.may_collect(candidates.examine(node))
             {
-                let kept = candidates.earmark(node, (id, wanted.as_ref()));
-                self.served.insert(id);
-                self.earmarks.push((node, WaitingTask { id, priority, requirements: requirements.clone() }, kept));
+                let reserved = candidates.earmark(node, (id, wanted.as_ref()));
+                self.earmarking_tasks.insert(id);
+                self.earmarks.push((node, WaitingTask { id, priority, requirements: requirements.clone() }, reserved));
                 return true;
             }
         }
@@ -118,7 +131,8 @@ impl NextTask<'_> {
             && next.task.0.saturating_sub(self.task.0) <= LEEWAY
     }
 
-    /// Returns true if the shares of their submitters or tenants decide between the two.
+    /// Returns true if fair shares decide between this task and `next`: they have the same priority, but different
+    /// submitters or tenants.
     fn is_rival_of(self, next: Self) -> bool {
         self.priority == next.priority && self.class.requirements.is_rival_of(next.class.requirements)
     }

@@ -1,6 +1,10 @@
 //! Events, such as an election or a failed task. The replica derives them from the entries that it applies, adds what
 //! it observes itself, and reports them to clients.
 //!
+//! This is the part of `Replica` behind `GET /v1/events`. `derive_events` and the `note_` methods create the events
+//! that follow from the log, and the `observe_` methods those that only this node has noticed. A `Fact` is an event
+//! without an id yet: `rare` for a change of the cluster itself, and `frequent` if clients and tasks can cause many.
+//!
 //! # Invariants
 //!
 //! * No entry is written for an event, and a successful task causes none.
@@ -129,22 +133,23 @@ pub(in crate::replica) fn derive_events(
 ) {
     for change in changes {
         let fact = match change {
-            // The id of a session is the revision at which it was opened. An older one was only updated.
+            // The id of a session is the revision at which it was opened. So a smaller id belongs to an existing
+            // session, which this command has only updated.
             ClusterChange::NodeOpened(opened) if opened.session.0 > revision.0 => Some(match &opened.outside {
                 None => Fact::rare("node.joined", "joined the cluster").node(opened.node),
-                Some(outside) => of_worker(opened.node, outside.via, "worker.joined", "has registered"),
+                Some(outside) => worker_event(opened.node, outside.via, "worker.joined", "has registered"),
             }),
             ClusterChange::NodeEnded { node, via: None, .. } => Some(node_end(command).node(*node)),
             &ClusterChange::NodeEnded { node, via: Some(via), .. } => Some(match command {
-                Command::Expire { .. } => of_worker(node, via, "worker.lost", "was lost: its session has expired"),
-                _ => of_worker(node, via, "worker.left", "has left, or has stopped answering"),
+                Command::Expire { .. } => worker_event(node, via, "worker.lost", "was lost: its session has expired"),
+                _ => worker_event(node, via, "worker.left", "has left, or has stopped answering"),
             }),
             ClusterChange::ClientEnded { session, cause } => {
                 session_end(*cause).map(|why| Fact::frequent("session.ended", why).subject(session))
             }
             ClusterChange::Ended { task, fence, .. } => task_end(state, *task, fence.map(|(node, ..)| node)),
             ClusterChange::Pending { attempt, .. } => {
-                task_view(state, attempt.task).and_then(|task| retry(*attempt, &task))
+                task_view(state, attempt.task).and_then(|task| retry_event(*attempt, &task))
             }
             _ => None,
         };
@@ -152,12 +157,12 @@ pub(in crate::replica) fn derive_events(
             record(fact);
         }
     }
-    if let Some(fact) = order(command, answer) {
+    if let Some(fact) = operation_event(command, answer) {
         record(fact);
     }
-    let risen = state.version();
-    if risen > version {
-        let fact = Fact::rare("cluster.upgraded", format!("has version {risen} from now on"));
+    let new_version = state.version();
+    if new_version > version {
+        let fact = Fact::rare("cluster.upgraded", format!("has version {new_version} from now on"));
         record(fact.subject("the cluster"));
     }
 }
@@ -178,7 +183,7 @@ fn task_end(state: &State, id: TaskId, node: Option<NodeId>) -> Option<Fact> {
     let task = task_view(state, id)?;
     let fact = match &task.state {
         TaskState::Failed { message, .. } => {
-            Fact::frequent("task.failed", format!("({}) failed: {}", task.kind, line(message)))
+            Fact::frequent("task.failed", format!("({}) failed: {}", task.kind, first_line(message)))
         }
         _ if node.is_none() => {
             Fact::frequent("task.lost", format!("({}) may have run before a restore or a recovery", task.kind))
@@ -219,9 +224,9 @@ fn session_end(cause: ClientEnd) -> Option<&'static str> {
 }
 
 /// Returns the event for an attempt after which the task runs again. There is none if the attempt never started.
-fn retry(attempt: Attempt, task: &TaskView) -> Option<Fact> {
+fn retry_event(attempt: Attempt, task: &TaskView) -> Option<Fact> {
     let why = match &task.history.last()?.what {
-        HistoryEvent::Failed(message) => format!("failed: {}", line(message)),
+        HistoryEvent::Failed(message) => format!("failed: {}", first_line(message)),
         HistoryEvent::Released(cause) => match cause {
             ReleaseCause::HandedBack => return None,
             ReleaseCause::TimedOut => "ran longer than it may".to_owned(),
@@ -239,7 +244,7 @@ fn retry(attempt: Attempt, task: &TaskView) -> Option<Fact> {
 }
 
 /// Returns the event for an order of an operator, or for dates that a schedule has missed.
-fn order(command: &Command, answer: &Answer) -> Option<Fact> {
+fn operation_event(command: &Command, answer: &Answer) -> Option<Fact> {
     let Command::Client { operation, .. } = command else { return None };
     match (operation, answer) {
         (Operation::Schedule(ScheduleOperation::Tick { name, expected, ticks, next }), Answer::Submitted(_))
@@ -250,9 +255,9 @@ fn order(command: &Command, answer: &Answer) -> Option<Fact> {
             Some(fact.subject(format!("schedule {name}")).scope(name))
         }
         (Operation::Pause(order), Answer::Ok) => Some(match order {
-            PauseOperation::PauseKind(kind) => of_kind(kind, "kind.paused", "is paused: no attempts start"),
-            PauseOperation::DrainKind(kind) => of_kind(kind, "kind.draining", "accepts no new tasks"),
-            PauseOperation::ResumeKind(kind) => of_kind(kind, "kind.resumed", "runs again"),
+            PauseOperation::PauseKind(kind) => kind_event(kind, "kind.paused", "is paused: no attempts start"),
+            PauseOperation::DrainKind(kind) => kind_event(kind, "kind.draining", "accepts no new tasks"),
+            PauseOperation::ResumeKind(kind) => kind_event(kind, "kind.resumed", "runs again"),
             PauseOperation::DrainWorker(node) => Fact::rare("worker.drained", "gets no more tasks").node(*node),
             PauseOperation::ResumeWorker(node) => Fact::rare("worker.resumed", "gets tasks again").node(*node),
         }),
@@ -260,15 +265,15 @@ fn order(command: &Command, answer: &Answer) -> Option<Fact> {
     }
 }
 
-fn of_worker(worker: NodeId, via: NodeId, name: &'static str, predicate: &str) -> Fact {
+fn worker_event(worker: NodeId, via: NodeId, name: &'static str, predicate: &str) -> Fact {
     Fact::frequent(name, predicate).subject(format!("worker {worker}")).node(via)
 }
 
-fn of_kind(kind: &str, name: &'static str, predicate: &str) -> Fact {
+fn kind_event(kind: &str, name: &'static str, predicate: &str) -> Fact {
     Fact::rare(name, predicate).subject(format!("kind {kind}")).scope(kind)
 }
 
 /// Returns the first line of a message.
-fn line(message: &str) -> &str {
+fn first_line(message: &str) -> &str {
     message.lines().next().unwrap_or_default()
 }

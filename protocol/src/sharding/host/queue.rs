@@ -1,5 +1,9 @@
 //! The messages that a host keeps for one actor, and the responses that settle their batches. To *settle* a batch is to
 //! tell its sender what has become of each message.
+//!
+//! A sender delivers the messages for a sharded actor in batches. A message is either one-way or a *call*, whose caller
+//! waits for a reply. If the shard moves after the actor has handled three of five messages, the response says so, and
+//! the sender sends the other two to the next host.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,6 +26,7 @@ pub(super) struct QueuedBatch {
     /// The number of messages with which it arrived.
     len: usize,
     waiting: VecDeque<WaitingMessage>,
+    /// The ids of the messages that have failed, with the reasons.
     failed: Vec<(u64, DeliveryFailure)>,
 }
 
@@ -29,6 +34,7 @@ pub(super) struct QueuedBatch {
 #[derive(Debug)]
 pub(super) struct WaitingMessage {
     pub(super) message: Message,
+    /// Its index in the batch as it arrived.
     position: usize,
     /// The time at which the caller gives up, if the sender has told it.
     deadline: Option<Nanos>,
@@ -38,6 +44,7 @@ impl QueuedBatch {
     pub(super) fn new(now: Nanos, from: Endpoint, batch: Batch, callers: Option<Callers>) -> Self {
         let (size, is_indivisible) = (batch.size().max(1), callers.is_none());
         let Callers { depth, timeouts } = callers.unwrap_or_default();
+        // `timeouts` has one entry for each call, and none for one-way messages.
         let mut timeouts = timeouts.into_iter();
         let waiting = VecDeque::from_iter(batch.messages.into_iter().enumerate().map(|(position, message)| {
             let timeout = message.is_call.then(|| timeouts.next()).flatten();
@@ -97,13 +104,15 @@ impl QueuedBatch {
     }
 
     /// Returns the response that tells the sender what has become of each message. `is_moving` is true if the shard is
-    /// moving to another host. An untouched batch gets a plain `Retry`, unless the sender can be told about the move.
+    /// moving to another host. A batch of which no message was taken gets a plain `Retry`. But if the shard is moving
+    /// and the sender can read `Settled`, it gets that response, which also reports the move.
     pub(super) fn settle(self, is_moving: bool) -> Response {
         match self.waiting.front() {
             None if self.failed.is_empty() => Response::Handled(self.id),
             Some(_) if self.waiting.len() == self.len && (self.is_indivisible || !is_moving) => {
                 Response::Retry(self.id)
             }
+            // The older protocol cannot say which part of a batch was handled.
             _ if self.is_indivisible => Response::Interrupted(self.id),
             next => {
                 let done = next.map_or(self.len, |next| next.position) as u32;

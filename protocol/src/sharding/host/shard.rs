@@ -1,5 +1,8 @@
 //! A shard that a host holds: the fencing token for its actors, and the calls that it still takes while it moves.
 //!
+//! An *instance* is one run of the actor for a key. A shard is *revoked* when the cluster wants to move it to another
+//! host, which can happen only after its instances have stopped.
+//!
 //! Suppose that a node shuts down while a handler in shard A calls an actor in shard B, and a handler in B calls one in
 //! A. Neither shard can move before its handler has returned, so each must still serve the other's call. But a shard
 //! that served all calls would never become empty.
@@ -20,6 +23,7 @@ use crate::types::{Fence, Nanos};
 #[derive(Debug)]
 pub(super) struct HostedShard {
     pub(super) number: u32,
+    /// The time at which the host learned that the shard must move.
     pub(super) revoked_at: Option<Nanos>,
     /// False if the cluster has ended the grant, so that the shard may have another holder.
     pub(super) is_held: bool,
@@ -46,8 +50,8 @@ impl HostedShard {
         }
     }
 
-    /// Returns true if a batch of this depth may run. The instance at depth `own`, which would handle it, does not
-    /// count.
+    /// Returns true if a batch of this depth may run. In a revoked shard, that needs a shallower instance. `own` is the
+    /// depth of the instance that would handle the batch, which does not count as one.
     pub(super) fn takes(&self, depth: u8, own: Option<u8>) -> bool {
         let has_other = |(at, count): (&u8, &usize)| *count > usize::from(own == Some(*at));
         self.revoked_at.is_none() || (self.depths.range(..depth).any(has_other) && !is_on(Bug::BlocksNestedCalls))
@@ -61,7 +65,8 @@ impl HostedShard {
         self.depths.entry(depth).and_modify(|count| *count -= 1);
     }
 
-    /// Replaces a spent token by a revision at which the host held the shard. Every later grant has a greater fence.
+    /// Replaces a spent token by a newer revision at which the host still held the shard. That is a valid fencing
+    /// token, because every later grant of the shard has a greater fence.
     pub(super) fn renew_token(&mut self, held_at: Fence) {
         if self.is_token_spent && self.is_held && held_at > self.token {
             (self.token, self.is_token_spent) = (held_at, false);

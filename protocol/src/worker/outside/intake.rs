@@ -1,6 +1,9 @@
 //! The readiness of an external program for further attempts, which decides when a queued attempt goes back to the
 //! master.
 //!
+//! The *program* is an external worker. It fetches attempts from its node with long HTTP requests, its *polls*, and the
+//! node queues an attempt until then.
+//!
 //! Suppose that an attempt is queued for a program that has stopped polling. If the program has hung up, or if another
 //! program is polling, the attempt goes back after [`PollFacts::FETCH_TIMEOUT`]. The program then counts as *away*, and
 //! its slots are not offered until it polls again.
@@ -30,8 +33,9 @@ pub struct PollFacts {
     /// The highest fence that was *recalled*: the attempts up to it have waited too long for a slot, and go back to the
     /// master. This also applies to an attempt that is queued later.
     recalled: Fence,
+    /// The number of polls that wait at the node.
     open_polls: usize,
-    /// True if it has closed the connection of its last poll.
+    /// True if the program has closed the connection of its last poll before the response.
     has_hung_up: bool,
 }
 
@@ -59,7 +63,7 @@ impl PollFacts {
         std::mem::take(&mut self.is_away)
     }
 
-    /// Notes the end of a poll.
+    /// Notes the end of a poll. `is_answered` is false if the program has hung up instead.
     pub fn close_poll(&mut self, is_answered: bool) {
         self.open_polls = self.open_polls.saturating_sub(1);
         self.has_hung_up = !is_answered;

@@ -1,11 +1,14 @@
 //! The idempotency keys of archived tasks. They stay in memory, because a submission cannot wait for a disk.
 //!
+//! When a task is archived, its record leaves memory. A client may still repeat the submission, and must then get the
+//! old task and not a new one. So the key stays in this table until it expires. A client *acknowledges* a task to say
+//! that it has received the result.
+//!
 //! # Invariants
 //!
 //! * A key that the submitter has chosen lasts until the retention period of its task ends, as if the record had stayed
-//!   in memory. As with records, the exception is a task whose result a client has acknowledged, in a cluster that is
-//!   half full (D22 in
-//!   `docs/internals/rules.md`).
+//!   in memory. As with records, the exception is an acknowledged task in a cluster that has used half of its quota
+//!   (D22 in `docs/internals/rules.md`).
 
 use std::sync::Arc;
 
@@ -107,10 +110,12 @@ impl Tasks {
     pub(in crate::tasks) fn acknowledge_archived(&mut self, task: TaskId, pressure: Pressure) -> bool {
         let catalog = &mut self.archive.catalog;
         let Some(place) = catalog.index.get(task).filter(|place| !place.is_acknowledged) else { return false };
+        // The index stores runs of consecutive task ids. This replaces the entry of one task with an acknowledged one.
         catalog.edit_runs(place.bundle, |index| {
             index.remove(Run::of(task, place));
             index.insert(Run::of(task, Place { is_acknowledged: true, ..place }));
         });
+        // If memory is short, the key of an at-least-once task expires early, as in `keep_archived_key`.
         let row = self.archive.keys.rows.get(&task).filter(|row| row.delivery == Delivery::AtLeastOnce);
         if let Some(row) = row.filter(|_| self.is_half_full(pressure)).cloned() {
             self.free_archived_key(task);

@@ -1,4 +1,7 @@
 //! The commands, settings and answers of the archive.
+//!
+//! The archive holds finished tasks on disk instead of in memory. Tasks are collected in a *bundle*, which is *sealed*
+//! when it is full, and then becomes one file on each node.
 
 use std::time::Duration;
 
@@ -27,7 +30,7 @@ pub struct ArchiveSettings {
     pub mode: ArchiveMode,
     /// The time after its end for which a task with the default retention period stays readable.
     pub retention: Duration,
-    /// The maximum size of the tasks whose retention period has passed, in bytes.
+    /// The maximum total size of the tasks that stay readable although their own retention period has passed, in bytes.
     pub bytes: u64,
 }
 
@@ -98,7 +101,8 @@ numbered! {
         7, V10 => pub memory_bytes: u64,
         /// The time for which tasks have waited for a quorum to store them, if that is more than ten seconds.
         8, V10 => pub stalled_for: Option<Duration>,
-        /// The end of the last task that the size limit has removed before its retention period was over.
+        /// The time at which the last task finished that the size limit has removed early, before `retention` had
+        /// passed.
         9, V10 => pub trimmed_until: Option<ClusterTime>,
         /// The number that the next bundle gets.
         10, V10 => pub next_bundle: u64,

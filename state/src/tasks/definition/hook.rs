@@ -22,8 +22,8 @@ pub struct Hook {
     pub task: TaskDefinition,
 }
 
-/// A [`Hook`] among the options of a task. It stays encoded, or else nested hooks could make the decoder recurse
-/// without a bound.
+/// A [`Hook`] among the options of a task. It stays encoded, because a hook is itself a task with options. Otherwise
+/// hooks inside hooks could make the decoder recurse without a bound.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct PackedHook(Bytes);
 
@@ -64,7 +64,8 @@ impl Hook {
         self.task.size()
     }
 
-    /// Refuses a hook whose task could not be submitted again for every failure (N5).
+    /// Refuses a hook whose task could not be submitted again for every failure (N5). For example, with an idempotency
+    /// key, the submission for the second failure would count as a duplicate.
     ///
     /// # Errors
     ///
@@ -76,10 +77,10 @@ impl Hook {
         self.task.check()?;
         check_size(self.size(), Self::MAX_SIZE)?;
         // Apart from a trace, the task may only have the options that are the same in every run (see `owners`).
-        let is_plain = spec.once_key.is_none()
+        let is_repeatable = spec.once_key.is_none()
             && *plan == TaskPlan { limits: plan.limits.clone(), ..TaskPlan::default() }
             && *options == Options { trace: options.trace.clone(), ..options.clone().up_to(OptionOwner::Template) };
-        require(is_plain, RefusalCode::PLANNED_HOOK, 0)
+        require(is_repeatable, RefusalCode::PLANNED_HOOK, 0)
     }
 }
 

@@ -115,8 +115,8 @@ pub(crate) struct Metadata<'a> {
 }
 
 impl Metadata<'_> {
-    /// Applies effects like [`Self::perform`], at the end of an attempt. The state stores the error message, so its
-    /// wording never changes.
+    /// Applies effects like [`Self::perform`], at the end of an attempt. The error message becomes part of the
+    /// replicated state, which must be equal on nodes of different releases. So its wording must never change.
     pub(crate) fn perform_at_end(&mut self, effects: &[TaskEffect], step: &mut Step<'_>) -> Result<(), String> {
         if self.is_overdrawn && !effects.iter().all(|effect| matches!(effect, TaskEffect::Delete(_))) {
             return Err(NO_ROOM_FOR_RESULT.into());

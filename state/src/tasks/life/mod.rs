@@ -5,8 +5,10 @@
 //! | `submission` | if a task is recorded |
 //! | `holds` | if it may start |
 //! | `attempts` | its grants, their outcomes, and its end |
+//! | `losses` | if an attempt that was lost with its worker counts as a failure |
 //! | `declines` | if it tries another worker after one has declined it |
 //! | `replays` | which dead tasks run again, and in which order |
+//! | `replay_marks` | if a task was replayed, up to cluster version 8 |
 //! | `reruns` | what a replay or the retry of a job inherits |
 //! | `resubmissions` | which new task makes a replay needless |
 //! | `depths` | when it gets a greater depth (see `definition/parents`), because another task waits for it |
@@ -16,6 +18,10 @@
 //!
 //! This file has the two functions that move a task between the `queues`: [`Tasks::transit`] if its state changes, and
 //! [`Tasks::settle`] if a feature has changed its table.
+//!
+//! A *hold* is a reason why a task may not start, and a *retention reason* is a reason why its record may not be
+//! removed. A *feature*, such as limits or jobs, keeps its own table about tasks, and these reasons follow from the
+//! tables. A *stopping* attempt has lost its grant, but its handler may still run.
 //!
 //! # Invariants
 //!
@@ -51,6 +57,7 @@ impl Tasks {
         if self.may_remove(id, Removal::Expiry) {
             self.queues.enter(&record);
         } else {
+            // `keep` takes the task out of the queues, so that its record does not expire.
             self.queues.keep(end, id);
         }
         None
@@ -59,6 +66,7 @@ impl Tasks {
     /// Gives a task another state. The caller must have unpacked its record with `open` and made all other changes to
     /// it, and notifies the master.
     fn transit(&mut self, id: TaskId, state: TaskState) {
+        // The task history must see a finishing task before its record is packed.
         self.collect_ending(id, &state);
         let stage = state.stage();
         let (end, is_replayable) = self.records.set_state(id, state, self.version, |record, old| {
@@ -74,16 +82,18 @@ impl Tasks {
             }
             (record.end(), record.is_replayable(self.version))
         });
+        // Updates the counts of the task's job.
         self.follow_member(id);
         if let Some(end) = end {
             if is_replayable {
+                // Remembers the tasks that it still waited for, so that its replay can wait for their replays.
                 self.keep_unmet(id);
             }
             self.plans.remove(id);
             self.close(id, end, is_replayable);
         } else if stage == TaskStage::Pending {
-            // Each attempt needs its own permits, but a stopping one still uses them (D14 in
-            // `docs/internals/rules.md`).
+            // Each attempt needs its own permits, so `set_aside` frees the last attempt's permits, unless that attempt
+            // is stopping and still uses them (D14 in `docs/internals/rules.md`).
             if !self.stopping.has(id) && !self.is_set_aside(id) {
                 self.permits.set_aside(id);
             }
@@ -97,6 +107,7 @@ impl Tasks {
         self.records.open(id, None).expect("the task is pending");
         self.transit(id, TaskState::Pending { not_before });
         let is_queued = self.queues.returned().contains(&id);
+        // Despite its name, this change reports any new time for the next attempt.
         is_queued.then(|| ClusterChange::Undone(Box::new(self.records[&id].record().for_master(&self.runners))))
     }
 
@@ -141,6 +152,7 @@ impl Tasks {
 
     /// Adds a new or restored record, before any feature knows it. Returns false if its idempotency key was taken.
     pub(super) fn enter(&mut self, record: Record) -> bool {
+        // A replay is linked to its original, and can be found by the original's idempotency key.
         self.join_line(&record);
         self.lineages.add_alias(&record);
         self.dead_hooks.note(&record);

@@ -13,7 +13,8 @@ use crate::{Decline, GpuSet, HistoryEvent, HistoryLine, LiveTask, ReleaseCause};
 pub struct FailureHistory {
     /// Attempts that failed or timed out.
     pub failures: u32,
-    /// Attempts whose worker died. From [`MAX_DEATHS`](crate::bounds::MAX_DEATHS) on, they are failures, too.
+    /// Attempts whose worker died. Once their number reaches [`MAX_DEATHS`](crate::bounds::MAX_DEATHS), they count as
+    /// failures, too.
     pub deaths: u32,
     /// Attempts that were lost, but do not count against the task. See [`ReleaseCause::NotHeld`].
     pub spared: u32,
@@ -74,6 +75,7 @@ impl FailureHistory {
         site_of: impl Fn(u32, NodeId) -> Site,
     ) -> Option<Box<Self>> {
         let mut failure_history = Self { failures, deaths, ..Self::default() };
+        // The number, the node and the start of the attempt that was granted last, until its end is found.
         let mut current: Option<(u32, NodeId, ClusterTime)> = None;
         for line in history {
             let is_lost = match &line.what {

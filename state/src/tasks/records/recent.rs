@@ -1,5 +1,7 @@
-//! A cache of the newest pending records in their unpacked form. Most tasks are granted soon, and then need not be
-//! decoded and hashed again.
+//! A cache of the newest pending records in their unpacked form.
+//!
+//! The record of a waiting task is stored *packed*, as encoded bytes, to save memory. A grant needs the decoded record.
+//! Most tasks are granted soon after their submission, so a decoded *copy* saves decoding and hashing it again.
 //!
 //! # Invariants
 //!

@@ -1,4 +1,9 @@
-"""Inspects decorators: finds the function inside a wrapper, and tells whether the wrapper changes its arguments."""
+"""Inspects decorators: finds the function inside a wrapper, and tells whether the wrapper changes its arguments.
+
+Suppose that a function has ``@retry`` above or below ``@task``. The package must find the task inside such a wrapper.
+And it may check a call against the function's signature only if the wrappers in between pass the arguments on
+unchanged, whereas some decorators add or consume an argument.
+"""
 
 from __future__ import annotations
 
@@ -34,25 +39,28 @@ def is_transparent(wrapper: Any) -> bool:
 def only_passes_on(wrapper: Any, *, also_positional: bool = False) -> bool:
     """Return true if a wrapper certainly uses named arguments only in ``wrapped(*args, **kwargs)``.
 
-    Its signature does not show if it takes one for itself, so this reads its bytecode. Unknown code gives false.
+    The signature ``(*args, **kwargs)`` does not show whether the wrapper takes an argument out of ``kwargs``, so this
+    reads its bytecode. Unknown code gives false. With ``also_positional``, the same must hold for the positional
+    arguments.
     """
     if type(wrapper) is not FunctionType:
         return False
     code = wrapper.__code__
     named, args, kwargs = inspect.getargs(code)
-    watched = (args, kwargs) if also_positional else (kwargs,)
-    if named or not args or not kwargs or any(name in code.co_cellvars for name in watched):
+    checked_names = (args, kwargs) if also_positional else (kwargs,)
+    # The wrapper must have only `*args` and `**kwargs`, and must not share a checked one with an inner function.
+    if named or not args or not kwargs or any(name in code.co_cellvars for name in checked_names):
         return False
     wrapped = vars(wrapper).get("__wrapped__")
     callees = [name for name, value in zip(code.co_freevars, _enclosed(wrapper)) if value is wrapped]
-    # The call is recognised by the operands of its five instructions. If the watched names appear nowhere else, the
-    # wrapper only passes them on.
-    # The operands of: load the callee, load `args`, build an empty dictionary, load `kwargs`, merge.
-    calls = [[callee, args, 0, kwargs, 1] for callee in callees]
+    # The call is recognised by the operands of its five instructions. If the checked names appear nowhere else, the
+    # wrapper only passes them on. The instructions are: load the callee, load `args`, build an empty dictionary, load
+    # `kwargs`, and merge.
+    call_patterns = [[callee, args, 0, kwargs, 1] for callee in callees]
     operands = [one.argval for one in dis.get_instructions(code) if one.opname != "PUSH_NULL"]
-    count = sum(operands[at : at + 5] in calls for at in range(len(operands)))
+    call_count = sum(operands[at : at + 5] in call_patterns for at in range(len(operands)))
     uses = [name for one in operands for name in (one if isinstance(one, tuple) else [one])]
-    return count > 0 and all(uses.count(name) == count for name in watched)
+    return call_count > 0 and all(uses.count(name) == call_count for name in checked_names)
 
 
 def is_same_code(first: object, second: object) -> bool:

@@ -3,6 +3,9 @@
 Suppose that a deployment renames the function of a nightly schedule while a run is waiting. No worker can ever take
 that run.
 
+A *run* is a task that a schedule has submitted. A worker that gets a run whose input does not fit its function
+*refuses* the input: the task pauses, and is tried again later.
+
 A run is *obsolete* if this process has no function that accepts its input, or if it waits for a label or a resource
 that the schedule no longer requires. The decision depends only on the run and the new code, so a deployment can be
 repeated.
@@ -31,6 +34,7 @@ from .._submission.project import Project
 from ..errors import Fatal, TenureError
 from ..tasks import MARKED, TaskFunction
 
+#: A JSON object of the HTTP API, such as a task or a schedule.
 View = Mapping[str, Any]
 
 
@@ -42,22 +46,23 @@ class ObsoleteRuns:
         self._task: View = new["task"] if new else {}
         self._can_be_blocked = new is not None and new["overlap"] != "parallel"
         #: The runs about which a warning has been logged.
-        self._kept: set[str] = set()
+        self._warned_about: set[str] = set()
 
     def cancel(self, *, dry_run: bool = False) -> Iterator[str]:
         """Cancel the runs that have not begun their work, and yield their ids. Log a warning for each other one."""
         # The newest comes first, because the end of a run releases the one that is queued behind it.
-        for id in reversed([id for id in self._unfinished() if id not in self._kept]):
+        for id in reversed([id for id in self._unfinished() if id not in self._warned_about]):
             try:
-                run = self._read_settled(id)
+                run = self._read_after_refusal(id)
                 if run["is_final"] or run.get("is_held") or not self._is_obsolete(run):
                     continue
-                # The comparison may have imported a whole project, and an old worker may have taken the run meanwhile.
-                run = self._read_settled(id)
+                # The run is read again, because `_is_obsolete` may have taken long to import a whole project, and an
+                # old worker may have taken the run meanwhile.
+                run = self._read_after_refusal(id)
                 if _has_never_begun(run) and (dry_run or self._cancel(run)):
                     yield id
                 elif not run["is_final"]:
-                    self._keep(id)
+                    self._warn_about(id)
             except TenureError as error:
                 if error.code not in ("ended", "not-found"):  # Otherwise the run has finished meanwhile.
                     raise
@@ -72,7 +77,7 @@ class ObsoleteRuns:
     def _is_obsolete(self, run: View) -> bool:
         # `no-label` is the cluster's reason for a task whose labels or resources no worker has.
         demands = ((run["options"].get(name) or {}, self._task.get(name) or {}) for name in ("needs", "resources"))
-        if any(old != new for old, new in demands) and "no-label" in self._reasons(run):
+        if any(old != new for old, new in demands) and "no-label" in self._reasons_for_waiting(run):
             return True
         return not self._is_accepted(run)
 
@@ -89,8 +94,8 @@ class ObsoleteRuns:
             return True
         if functions or run["kind"] != self._task.get("kind"):
             return False
-        # The schedule has only the name of its task type, so only a worker can judge the input. The run counts as
-        # accepted unless it has paused with another input than the schedule's new one.
+        # The new schedule has the same task type, but this process has no function for it, so only a worker can judge
+        # the input. The run counts as accepted unless it has paused and its input differs from the new one.
         return not run.get("pause") or payload.strip() == self._task["payload_text"].encode().strip()
 
     def _cancel(self, run: View) -> bool:
@@ -99,11 +104,12 @@ class ObsoleteRuns:
         if run["attempts"]:
             self._http.send("POST", f"/v1/tasks/{run['id']}/cancel", reason, repeatable=True)
             return True
+        # Unlike a cancellation, a withdrawal does nothing if the task has had an attempt by then.
         body = {"tasks": [run["id"]], **reason}
         return bool(self._http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
 
-    def _keep(self, id: str) -> None:
-        self._kept.add(id)
+    def _warn_about(self, id: str) -> None:
+        self._warned_about.add(id)
         effect = " and blocks the schedule until it ends" if self._can_be_blocked else ""
         warning = (
             f"{id} of the schedule `{self._schedule}` needs the old code{effect}; it may have begun its work, so keep "
@@ -111,17 +117,20 @@ class ObsoleteRuns:
         )
         logging.getLogger("tenure").warning("%s", printable(warning))
 
-    def _read_settled(self, id: str) -> View:
-        """Read a run. If it has only paused so far and has a worker again, wait briefly for that attempt to end."""
-        deadline = time.monotonic() + SETTLE_TIMEOUT
+    def _read_after_refusal(self, id: str) -> View:
+        """Read a run, after waiting briefly if a worker is probably about to refuse its input again.
+
+        A paused run is retried from time to time. During such an attempt it is running, and could not be cancelled.
+        """
+        deadline = time.monotonic() + REFUSAL_TIMEOUT
         while True:
             run = self._read(id)
             may_pause_again = run["state"] == "assigned" and run["attempts"] > 1 and _has_no_trace_of_work(run)
             if not may_pause_again or time.monotonic() > deadline:
                 return run
-            time.sleep(SETTLE_POLL)
+            time.sleep(REFUSAL_POLL_INTERVAL)
 
-    def _reasons(self, run: View) -> set[str]:
+    def _reasons_for_waiting(self, run: View) -> set[str]:
         return {reason["code"] for reason in self._read(run["id"], "/explain")["reasons"]}
 
     def _read(self, id: str, part: str = "") -> View:
@@ -131,9 +140,9 @@ class ObsoleteRuns:
 
 def _functions_of(kind: str) -> list[TaskFunction[Any, Any]]:
     """Return the functions for a task type, including those that only a worker of the project would have loaded."""
-    if all(one.kind != kind for one in list(MARKED.values())):
+    if all(function.kind != kind for function in list(MARKED.values())):
         Project.current.load_tasks()
-    return [one._as_defined() for one in list(MARKED.values()) if one.kind == kind]
+    return [function._as_defined() for function in list(MARKED.values()) if function.kind == kind]
 
 
 def _has_never_begun(run: View) -> bool:
@@ -152,4 +161,4 @@ def _has_no_trace_of_work(run: View) -> bool:
 
 
 #: The time for which a deployment waits for a worker to refuse an input again, and the interval of its checks. Seconds.
-SETTLE_TIMEOUT, SETTLE_POLL = 5.0, 0.05
+REFUSAL_TIMEOUT, REFUSAL_POLL_INTERVAL = 5.0, 0.05

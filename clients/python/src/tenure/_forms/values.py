@@ -1,7 +1,11 @@
 """The JSON form of arguments, results and checkpoints.
 
-A value that has a JSON form of its own stays plain. Any other one becomes ``{"$tenure": TYPE, "value": …}``. Inside
-such a value, tuples, enums and the keys of dictionaries keep their types, too.
+A value that JSON can express, such as a number or a list, stays *plain*. Any other value is *tagged* with its type:
+``date(2026, 1, 2)`` becomes ``{"$tenure": "date", "value": "2026-01-02"}``.
+
+Plain JSON loses some types: a tuple becomes a list, a member of an ``IntEnum`` a number, and the key ``1`` the string
+``"1"``. In *exact* mode, these are tagged as well, and so keep their types. Everything inside a tagged value is encoded
+in exact mode. A *model* is an instance of a pydantic model.
 
 :mod:`.decoding` converts the JSON back.
 """
@@ -36,7 +40,7 @@ T = TypeVar("T")
 TAG = "$tenure"
 
 
-class _Type(NamedTuple):
+class _Codec(NamedTuple):
     name: str
     encode: Callable[[Any], Any]
     decode: Callable[[Any], Any]
@@ -50,7 +54,7 @@ class Objects:
         self.instances: list[tuple[type, dict[str, Any]]] = []
         #: The classes that the value names.
         self.classes: set[type] = set()
-        #: The members of enums, by their ids. Those of different classes may be equal.
+        #: The members of enums, by their ids. A set would not do, because members of different enums may be equal.
         self.members: dict[int, Enum] = {}
         #: The classes of named tuples.
         self.tuples: set[type] = set()
@@ -82,7 +86,7 @@ def register_type(
     stored with the tasks, and defaults to the class's module and name. The two functions also apply to subclasses that
     have no encoding of their own.
     """
-    new = _Type(name or name_of(cls), encode, decode)
+    new = _Codec(name or name_of(cls), encode, decode)
     others = [other for other, known in _BY_CLASS.items() if known.name == new.name]
     if new.name in _RESERVED or any(name_of(other) != name_of(cls) for other in others):
         raise ValueError(f"the type name `{new.name}` is reserved or already registered; choose another `name`")
@@ -171,14 +175,15 @@ def imported_class(name: str) -> type | None:
 def find_class(name: str) -> type | None:
     """Return the class with this name, if an imported module has it.
 
-    A script knows its own name without the package, so either side may lack that.
+    A module that runs as a script does not know its package. So the sender may call it ``jobs`` and this process
+    ``app.jobs``, or the reverse. Such a match counts if it finds exactly one class.
     """
     if found := imported_class(name):
         return found
     module, _, path = name.partition(":")
     imported, last = {*sys.modules, module_name("__main__")}, module.rpartition(".")[2]
-    alike = (other for other in imported if other.rpartition(".")[2] == module or other == last)
-    classes = {_class_in(_module(other), path) for other in alike} - {None}
+    similar_modules = (other for other in imported if other.rpartition(".")[2] == module or other == last)
+    classes = {_class_in(_module(other), path) for other in similar_modules} - {None}
     return classes.pop() if len(classes) == 1 else None
 
 
@@ -249,6 +254,8 @@ def _to_json(value: Any, is_exact: bool) -> Any:
         if not has_text_keys:
             _note_members(value)
             value = {as_builtin(key): item for key, item in value.items()}
+        # A dictionary becomes a tagged list of pairs if it could be mistaken for a tagged value, or if a JSON object
+        # cannot hold its keys.
         if TAG in value or not (has_text_keys or (not is_exact and _has_json_keys(value))):
             return _tagged("dict", [list(item) for item in value.items()])
         return {key: _to_json(item, is_exact) for key, item in value.items()}
@@ -286,7 +293,7 @@ def _object_to_json(value: Any) -> dict[str, Any]:
     if dataclasses.is_dataclass(cls):
         try:
             attributes = _attributes_of(value)
-            return _noted(cls, attributes, _tagged("dataclass", [_sent_name(cls), attributes]))
+            return _note_instance(cls, attributes, _tagged("dataclass", [_sent_name(cls), attributes]))
         except TypeError:
             if base is None:
                 raise
@@ -302,7 +309,7 @@ def _object_to_json(value: Any) -> dict[str, Any]:
 def _model_to_json(model: Any) -> dict[str, Any]:
     try:
         state = models.state_of(model)
-        return _noted(type(model), state["fields"], _tagged("tenure:model", [_sent_name(type(model)), state]))
+        return _note_instance(type(model), state["fields"], _tagged("tenure:model", [_sent_name(type(model)), state]))
     except TypeError:
         # A field has a type that only pydantic knows, such as a URL.
         if (objects := _OBJECTS.get()) is not None:
@@ -310,11 +317,12 @@ def _model_to_json(model: Any) -> dict[str, Any]:
         if (text := models.json_of(model)) is None:
             return _tagged("tenure:model-fields", [_sent_name(type(model)), *models.split_state_of(model, to_json)])
         name, set_fields = _sent_name(type(model)), models.set_fields_of(model)
-        # Release 0.9.0 unpacks exactly two parts. Of a dictionary, it gets the keys, and so it can read both forms.
+        # Release 0.9.0 unpacks the value into exactly two parts, the name and the text, so the set fields cannot be a
+        # third. They are a value of a dictionary instead: unpacking a dictionary yields only its two keys.
         return _tagged("tenure:model", {name: None, text: set_fields} if set_fields else [name, text])
 
 
-def _noted(cls: type, attributes: dict[str, Any], form: dict[str, Any]) -> dict[str, Any]:
+def _note_instance(cls: type, attributes: dict[str, Any], form: dict[str, Any]) -> dict[str, Any]:
     """Record an instance for :func:`with_objects`, and return its encoded form."""
     if (objects := _OBJECTS.get()) is not None:
         objects.instances.append((cls, attributes))
@@ -363,6 +371,7 @@ def model_parts(parts: Any) -> tuple[str, Any, list[Any]]:
     if not isinstance(parts, dict):
         name, state = parts
         return name, state, []
+    # The dictionary is `{name: None, text: set_fields}`; see `_model_to_json`.
     name, text = sorted(parts, key=lambda key: parts[key] is not None)
     return name, text, parts[text]
 
@@ -379,7 +388,7 @@ def _datetime_text(moment: datetime | time) -> str:
     return text + (f"[{zone}]" if zone else "")
 
 
-def _datetime(text: str) -> datetime:
+def _parse_datetime(text: str) -> datetime:
     text, _, zone = text.rstrip("]").partition("[")
     sent = datetime.fromisoformat(text)
     if not zone:
@@ -389,7 +398,7 @@ def _datetime(text: str) -> datetime:
     return first if first.utcoffset() == sent.utcoffset() else first.replace(fold=1)
 
 
-def _time(text: str) -> time:
+def _parse_time(text: str) -> time:
     text, _, zone = text.rstrip("]").partition("[")
     return time.fromisoformat(text).replace(tzinfo=ZoneInfo(zone)) if zone else time.fromisoformat(text)
 
@@ -415,21 +424,21 @@ def _base64(data: bytes | bytearray) -> str:
 
 SCALARS = (str, int, float, bool, type(None))
 
-_BY_CLASS: dict[type, _Type] = {
-    datetime: _Type("datetime", _datetime_text, _datetime),
-    date: _Type("date", date.isoformat, date.fromisoformat),
-    time: _Type("time", _datetime_text, _time),
-    timedelta: _Type("timedelta", _timedelta_parts, lambda it: timedelta(*it)),
-    Decimal: _Type("decimal", Decimal.__str__, Decimal),
-    UUID: _Type("uuid", UUID.__str__, UUID),
-    bytes: _Type("bytes", _base64, base64.b64decode),
-    bytearray: _Type("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
-    set: _Type("set", list, lambda members: stable(set(members))),
-    frozenset: _Type("frozenset", list, lambda members: stable(frozenset(members))),
+_BY_CLASS: dict[type, _Codec] = {
+    datetime: _Codec("datetime", _datetime_text, _parse_datetime),
+    date: _Codec("date", date.isoformat, date.fromisoformat),
+    time: _Codec("time", _datetime_text, _parse_time),
+    timedelta: _Codec("timedelta", _timedelta_parts, lambda it: timedelta(*it)),
+    Decimal: _Codec("decimal", Decimal.__str__, Decimal),
+    UUID: _Codec("uuid", UUID.__str__, UUID),
+    bytes: _Codec("bytes", _base64, base64.b64decode),
+    bytearray: _Codec("bytearray", _base64, lambda text: bytearray(base64.b64decode(text))),
+    set: _Codec("set", list, lambda members: stable(set(members))),
+    frozenset: _Codec("frozenset", list, lambda members: stable(frozenset(members))),
     # These names have a prefix, because applications may have registered the plain names themselves.
-    Path: _Type("tenure:path", str, Path),
-    PurePosixPath: _Type("tenure:posix-path", str, PurePosixPath),
-    PureWindowsPath: _Type("tenure:windows-path", str, PureWindowsPath),
+    Path: _Codec("tenure:path", str, Path),
+    PurePosixPath: _Codec("tenure:posix-path", str, PurePosixPath),
+    PureWindowsPath: _Codec("tenure:windows-path", str, PureWindowsPath),
 }
 _BY_NAME = {known.name: known for known in _BY_CLASS.values()}
 
@@ -440,5 +449,6 @@ _RESERVED |= {*arrays.DECODERS, *frames.DECODERS}
 #: The collection that receives the objects which are being encoded.
 _OBJECTS: ContextVar[Objects | None] = ContextVar("tenure_objects", default=None)
 
-#: The classes that this process has sent. Those that a function defines are in no module.
+#: The classes that this process has sent. A class that is defined inside a function cannot be found in its module, so
+#: it is looked up here.
 _SENT: WeakValueDictionary[str, type] = WeakValueDictionary()

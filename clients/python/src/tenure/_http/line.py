@@ -3,7 +3,7 @@
 A large upload over a slow connection may take minutes, whereas a frozen node should be given up after seconds. So the
 limit counts from the last progress, which is a byte that arrives at either end. A proxy or a tunnel may accept a large
 request immediately, and forward it slowly. For such a request, a sign of life on another connection counts, too. The
-command line has the same rules.
+``tenure`` command follows the same rules.
 """
 
 from __future__ import annotations
@@ -27,7 +27,8 @@ class Line:
     """A socket whose calls fail after ``limit`` seconds without progress.
 
     ``is_alive(timeout)`` probes the node on another connection. ``has_master(timeout)`` checks in the same way that the
-    node reaches the master. Each time that it does, the limit restarts, up to a total of ``longest`` seconds.
+    node reaches the master. Such a node is probably just waiting for a slow commit. So the limit restarts after each
+    successful check, up to a total of ``longest`` seconds.
     """
 
     def __init__(
@@ -46,7 +47,7 @@ class Line:
         self._is_alive = is_alive
         self._begin = time.monotonic()
         #: The numbers of bytes to send, and of bytes received.
-        self._size = self._received = 0
+        self._to_send = self._received = 0
         #: The bytes in the kernel's send queue at the last check.
         self._queued: int | None = None
         #: The times of the last byte and of the last sign of life, in seconds since the start of the exchange.
@@ -58,21 +59,21 @@ class Line:
 
         Each ``RATE_MIN`` bytes earn at most one second, so a trickle cannot extend the limit forever.
         """
-        return min(max(self._progress_at, self._alive_at), (self._size + self._received) // RATE_MIN)
+        return min(max(self._progress_at, self._alive_at), (self._to_send + self._received) // RATE_MIN)
 
     def sendall(self, data: bytes) -> None:
-        self._size += len(data)
+        self._to_send += len(data)
         rest = memoryview(data)
-        del data  # Error trackers show the variables of a frame, and the head may have the token.
+        del data  # Error trackers show local variables, and the HTTP headers may contain the token.
         while rest:
-            rest = rest[self._call(self._connection.send, rest[:WRITE_MAX]) :]
+            rest = rest[self._call_with_limit(self._connection.send, rest[:WRITE_MAX]) :]
 
     def recv(self, size: int) -> bytes:
-        data = self._call(self._connection.recv, size)
+        data = self._call_with_limit(self._connection.recv, size)
         self._received += len(data)
         return data
 
-    def _call(self, function: Callable[[A], R], argument: A) -> R:
+    def _call_with_limit(self, function: Callable[[A], R], argument: A) -> R:
         # Even if no time is left, one short call is made. It finds a response that has arrived while this thread was
         # not running.
         while True:
@@ -98,7 +99,7 @@ class Line:
         left = self._time_left()
         # A proxy may still be forwarding a large request. Then the node is probed once a quarter of the limit has
         # passed.
-        may_be_buffered = self._elapsed() < min(self._size // BUFFERED_RATE_MIN, self._progress_at + BUFFERED_MAX)
+        may_be_buffered = self._elapsed() < min(self._to_send // BUFFERED_RATE_MIN, self._progress_at + BUFFERED_MAX)
         if may_be_buffered and 0 < left <= 0.75 * self._limit and self._is_alive(left):
             self._alive_at = self._elapsed()
         left = self._time_left()

@@ -1,7 +1,9 @@
 """Long waits, as generators of short steps.
 
-Such a generator yields ``PENDING`` between two requests. Blocking code skips these values. A coroutine runs each step
-in a pooled thread, so a wait neither occupies a thread for its whole duration nor continues after it is cancelled.
+A wait for a task may take hours, and consists of many HTTP requests that each wait briefly at a node. It is written
+once, as a generator, for both blocking and ``async`` callers. Such a generator yields ``PENDING`` between two requests.
+Blocking code skips these values. A coroutine runs each step in a pooled thread, so a wait neither occupies a thread for
+its whole duration nor continues after it is cancelled.
 """
 
 from __future__ import annotations
@@ -56,31 +58,33 @@ def poll(
 
     With ``soon``, the first request waits only for a moment.
     """
-    failing: float | None = None
+    failing_since: float | None = None
     while True:
         left = max(0.0, end - time.monotonic())
-        # Requests are retried only once the cluster has responded, so the first request must not wait.
+        # Failures are retried only once the cluster has responded. So the very first request does not wait, and gets
+        # that response immediately.
         wait = min(left, MOMENT if soon else WAIT) if http.has_responded else 0.0
         target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
         try:
-            # Without a master, the node does not respond. The caller gets the error soon after its own limit.
+            # Without a master, the node does not respond. The request then times out at most two seconds after the
+            # caller's deadline.
             document = http.send("GET", target, wait=wait, timeout=min(30.0, left - wait + 2.0)).json()
         except Unavailable:
             # A restarting node will come back, and the tasks continue without it.
             now = time.monotonic()
-            failing = failing or now
-            if not http.has_responded or now - failing > OUTAGE_TIMEOUT or now >= end:
+            failing_since = failing_since or now
+            if not http.has_responded or now - failing_since > OUTAGE_TIMEOUT or now >= end:
                 raise
             time.sleep(0.2)
         else:
-            failing, soon = None, False
+            failing_since, soon = None, False
             if is_met(document) or time.monotonic() >= end:
                 return document
         yield PENDING
 
 
-#: Time in seconds for which one request waits. It is short, because the end of a program waits for the request of a
-#: cancelled coroutine.
+#: Time in seconds for which one request waits. It is short, because a program cannot exit until the thread of a
+#: cancelled coroutine has finished its request.
 WAIT = LONG_POLL
 
 #: The shortest wait in seconds. A node gathers results into larger pages only for a request that waits.

@@ -3,8 +3,9 @@
 A request that may have been executed is sent again only if it is safe to repeat: a read, or a write with an
 idempotency key.
 
-In this module, a *span* is the time limit of one try at one node, in seconds. The ``Follower`` tracks ``tenure dev``
-through its restarts, and ``Place`` has the addresses and credentials of the cluster.
+A *try* sends the request once to one node, and a *round* tries each node in turn. ``end`` is the monotonic time at
+which the whole request times out, and ``try_limit`` is the time limit of one try, in seconds. The ``Follower`` tracks
+``tenure dev`` through its restarts, and ``Place`` has the addresses and credentials of the cluster.
 """
 
 from __future__ import annotations
@@ -79,6 +80,7 @@ class Hangup:
         self._lock = threading.Lock()
         self._socket: socket.socket | None = None
         self._has_hung_up = False
+        #: True after :meth:`withdraw`.
         self.is_withdrawn = False
 
     def hang_up(self) -> None:
@@ -165,7 +167,7 @@ class Transport:
         self.is_default = is_default
         self.timeout = timeout
         #: The index of the node that is tried first: usually the one that responded last.
-        self._first = 0
+        self._first_index = 0
         #: The node that responded to the last request.
         self._last_responder: str | None = None
         #: The revisions that nodes have returned for idempotency keys, each with the time of its request.
@@ -272,51 +274,54 @@ class Transport:
             headers = {**parent_header(), **(headers or {})}
         pause, is_first_round = 0.02, True
         hangup = hangup or Hangup()
-        # Each pass of this loop is one round over all nodes, followed by a growing pause. `reached` says that some node
-        # has received the request in this round, and `may_come_back` that the silent nodes may only be restarting.
+        # Each pass of this loop is one round over all nodes, followed by a growing pause. `was_received` says that some
+        # node has received the request in this round, and `may_come_back` that the silent nodes may only be restarting.
         while True:
             is_right_cluster = self._follow_dev(end)
             nodes = (node,) if node else self.place.nodes
-            reached = may_come_back = False
-            begin = 0 if node else self._first if first is None else first
-            for step in range(len(nodes)):
-                index = (begin + step) % len(nodes)
+            was_received = may_come_back = False
+            first_index = 0 if node else self._first_index if first is None else first
+            for offset in range(len(nodes)):
+                index = (first_index + offset) % len(nodes)
                 left = end - time.monotonic()
                 if left <= 0:
                     break
-                span = _time_per_node(left, wait, len(nodes)) if repeatable else left
+                try_limit = _time_per_node(left, wait, len(nodes)) if repeatable else left
                 # The first try of a long poll is cut short, so that a frozen node delays it only briefly. Later tries
                 # get the usual time, so that a slow cluster still responds.
-                if is_first_round and not step and len(nodes) > 1 and not is_write and 0 < wait <= LONG_POLL:
-                    span = min(span, wait + LONG_POLL_GRACE)
+                if is_first_round and not offset and len(nodes) > 1 and not is_write and 0 < wait <= LONG_POLL:
+                    try_limit = min(try_limit, wait + LONG_POLL_GRACE)
                 try:
                     if not is_right_cluster:
                         raise Unreached("`tenure dev` has ended", sent=False)
                     if identity:
                         request = (method, path, body, headers or {})
-                        reply = self._ask_with_key(nodes[index], request, identity, end, len(nodes), hangup)
+                        reply = self._ask_with_idempotency_key(nodes[index], request, identity, end, len(nodes), hangup)
                     elif is_write and repeatable and not wait and failure and failure.code == "no-quorum":
                         request = (method, path, body, headers or {})
                         reply = self._ask_with_more_time(nodes[index], request, end, len(nodes), hangup)
                     else:
                         if not repeatable and len(nodes) > 1 and self._last_responder != nodes[index]:
                             self._probe(nodes[index], min(left / 2, SHARE_MAX), hangup)
-                            span = max(end - time.monotonic(), 0.001)
-                        reply = self._ask(nodes[index], method, path, body, headers or {}, span, wait, hangup)
-                except Unreached as why:
+                            try_limit = max(end - time.monotonic(), 0.001)
+                        reply = self._ask(nodes[index], method, path, body, headers or {}, try_limit, wait, hangup)
+                except Unreached as unreached:
                     # The time in which a transfer made progress extends the timeout. That holds only in the first
                     # round, so that a connection that breaks again and again ends the request.
-                    end += why.gained if is_first_round else 0.0
-                    reached = reached or (why.sent and not why.hint)
-                    may_come_back |= self.has_responded or not (why.hint or self.place.is_guess)
-                    maybe_applied |= is_write and why.sent
-                    failure = failure if failure and failure.code != "unreachable" else _unreachable(nodes, why)
+                    end += unreached.gained if is_first_round else 0.0
+                    was_received = was_received or (unreached.sent and not unreached.hint)
+                    # Waiting makes sense unless the settings seem wrong: no node has ever responded, and either the
+                    # address is only a guess or the error has a hint, as for a refused certificate.
+                    may_come_back |= self.has_responded or not (unreached.hint or self.place.is_guess)
+                    maybe_applied |= is_write and unreached.sent
+                    # An error that a node has sent says more than a missing response, so it is not replaced.
+                    failure = failure if failure and failure.code != "unreachable" else _unreachable(nodes, unreached)
                     if not node:
-                        # The next request begins at the following node, unless this one is not at fault, because it
-                        # had less time than it was asked to wait.
-                        self._first, self._last_responder = (index + (span > wait)) % len(nodes), None
-                    if why.sent and not (identity.may_repeat if identity else repeatable):
-                        message = f"no answer from {nodes[index]}: {why}"
+                        # The next request begins at the following node. But if the try was shorter than `wait`, this
+                        # node could not have responded in time, so it stays the first.
+                        self._first_index, self._last_responder = (index + (try_limit > wait)) % len(nodes), None
+                    if unreached.sent and not (identity.may_repeat if identity else repeatable):
+                        message = f"no answer from {nodes[index]}: {unreached}"
                         raise Unavailable(message, code="deadline", hint=CHECK_HINT, maybe_applied=True) from None
                 except TenureError as error:
                     error.maybe_applied |= identity.is_in_doubt if identity else maybe_applied
@@ -324,20 +329,22 @@ class Transport:
                     may_repeat = identity.may_repeat if identity else repeatable
                     if not isinstance(error, Unavailable) or (error.maybe_applied and not may_repeat):
                         raise
-                    reached, failure = True, error
+                    was_received, failure = True, error
                 else:
                     if not node:
-                        self._first, self._last_responder = index, nodes[index]
+                        self._first_index, self._last_responder = index, nodes[index]
                     self.has_responded = True
                     return reply
-            keeps_trying = reached or (may_come_back and not node and not brief)
+            keeps_trying = was_received or (may_come_back and not node and not brief)
+            # Without a reason to keep trying, the pause doubles without a cap, and ends the request when it exceeds a
+            # second.
             if once or time.monotonic() + pause >= end or (not keeps_trying and pause > 1.0):
                 failure = failure or _unreachable(nodes, Unreached("no answer in time", sent=False))
                 if identity and identity.is_in_doubt and failure.code == "unreachable":
                     failure = Unavailable(failure.message, code="deadline", hint=CHECK_HINT)
                 failure.maybe_applied |= maybe_applied
                 raise _with_total_wait(failure, time.monotonic() - start)
-            if not reached:
+            if not was_received:
                 self._connect_timeout = FAR_CONNECT_TIMEOUT
             time.sleep(pause * random.uniform(0.5, 1.0))
             hangup.use(None)  # Raises `HungUp` also while no node accepts a connection.
@@ -362,7 +369,8 @@ class Transport:
     def _follow_dev(self, end: float) -> bool:
         """Find ``tenure dev`` again if it has restarted. Returns false if a pinned request must wait for that."""
         follower = self._follower
-        # A node at the default address is no `tenure dev`, and a client stays with it.
+        # If a node has responded although no `tenure dev` was found, it is an ordinary node at the default address, and
+        # the client stays with it.
         if not follower or (self.has_responded and not follower.dev) or (self.is_default and Transport.test_place):
             return True
         id = follower.refresh(lambda nodes: self._ask_for_cluster_id(nodes, end))
@@ -375,14 +383,14 @@ class Transport:
 
     def _ask_for_cluster_id(self, nodes: tuple[str, ...], end: float) -> str | None:
         for node in nodes:
-            span = max(SHARE_MIN, min(SHARE_MAX, (end - time.monotonic()) / (2 * len(nodes))))
+            try_limit = max(SHARE_MIN, min(SHARE_MAX, (end - time.monotonic()) / (2 * len(nodes))))
             with suppress(Unreached, TenureError, KeyError, TypeError):
-                id = str(self._ask(node, "GET", "/v1/status", None, {}, span, 0.0, Hangup()).json()["cluster_id"])
+                id = str(self._ask(node, "GET", "/v1/status", None, {}, try_limit, 0.0, Hangup()).json()["cluster_id"])
                 if id.strip("0-"):  # All digits are zero until the node has joined its cluster.
                     return id
         return None
 
-    def _ask_with_key(
+    def _ask_with_idempotency_key(
         self, node: str, request: _Request, identity: WriteIdentity, end: float, nodes: int, hangup: Hangup
     ) -> Reply:
         """Send one try of a write to one node, with an idempotency key if the node supports that."""
@@ -393,11 +401,13 @@ class Transport:
                 self._probe(node, max(_time_per_node(end - time.monotonic(), 0.0, nodes), 0.001), hangup)
             key = identity.begin_try(recent)
             left = max(end - time.monotonic(), 0.001)
-            span = _time_per_node(left, 0.0, nodes) if key else left
+            try_limit = _time_per_node(left, 0.0, nodes) if key else left
             try:
-                return self._ask(node, method, path, body, {**headers, **key}, span, 0.0, hangup, left if key else 0.0)
-            except Unreached as why:
-                identity.end_try(maybe_applied=why.sent)
+                return self._ask(
+                    node, method, path, body, {**headers, **key}, try_limit, 0.0, hangup, left if key else 0.0
+                )
+            except Unreached as unreached:
+                identity.end_try(maybe_applied=unreached.sent)
                 raise
             except TenureError as error:
                 raise identity.refused(error) from None
@@ -406,7 +416,10 @@ class Transport:
             raise
 
     def _ask_with_more_time(self, node: str, request: _Request, end: float, nodes: int, hangup: Hangup) -> Reply:
-        """Retry a write that may only have needed more time. A node that reaches the master gets all that is left."""
+        """Retry a write that has failed with ``no-quorum``, which may only mean that the commit needed more time.
+
+        A node that proves with a read that it reaches the master may use all the time that is left.
+        """
         self._revisions.pop(node, None)
         try:
             has_master = (
@@ -419,16 +432,16 @@ class Transport:
         left = max(end - time.monotonic(), 0.001)
         return self._ask(node, *request, _time_per_node(left, 0.0, nodes), 0.0, hangup, left if has_master else 0.0)
 
-    def _has_master(self, node: str, span: float) -> bool:
+    def _has_master(self, node: str, try_limit: float) -> bool:
         """Return true if a node responds to a read, which needs the master but no disk."""
         try:
-            self._ask(node, "GET", "/v1/idempotency", None, {}, span, 0.0, Hangup())
+            self._ask(node, "GET", "/v1/idempotency", None, {}, try_limit, 0.0, Hangup())
         except (Unreached, TenureError):
             return False
         return True
 
-    def _recent_revision(self, node: str, span: float, hangup: Hangup) -> int | None:
-        """Return a recent revision, or ``None`` if this node ignores idempotency keys."""
+    def _recent_revision(self, node: str, try_limit: float, hangup: Hangup) -> int | None:
+        """Return a recent revision to send with an idempotency key, or ``None`` if this node ignores such keys."""
         known, sent_at = self._revisions.get(node), now()
         if known and sent_at - known[1] < RECENT:
             return known[0]
@@ -436,15 +449,15 @@ class Transport:
         try:
             # A proxy may pass on only certain paths.
             with suppress(NotFound, proxies.NotANode):
-                reply = self._ask(node, "GET", "/v1/idempotency", None, {}, max(span, 0.001), 0.0, hangup)
+                reply = self._ask(node, "GET", "/v1/idempotency", None, {}, max(try_limit, 0.001), 0.0, hangup)
                 since = reply.json().get("since")
-        except Unreached as why:
-            why.sent = False
+        except Unreached as unreached:
+            unreached.sent = False
             raise
         self._revisions[node] = (since, sent_at)
         return since
 
-    def _probe(self, node: str, span: float, hangup: Hangup) -> None:
+    def _probe(self, node: str, try_limit: float, hangup: Hangup) -> None:
         """Raise ``Unreached`` unless a node shows a sign of life, before it gets a request that cannot be repeated.
 
         A frozen node and the proxy of a dead one accept connections, and the outcome would be unknown.
@@ -453,16 +466,16 @@ class Transport:
         for path in ("/livez", "/v1/status"):
             try:
                 with suppress(TenureError):
-                    self._ask(node, "GET", path, None, {}, span, 0.0, hangup)
+                    self._ask(node, "GET", path, None, {}, try_limit, 0.0, hangup)
                 return
-            except Unreached as why:
-                why.sent = False
-                if path != "/livez" or not isinstance(why, proxies.NotANode):
+            except Unreached as unreached:
+                unreached.sent = False
+                if path != "/livez" or not isinstance(unreached, proxies.NotANode):
                     raise
 
-    def _is_alive(self, node: str, span: float) -> bool:
+    def _is_alive(self, node: str, try_limit: float) -> bool:
         try:
-            self._probe(node, span, Hangup())
+            self._probe(node, try_limit, Hangup())
         except Unreached:
             return False
         return True
@@ -474,38 +487,40 @@ class Transport:
         path: str,
         body: bytes | dict[str, Any] | None,
         headers: Mapping[str, str],
-        span: float,
+        try_limit: float,
         wait: float,
         hangup: Hangup,
         longest: float = 0.0,
     ) -> Reply:
         """Send a request to one node, once. Raises ``Unreached``, or the error in the node's response.
 
-        A node that reaches the master may take ``longest`` seconds instead of ``span``, because its disks may be slow.
+        A node that reaches the master may take ``longest`` seconds instead of ``try_limit``, because its disks may be
+        slow.
         """
         sent_at = now()
-        # The node gives up first, because its error says more than a missing response.
-        limit = max(0.75 * (span - wait), longest - min(MARGIN_MAX, longest / 4))
-        sent = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int(limit * 1000))), **headers}
+        # The node is told a shorter timeout than the client's own, so that it gives up first: its error says more than
+        # a missing response.
+        limit = max(0.75 * (try_limit - wait), longest - min(MARGIN_MAX, longest / 4))
+        all_headers = {"Host": _host(node), "X-Timeout-Ms": str(max(1, int(limit * 1000))), **headers}
         content = json_text(body).encode() if isinstance(body, dict) else body
         if isinstance(body, dict):
-            sent["Content-Type"] = "application/json"
-        connection, is_private = self._connection(node, span)
-        if self.place.token and is_private:
-            sent["Authorization"] = Hidden(f"Bearer {self.place.token}")
+            all_headers["Content-Type"] = "application/json"
+        connection, is_confidential = self._connection(node, try_limit)
+        if self.place.token and is_confidential:
+            all_headers["Authorization"] = Hidden(f"Bearer {self.place.token}")
         is_reused = connection.sock is not None
         try:
             if not is_reused:
-                connection.timeout = min(span, self._connect_timeout)
+                connection.timeout = min(try_limit, self._connect_timeout)
                 connection.connect()
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise Unreached(str(error) or type(error).__name__, sent=False, hint=_certificate_hint(error)) from None
-        line = Line(connection.sock, span, partial(self._is_alive, node), partial(self._has_master, node), longest)
+        line = Line(connection.sock, try_limit, partial(self._is_alive, node), partial(self._has_master, node), longest)
         try:
             try:
                 hangup.use(connection.sock)
-                response = exchange(line, method, path, sent, content or b"")
+                response = exchange(line, method, path, all_headers, content or b"")
             finally:
                 hangup.use(None)
         except OSError as error:
@@ -520,10 +535,10 @@ class Transport:
             raise
         own, is_from_node = self._connections.get(), proxies.is_from_node(path, response)
         with own.lock:
-            keeps = response.is_reusable and is_from_node and not self._is_closed and not hangup.is_withdrawn
-            if keeps:
+            is_pooled = response.is_reusable and is_from_node and not self._is_closed and not hangup.is_withdrawn
+            if is_pooled:
                 own.idle.setdefault(node, []).append((connection, now()))
-        if not keeps:
+        if not is_pooled:
             connection.close()
         if not is_from_node:
             raise proxies.failure(node, response)
@@ -536,10 +551,10 @@ class Transport:
                 if not (is_unknown_field(refusal) or needs_upgrade(refusal)) or (older := without_names(body)) == body:
                     raise
             # The cluster is too old for the header with the names of the arguments, so the body is sent without it.
-            return self._ask(node, method, path, older, headers, span, wait, hangup, longest)
+            return self._ask(node, method, path, older, headers, try_limit, wait, hangup, longest)
         return reply
 
-    def _connection(self, node: str, span: float) -> tuple[http.client.HTTPConnection, bool]:
+    def _connection(self, node: str, try_limit: float) -> tuple[http.client.HTTPConnection, bool]:
         """Return a connection, and true if no other machine can read what is sent through it."""
         is_local = node.startswith("unix:") or _is_local(node)
         own = self._connections.get()
@@ -555,15 +570,15 @@ class Transport:
                 return connection, is_local or is_encrypted
             connection.close()
         if node.startswith("unix:"):
-            return _UnixConnection(node[len("unix:") :], span), True
+            return _UnixConnection(node[len("unix:") :], try_limit), True
         if is_encrypted:
             own.reload_ca()
             if own.tls is None:
                 hint = "set `ca` or TENURE_CA to the path of the cluster's CA certificate"
                 raise TenureError(f"{node} uses HTTPS, and no CA certificate is set", code="config", hint=hint)
             address = node[len("https://") :] if node.startswith("https://") else node
-            return http.client.HTTPSConnection(address, timeout=span, context=own.tls), True
-        return http.client.HTTPConnection(node, timeout=span), is_local
+            return http.client.HTTPSConnection(address, timeout=try_limit, context=own.tls), True
+        return http.client.HTTPConnection(node, timeout=try_limit), is_local
 
 
 def _close_all(idle: _Idle, owner: tuple[int, int]) -> None:
@@ -626,9 +641,9 @@ def _with_total_wait(error: TenureError, total: float) -> TenureError:
     return Unavailable(message, code=error.code, hint=error.hint, maybe_applied=error.maybe_applied)
 
 
-def _unreachable(nodes: tuple[str, ...], why: Unreached) -> Unavailable:
-    hint = why.hint or _START_HINT
-    return Unavailable(f"no node was reached at {', '.join(nodes)}: {why}", code="unreachable", hint=hint)
+def _unreachable(nodes: tuple[str, ...], unreached: Unreached) -> Unavailable:
+    hint = unreached.hint or _START_HINT
+    return Unavailable(f"no node was reached at {', '.join(nodes)}: {unreached}", code="unreachable", hint=hint)
 
 
 def _certificate_hint(error: Exception) -> str | None:
@@ -681,7 +696,7 @@ CONNECT_TIMEOUT = 1.0
 FAR_CONNECT_TIMEOUT = 3.0
 
 #: Time in seconds after which an idle connection is not used again. A node closes it after a minute, and a write that
-#: crosses this would have an unknown outcome.
+#: is sent at just that moment would have an unknown outcome.
 IDLE_MAX = 30.0
 
 #: OpenSSL's codes for a certificate that is not yet valid or has expired, and for one of an unknown authority.

@@ -1,4 +1,8 @@
-"""The description of an undo task, of an attempt or of a step."""
+"""Builds the request for an undo task, which reverses a side effect of an attempt or of a step.
+
+For example, a task that reserves a room registers the call that frees it again. The *description* (``new``) is the JSON
+object that defines that task for the cluster.
+"""
 
 from __future__ import annotations
 
@@ -20,9 +24,9 @@ def describe_undo(call: Call[Any], options: Mapping[str, Any] = MappingProxyType
     The function's decorator also serves other calls, so it may set options that an undo task cannot have. These are
     dropped with a warning.
     """
-    new, chosen = describe(call, options=options, way="undo"), sent_fields(options)
-    unfit = [name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in chosen]
-    return _without(new, unfit, "undo tasks do not support these options")
+    new, explicit = describe(call, options=options, way="undo"), sent_fields(options)
+    unsupported = [name for name in new if name.startswith(_NOT_FOR_UNDO) and name not in explicit]
+    return _without(new, unsupported, "undo tasks do not support these options")
 
 
 def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dict[str, Any]], object]) -> None:
@@ -40,6 +44,7 @@ def record_undo(call: Call[Any], options: Mapping[str, Any], send: Callable[[dic
     except TenureError as error:
         if not (is_unknown_field(error) or needs_upgrade(error)) or sent_fields(options).keys() - _SHORT_FORM:
             raise
+        # An old node has refused the request, so it is sent again in the short form.
         del new["queue"]
         new["payload"] = new.pop("payload_text")
         send(_without(new, sorted(new.keys() - _SHORT_FORM), "the nodes need an upgrade for that"))

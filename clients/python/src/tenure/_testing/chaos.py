@@ -1,4 +1,8 @@
-"""A workload beside a schedule of faults. ``tenure dev`` runs the schedule, so the workload may block."""
+"""Calls a test's workload again and again while faults are injected into its cluster.
+
+The *workload* is a function of the test, and the *schedule* is a random sequence of faults that follows from a seed.
+The process ``tenure dev`` injects the faults, so they continue even while a call of the workload blocks.
+"""
 
 from __future__ import annotations
 
@@ -50,11 +54,11 @@ def run(
     seed = _seed_from_environment() if seed is None else seed
     order = " ".join(["chaos", f"{round(duration * 1000)}ms", str(seed), *" ".join(faults).split()])
     # The time at which each call of the workload began.
-    starts: list[float] = []
+    call_starts: list[float] = []
     timeline.note(f"to repeat this schedule, set TENURE_SEED={seed}")
 
     def note(event: str) -> None:
-        timeline.note(f"{event}, at call {max(len(starts) - 1, 0)}")
+        timeline.note(f"{event}, at call {max(len(call_starts) - 1, 0)}")
 
     def stop_if_hung(caller: int) -> None:
         if workload_ended.wait(LAST_CALL):
@@ -69,12 +73,13 @@ def run(
             signal.pthread_kill(caller, signal.SIGINT)
 
     workload_ended, has_hung = threading.Event(), threading.Event()
+    # The pool has one thread, so `stop_if_hung` begins only when the schedule has ended.
     with ThreadPoolExecutor(1, thread_name_prefix="tenure-chaos") as thread:
         schedule = thread.submit(dev.order, order, note)
         thread.submit(stop_if_hung, threading.get_ident())
         try:
             for number in itertools.takewhile(lambda _: not schedule.done(), itertools.count()):
-                starts.append(time.time())
+                call_starts.append(time.time())
                 workload(number)
         except BaseException:
             # The schedule would continue for a minute, and the test has failed already.
@@ -85,7 +90,7 @@ def run(
             workload_ended.set()
     if has_hung.is_set():
         raise TenureError(_HUNG)
-    return [_injected(fault, starts) for fault in schedule.result()["faults"]]
+    return [_injected(fault, call_starts) for fault in schedule.result()["faults"]]
 
 
 def _seed_from_environment() -> int:
@@ -96,9 +101,9 @@ def _seed_from_environment() -> int:
     return int(text) if text else random.SystemRandom().getrandbits(32)
 
 
-def _injected(fault: dict[str, Any], starts: list[float]) -> InjectedFault:
+def _injected(fault: dict[str, Any], call_starts: list[float]) -> InjectedFault:
     began, ended = fault["began_ms"] / 1000, fault["ended_ms"] / 1000
-    calls = range(max(bisect.bisect(starts, began) - 1, 0), bisect.bisect(starts, ended))
+    calls = range(max(bisect.bisect(call_starts, began) - 1, 0), bisect.bisect(call_starts, ended))
     nodes = [int(name.removeprefix("n")) - 1 for name in fault["nodes"]]
     return InjectedFault(fault["fault"], nodes, fault["is_crash"], calls, began, ended)
 

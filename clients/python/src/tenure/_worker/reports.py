@@ -1,6 +1,13 @@
 """Sends the output and the outcomes of attempts to the node.
 
-If a report does not get through, a short failure with the reason takes its place.
+The pool that runs the functions calls :class:`Reports` when an attempt prints, makes a request or ends. The requests to
+the node are made by background threads. A ``Run`` is the worker's record of one attempt.
+
+The *report* of an attempt's end has one of four verbs: ``complete`` for a result, ``fail``, ``suspend`` for a wait or a
+pause, and ``release``, which hands the attempt back. If a report does not get through, for example because the node
+refuses the result, a short failure with the reason takes its place.
+
+A worker *moves* when it resumes its registration at another node (see :mod:`.link`).
 """
 
 from __future__ import annotations
@@ -43,7 +50,7 @@ class _Log:
     data: bytearray = field(default_factory=bytearray)
     #: The number of bytes before it.
     offset: int = 0
-    is_due: bool = False
+    is_flush_scheduled: bool = False
     #: Held during a request, so that the parts arrive in order.
     sending: threading.Lock = field(default_factory=threading.Lock)
 
@@ -79,6 +86,7 @@ class Reports:
         self._threads.shutdown(wait=False)
 
     def write(self, run: Run, data: bytes) -> None:
+        """Add to the log of an attempt. The bytes are sent after a short pause, together with later ones."""
         with self._lock:
             log = self._logs.setdefault(run, _Log())
             log.data += data
@@ -86,11 +94,13 @@ class Reports:
             dropped = max(0, len(log.data) - UNSENT_MAX)
             del log.data[:dropped]
             log.offset += dropped
-            was_due, log.is_due = log.is_due, True
-        if not was_due:
-            self._later(self._flush, run, log, LOG_PAUSE)
+            was_scheduled, log.is_flush_scheduled = log.is_flush_scheduled, True
+        if not was_scheduled:
+            self._in_background(self._flush, run, log, LOG_PAUSE)
 
     def request(self, run: Run, request: Request, answer: Callable[[Answer], None]) -> None:
+        """Forward a function's request, such as a checkpoint, to the node. ``answer`` receives the outcome."""
+
         def send() -> None:
             problem = None
             try:
@@ -104,17 +114,20 @@ class Reports:
 
         if request.verb == PLACE:
             answer(Answer(request.number, None, self._link.place().packed()))
-        elif not self._later(send):
+        elif not self._in_background(send):
             answer(Answer(request.number, {"code": "lost", "detail": "the worker has lost its lease"}))
 
     def end(self, run: Run, outcome: Outcome) -> None:
+        """Report the outcome of an attempt whose function has ended."""
         name = f"{run.start.attempt} {run.start.kind}"
         run.has_outcome, run.duration = True, now() - run.since
         if run.is_late:
             outcome = Failed(run.start.fence, f"timed out after {run.start.timeout:g}s")
         if isinstance(outcome, Failed):
             self.write(run, (outcome.trace or f"{outcome.message}\n").encode())
-            self._later(self._report, run, "fail", {**_failure(run, outcome), **self._delay(run, outcome)})
+            self._in_background(
+                self._report, run, "fail", {**_failure(run, outcome), **self._retry_delay_field(run, outcome)}
+            )
             self._notes.event(f"{name}: {'stopped' if run.is_stopped else 'failed'}: {outcome.message}")
             for line in outcome.trace.splitlines():
                 self._notes.event(f"  {line}")
@@ -123,16 +136,17 @@ class Reports:
             self._suspend(run, outcome)
             return
         run.has_steps, run.gives_way = outcome.has_steps, outcome.gives_way
-        is_plain = not outcome.effects and len(outcome.output) <= PLAIN_MAX and run not in self._logs
-        if is_plain and self._link.can_move and not run.is_stopped and not run.gives_way:
+        fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
+        if fits_batch and self._link.can_move and not run.is_stopped and not run.gives_way:
             self._results.add(run, outcome)
         else:
-            self._later(self._report, run, "complete", _result(run, outcome))
+            self._in_background(self._report, run, "complete", _result(run, outcome))
             self._note_done([run])
 
     def hand_back(self, run: Run, why: str) -> None:
+        """Return an attempt to the cluster without an outcome."""
         self.write(run, f"{why}\n".encode())
-        self._later(self._report, run, "release", {"fence": run.start.fence, "message": why})
+        self._in_background(self._report, run, "release", {"fence": run.start.fence, "message": why})
         self._notes.event(f"{run.start.attempt} {run.start.kind}: handed back: {why}")
 
     def _suspend(self, run: Run, suspension: Suspension) -> None:
@@ -145,12 +159,12 @@ class Reports:
         else:
             report["pause"] = suspension.pause
             self._notes.event(f"{name}: pauses: {suspension.pause}")
-        self._later(self._report, run, "suspend", {**report, **suspension.details})
+        self._in_background(self._report, run, "suspend", {**report, **suspension.details})
 
     def _note_done(self, runs: list[Run]) -> None:
         self._notes.routine([f"{run.start.attempt} {run.start.kind}: done after {run.duration:.3f} s" for run in runs])
 
-    def _delay(self, run: Run, failed: Failed) -> dict[str, int]:
+    def _retry_delay_field(self, run: Run, failed: Failed) -> dict[str, int]:
         """Return the field for the retry delay that a function has asked for."""
         if failed.delay_ms is None:
             return {}
@@ -159,7 +173,8 @@ class Reports:
             return {}
         return {"retry_after_ms": failed.delay_ms}
 
-    def _later(self, function: Callable[..., None], *args: Any) -> bool:
+    def _in_background(self, function: Callable[..., None], *args: Any) -> bool:
+        """Call a function in another thread. Returns false if that is not possible any more."""
         try:
             self._threads.submit(function, *args)
         except RuntimeError:  # The registration or the program has ended.
@@ -171,12 +186,12 @@ class Reports:
         with log.sending:
             with self._lock:
                 data, offset = bytes(log.data), log.offset
-                log.data, log.offset, log.is_due = bytearray(), offset + len(data), False
-            for first in range(0, len(data), PART_MAX):
+                log.data, log.offset, log.is_flush_scheduled = bytearray(), offset + len(data), False
+            for first in range(0, len(data), LOG_PART_MAX):
                 body = {
                     "fence": run.start.fence,
                     "offset": offset + first,
-                    **encoded(data[first : first + PART_MAX], "output"),
+                    **encoded(data[first : first + LOG_PART_MAX], "output"),
                 }
                 if not self._send_output(run, body):
                     return  # Lost output is no reason to fail.
@@ -188,7 +203,8 @@ class Reports:
         while True:
             survives = run.start.survives > 0 and self._link.can_move and not run.is_stopped and not run.is_given_up
             if survives and not self._link.is_settled.is_set():
-                # The old node may take the output as the outage ends, but the log is read at the new one.
+                # A move is in progress, so wait for it. The old node might accept the output when its outage ends, but
+                # readers look for the log at the new node.
                 end = now() + self._link.ttl
             else:
                 try:
@@ -212,16 +228,18 @@ class Reports:
             # worker moves, and its response gives the reason for a refusal.
             for run, done in batch:
                 if done.fence not in recorded:
-                    self._later(self._report, run, "complete", _result(run, done))
+                    self._in_background(self._report, run, "complete", _result(run, done))
 
     def _report(self, run: Run, verb: str, report: dict[str, Any]) -> None:
+        """Send the rest of an attempt's log and then its end, and tell the registration that it is finished."""
         # `on_abort` is for the ends that the hooks around the function cannot see: a stop, a crash, a hand-back or a
         # refused result.
         may_be_aborted = run.is_stopped or run.has_lost_process or verb in ("release", "complete")
         try:
             with self._lock:
                 log = self._logs.pop(run, None)
-            # The node knows of a stop that it has ordered. After any other stop, it would accept a partial result.
+            # An attempt that was stopped because the lease ended (`is_given_up`) is not reported. The node has not
+            # ordered that stop, so it would accept the partial result of the interrupted function.
             survives = run.start.survives > 0 and self._link.can_move
             if not run.is_given_up and (survives or not self._is_lost()):
                 if log is not None:
@@ -240,10 +258,10 @@ class Reports:
             self._notes.event(f"{run.start.attempt}: its result was not recorded: {error}")
         finally:
             if may_be_aborted:
-                self._tell_abort(run)
+                self._call_on_abort(run)
             self._on_end([run])
 
-    def _tell_abort(self, run: Run) -> None:
+    def _call_on_abort(self, run: Run) -> None:
         try:
             if self._on_abort and (aborted := self._await_abort(run)):
                 self._on_abort(aborted)
@@ -270,6 +288,7 @@ class Reports:
         except Lost:
             raise
         except Moved:
+            # The previous node has ordered a stop of which the new one does not know, so a result may be partial.
             release = {"fence": run.start.fence, "message": "the worker's previous node has stopped it"}
             self._link.send_until_delivered("release", release, 2 * self._link.ttl, run.start.survives)
         except TenureError as error:
@@ -277,7 +296,8 @@ class Reports:
                 self._deliver(run, "suspend", substitute)
                 return
             if verb == "suspend":
-                # A failure could undo the steps. The next attempt comes to the same wait.
+                # The attempt is handed back and not failed, because a failure could undo the steps. The next attempt
+                # reaches the same wait, and suspends again.
                 why = sendable(f"its wait was not recorded: {error}"[:SHORT_MESSAGE_MAX])
                 self._link.send_until_delivered(
                     "release", {"fence": run.start.fence, "message": why}, timeout=2 * self._link.ttl
@@ -296,15 +316,15 @@ class Reports:
 
 def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureError) -> dict[str, Any] | None:
     """Return the suspension that replaces a refused report, if there is one. Nodes of release 0.8.0 accept it."""
-    plain: dict[str, Any] = {name: report[name] for name in ("attempt", "fence", "name", "pause") if name in report}
+    basic: dict[str, Any] = {name: report[name] for name in ("attempt", "fence", "name", "pause") if name in report}
     if is_transient(error):
         return None
     if "restart" in report and is_unknown_field(error):
-        return {**plain, "pause": "`restart` needs cluster version 9; upgrade the nodes"}
+        return {**basic, "pause": "`restart` needs cluster version 9; upgrade the nodes"}
     if "restart" in report or (verb == "complete" and run.has_steps):
         why = f"the {'restart' if 'restart' in report else 'result'} was refused: {error}"
-        return {**plain, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {way_out(run.start.task)}"}
-    return plain if verb == "suspend" and plain != report and is_unknown_field(error) else None
+        return {**basic, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {way_out(run.start.task)}"}
+    return basic if verb == "suspend" and basic != report and is_unknown_field(error) else None
 
 
 def _result(run: Run, done: Done) -> dict[str, Any]:
@@ -322,11 +342,11 @@ THREADS_MAX = 128
 
 #: Maximum number of concurrent batches, and the size in bytes above which a result is sent alone.
 BATCHES_MAX = 2
-PLAIN_MAX = 2048
+BATCHED_RESULT_MAX = 2048
 
 #: Size in bytes of the output that may wait for the node, and of the part in one request.
 UNSENT_MAX = 4 * 1024 * 1024
-PART_MAX = 128 * 1024
+LOG_PART_MAX = 128 * 1024
 
 #: Time in seconds for which output is collected.
 LOG_PAUSE = 0.02

@@ -55,7 +55,7 @@ class PastTask:
     error: str | None
     #: The ``key`` with which its work was submitted.
     key: str | None = None
-    #: The id of the task of whose step it is a child.
+    #: The id of its parent: the task that has submitted it in a step.
     parent: str | None = None
     has_children: bool = False
     #: The number of its input line, if ``tenure map`` has created its job.
@@ -88,7 +88,7 @@ class History:
 
 
 def search(http: Transport, wanted: HistoryFilter, limit: int) -> History:
-    """Read pages of the history until they have ``limit`` tasks, or end."""
+    """Read pages of the history until ``limit`` tasks are found, or no page is left."""
     check_options(wanted, HistoryFilter)
     if limit < 1:
         raise ValueError(f"`limit` must be at least 1, not {limit}")
@@ -96,8 +96,8 @@ def search(http: Transport, wanted: HistoryFilter, limit: int) -> History:
     query = {
         **wanted,
         "state": state if state is None or isinstance(state, str) else ",".join(state),
-        "since": _bound(wanted.get("since")),
-        "until": _bound(wanted.get("until")),
+        "since": _time_parameter(wanted.get("since")),
+        "until": _time_parameter(wanted.get("until")),
     }
     tasks: list[PastTask] = []
     gaps: list[HistoryGap] = []
@@ -121,7 +121,7 @@ def newest_with_key(http: Transport, key: str) -> str | None:
     return id
 
 
-def _bound(when: datetime | timedelta | None) -> str | None:
+def _time_parameter(when: datetime | timedelta | None) -> str | None:
     if isinstance(when, datetime):
         return when.astimezone(timezone.utc).isoformat()
     return None if when is None else f"{millis(when)}ms"

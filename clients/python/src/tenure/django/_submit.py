@@ -1,4 +1,9 @@
-"""Submission of a task when the transaction of the caller commits."""
+"""Submission of a task when the transaction of the caller commits.
+
+Suppose that a view creates a row and submits a task that reads it. Submitted immediately, the task could run before the
+row is visible, or although the transaction is rolled back. So the task is only *described* at first, that is, converted
+into the body of its request (``new``), and is sent after the commit.
+"""
 
 from __future__ import annotations
 
@@ -69,9 +74,9 @@ def send(http: Transport, new: dict[str, Any]) -> None:
     """Submit a described task, and log a warning if no worker can run it."""
     task, _ = submit_once(http, new)
     checked = _checked(http, now() // CHECK_INTERVAL)
-    demand = (new["kind"], *new.get("needs", {}).items(), *new.get("resources", {}).items())
-    if demand not in checked:
-        checked.add(demand)
+    requirements = (new["kind"], *new.get("needs", {}).items(), *new.get("resources", {}).items())
+    if requirements not in checked:
+        checked.add(requirements)
         _warn_without_worker(http, task)
 
 

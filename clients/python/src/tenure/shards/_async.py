@@ -1,7 +1,10 @@
 """Shards for ``async`` code.
 
-The work on a shard is cancelled when the shard is about to be lost. ``give_up`` announces an intended release first, so
-that work which releases its own shard is not cancelled.
+Each class wraps its blocking counterpart, such as ``Shards``, and runs its blocking calls in threads.
+
+``AsyncShardMembership.run`` cancels the work on a shard when the shard is about to be lost. A shard also ends when the
+work itself releases it, and that must not cancel the work. So each release calls ``give_up`` first, which marks it as
+intended.
 """
 
 from __future__ import annotations
@@ -68,6 +71,7 @@ class AsyncShardMembership:
 
     async def next(self, timeout: float | None = None) -> AsyncShard | None:
         """Wait for the next shard, which you must release. Returns ``None`` after the timeout or :meth:`leave`."""
+        # If this coroutine is cancelled, `_release` releases a shard that the thread still receives.
         shard = await in_own_thread(lambda: self._next(end_of(timeout)), _release)
         return AsyncShard(shard) if shard else None
 

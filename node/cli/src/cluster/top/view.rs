@@ -1,4 +1,7 @@
 //! The lines of `top`, made from the latest snapshot and the keys that were pressed.
+//!
+//! `tenure top` shows the nodes, task types and running tasks on one screen. A *snapshot* here is the result of one
+//! round of requests to the cluster, and is unrelated to the snapshots of the log.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -22,9 +25,9 @@ pub(super) struct TopView {
     /// The epoch, and the time at which it began.
     epoch: Option<(u64, Instant)>,
     /// A note that another node responds now, with the time of that change.
-    moved: Option<(Instant, String)>,
+    node_switch: Option<(Instant, String)>,
     /// The reason why no node responds, while that is so.
-    silence: Option<String>,
+    unreachable_reason: Option<String>,
     order: SortOrder,
     /// The id of the selected task. Empty if there is none.
     selected: String,
@@ -46,8 +49,8 @@ impl TopView {
             snapshot,
             rate: None,
             epoch: None,
-            moved: None,
-            silence: None,
+            node_switch: None,
+            unreachable_reason: None,
             order: SortOrder::Time,
             selected: String::new(),
             explanation: None,
@@ -82,7 +85,7 @@ impl TopView {
             ViewUpdate::Unreachable(why) => {
                 let causes =
                     if why.causes.is_empty() { String::new() } else { format!(" ({})", why.causes.join("; ")) };
-                self.silence = Some(format!("{}{causes}", why.message));
+                self.unreachable_reason = Some(format!("{}{causes}", why.message));
             }
             ViewUpdate::Explained(lines) => self.explanation = Some(lines),
         }
@@ -93,14 +96,14 @@ impl TopView {
         let now = &self.snapshot;
         let results = |snapshot: &ClusterSnapshot| snapshot.status.tasks.as_ref().map(|tasks| tasks.results_recorded);
         let seconds = now.at.duration_since(before.at).as_secs_f64();
-        // Another node may have applied less than the one before.
+        // The count can fall, because the two snapshots may come from different nodes, and the second may lag behind.
         let done = results(now).zip(results(&before)).map(|(now, before)| now.saturating_sub(before));
         self.rate = done.filter(|_| seconds > 0.0).map(|done| done as f64 / seconds);
         if now.node != before.node {
             let text = format!("{} did not answer; {} answers instead", before.node, now.node);
-            self.moved = Some((now.at, text));
+            self.node_switch = Some((now.at, text));
         }
-        self.silence = None;
+        self.unreachable_reason = None;
         self.sort();
     }
 
@@ -110,10 +113,10 @@ impl TopView {
             return;
         }
         match key {
-            KeyPress::Up | KeyPress::Char('k') => self.step(-1),
-            KeyPress::Down | KeyPress::Char('j') => self.step(1),
-            KeyPress::PageUp => self.step(-10),
-            KeyPress::PageDown => self.step(10),
+            KeyPress::Up | KeyPress::Char('k') => self.move_selection(-1),
+            KeyPress::Down | KeyPress::Char('j') => self.move_selection(1),
+            KeyPress::PageUp => self.move_selection(-10),
+            KeyPress::PageDown => self.move_selection(10),
             KeyPress::Char('s') => {
                 self.order = match self.order {
                     SortOrder::Time => SortOrder::Kind,
@@ -127,7 +130,7 @@ impl TopView {
     }
 
     /// Selects the task that is this many lines below the selected one. The first step selects the first task.
-    fn step(&mut self, by: isize) {
+    fn move_selection(&mut self, by: isize) {
         let position = self.position().map_or(0, |position| position.saturating_add_signed(by));
         let task = self.snapshot.running.get(position).or(self.snapshot.running.last());
         self.selected = task.map(|task| task.id.clone()).unwrap_or_default();
@@ -204,20 +207,22 @@ impl TopView {
         let mut lines = vec![format!("{}  master {master}  epoch {}{since}  {from}", status.cluster, status.epoch)];
         if let Some(tasks) = &status.tasks {
             let rate = self.rate.map(|rate| format!("  {rate:.1} done per second")).unwrap_or_default();
-            let many = if tasks.assigned > u64::from(RUNNING_MAX) {
+            let cut_note = if tasks.assigned > u64::from(RUNNING_MAX) {
                 format!(" (the {RUNNING_MAX} oldest are listed)")
             } else {
                 String::new()
             };
             let (waiting, running, failed) = (tasks.pending, tasks.assigned, tasks.failed);
-            lines.push(format!("tasks  {waiting} waiting  {running} running{many}  {failed} failed or lost{rate}"));
+            lines.push(format!("tasks  {waiting} waiting  {running} running{cut_note}  {failed} failed or lost{rate}"));
         }
         lines.extend(fleet::summary(&self.snapshot.members).map(|summary| format!("nodes  {summary}")));
         lines.extend(status.waits_for.as_ref().map(|wait| output.paint(Paint::Bad, &wait.why)));
-        if let Some(why) = &self.silence {
+        if let Some(why) = &self.unreachable_reason {
             let age = in_words(self.snapshot.at.elapsed());
             lines.push(output.paint(Paint::Bad, &format!("no answer for {age}, trying again: {why}")));
-        } else if let Some((_, text)) = self.moved.as_ref().filter(|(at, _)| at.elapsed() < MOVED_SHOWN && is_live) {
+        } else if let Some((_, text)) =
+            self.node_switch.as_ref().filter(|(at, _)| at.elapsed() < NODE_SWITCH_SHOWN && is_live)
+        {
             lines.push(output.paint(Paint::Odd, text));
         }
         let max = if is_live { PROBLEMS_SHOWN } else { usize::MAX };
@@ -328,8 +333,8 @@ fn is_full(limit: &Limit) -> bool {
 /// Returns the part of the slots that is taken, as a bar and a number.
 fn load(assigned: u32, slots: u32, output: &Output) -> String {
     let percent = u64::from(assigned) * 100 / u64::from(slots.max(1));
-    let filled = usize::try_from(percent / 10).unwrap_or(BAR).min(BAR);
-    format!("{}{} {percent}%", output.symbol("█").repeat(filled), output.symbol("·").repeat(BAR - filled))
+    let filled = usize::try_from(percent / 10).unwrap_or(BAR_WIDTH).min(BAR_WIDTH);
+    format!("{}{} {percent}%", output.symbol("█").repeat(filled), output.symbol("·").repeat(BAR_WIDTH - filled))
 }
 
 /// Returns the beginning of a name, so that a long one does not move the other columns away.
@@ -346,13 +351,13 @@ fn in_words(time: Duration) -> String {
 const PROBLEMS_SHOWN: usize = 3;
 
 /// Length of a bar, in characters.
-const BAR: usize = 10;
+const BAR_WIDTH: usize = 10;
 
 /// Maximum length of a name, in characters.
 const NAME_MAX: usize = 28;
 
 /// Time for which the view says that another node answers.
-const MOVED_SHOWN: Duration = Duration::from_secs(30);
+const NODE_SWITCH_SHOWN: Duration = Duration::from_secs(30);
 
 #[cfg(test)]
 mod tests;

@@ -1,4 +1,8 @@
-//! The holder of shards: it keeps one command running for each grant of its session.
+//! The main loop of `tenure shards NAME --count N -- CMD`: it keeps one command running for each grant of its session.
+//!
+//! A *grant* gives this process one shard, under a fencing token. To move a shard, the cluster *revokes* the grant. The
+//! holder then stops the shard's command, and *releases* the shard. An *order* (`RunnerCommand`) tells a command to
+//! run, stop or be killed.
 //!
 //! After each event, the holder compares its grants with its commands, and starts, stops and releases what differs.
 //!
@@ -6,7 +10,8 @@
 //!
 //! * A shard has at most one command here, even if it is granted again with a new fencing token.
 //! * A shard is released only after all processes of its command have ended.
-//! * The session is closed only after all commands have ended. After an error, only that releases the shards.
+//! * The session is closed only after all commands have ended. After an error, no shard is released on its own: closing
+//!   the session releases them all.
 
 use std::collections::BTreeMap;
 use std::pin::pin;
@@ -57,10 +62,11 @@ struct ShardHolder<'a> {
     /// The commands that are running or waiting for their restart, by shard.
     commands: BTreeMap<u32, ShardCommand>,
     /// The futures that drive these commands. Each returns its shard.
-    runs: FuturesUnordered<LocalBoxFuture<'a, (u32, Result<(), Diagnostic>)>>,
+    command_futures: FuturesUnordered<LocalBoxFuture<'a, (u32, Result<(), Diagnostic>)>>,
     /// The order for all commands. Any other than [`RunnerCommand::Run`] means that the member leaves.
     order: RunnerCommand,
-    /// The shards to release and the wish to drain. `ShardSession::report` sends each change to the cluster.
+    /// The shards to release, and whether this member is leaving the set. `ShardSession::report` sends each change to
+    /// the cluster.
     report: watch::Sender<MemberReport>,
     result: Result<Exit, Diagnostic>,
 }
@@ -73,8 +79,8 @@ struct ShardCommand {
 
 impl<'a> ShardHolder<'a> {
     fn new(runner: &'a ShardRunner<'a>) -> Self {
-        let (grants, commands, runs, report) = Default::default();
-        Self { runner, grants, commands, runs, order: RunnerCommand::Run, report, result: Ok(Exit::OK) }
+        let (grants, commands, command_futures, report) = Default::default();
+        Self { runner, grants, commands, command_futures, order: RunnerCommand::Run, report, result: Ok(Exit::OK) }
     }
 
     /// Handles events until the member leaves and its last command has ended.
@@ -96,7 +102,7 @@ impl<'a> ShardHolder<'a> {
                     }
                     Err(error) => self.fail(error, RunnerCommand::Stop),
                 },
-                Some((shard, result)) = self.runs.next() => self.on_end(shard, result),
+                Some((shard, result)) = self.command_futures.next() => self.on_end(shard, result),
                 Some(signal) = signals.recv() => self.on_signal(signal),
                 Err(error) = &mut reported => self.fail(error, RunnerCommand::Stop),
                 // The session is about to expire. Each command's guardian, the process that supervises it, also kills
@@ -129,7 +135,7 @@ impl<'a> ShardHolder<'a> {
         match signal {
             Signal::SIGUSR1 | Signal::SIGUSR2 | Signal::SIGWINCH => self.runner.pass_on(signal),
             _ if self.order == RunnerCommand::Run => self.order = RunnerCommand::Stop,
-            // A terminal that closes may send it twice.
+            // A terminal that closes may send SIGHUP twice, which is no request to kill.
             Signal::SIGHUP => {}
             _ => {
                 self.order = RunnerCommand::Kill;
@@ -159,8 +165,8 @@ impl<'a> ShardHolder<'a> {
             });
             command.order.send_if_modified(|last| std::mem::replace(last, order) != order);
         }
-        let idle = self.grants.values().filter(|grant| !self.commands.contains_key(&grant.shard));
-        let (revoked, new): (Vec<_>, Vec<_>) = idle.cloned().partition(|grant| grant.is_revoked);
+        let without_command = self.grants.values().filter(|grant| !self.commands.contains_key(&grant.shard));
+        let (revoked, new): (Vec<_>, Vec<_>) = without_command.cloned().partition(|grant| grant.is_revoked);
         let is_draining = self.order != RunnerCommand::Run;
         if !is_draining {
             new.into_iter().for_each(|grant| self.start(grant));
@@ -174,7 +180,8 @@ impl<'a> ShardHolder<'a> {
     fn start(&mut self, ShardGrant { shard, fence, .. }: ShardGrant) {
         let (order, orders) = watch::channel(RunnerCommand::Run);
         self.commands.insert(shard, ShardCommand { fence, order });
-        self.runs.push(self.runner.run(shard, fence, orders).map(move |result| (shard, result)).boxed_local());
+        self.command_futures
+            .push(self.runner.run(shard, fence, orders).map(move |result| (shard, result)).boxed_local());
     }
 }
 

@@ -1,4 +1,14 @@
 //! `tenure shards`: runs a command for each shard that this client holds, and shows sets of shards.
+//!
+//! For example, three machines each run `tenure shards orders --count 8 -- ./consume`. The cluster divides the eight
+//! shards among these three *members*, and each member runs one `./consume` for each shard that it holds.
+//!
+//! | module | subject |
+//! |---|---|
+//! | `holder` | decides which commands must run, from the member's grants |
+//! | `runner` | starts, restarts and stops the command of one shard |
+//! | `shard_session` | the member's requests to the cluster |
+//! | `view` | prints the sets and their holders, if no command is given |
 
 mod holder;
 mod runner;

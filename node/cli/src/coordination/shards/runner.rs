@@ -4,8 +4,8 @@
 //! # Invariants
 //!
 //! * A command starts again only after all processes of its last run have ended.
-//! * If a guardian is killed, the commands of all shards end. Its processes become children of this process, which
-//!   kills them and cannot tell them from its other children.
+//! * If a guardian is killed, the commands of all shards end. The processes that it has supervised become children of
+//!   this process. This process must kill them, but cannot tell them from its other children.
 
 use std::ffi::OsString;
 use std::pin::pin;
@@ -75,7 +75,7 @@ impl<'a> ShardRunner<'a> {
 
     /// Sends a signal to all commands.
     pub(super) fn pass_on(&self, signal: Signal) {
-        let _ = self.signals.send(signal); // There may be none.
+        let _ = self.signals.send(signal); // This fails if no command is running.
     }
 
     /// Keeps the command of a grant running until another order comes. Returns when all its processes have ended.
@@ -126,6 +126,7 @@ impl<'a> ShardRunner<'a> {
 
     /// Passes renewals, signals and orders on to a command until it has ended. Returns its exit code.
     async fn supervise(&self, mut guarded: GuardedCommand, orders: &mut RunnerCommands) -> Result<u8, Diagnostic> {
+        // `until` is the time at which the session expires. The guardian needs each new value.
         let (mut until, mut signals) = (self.session.until(), self.signals.subscribe());
         // The session may have been renewed during the start.
         until.mark_changed();
@@ -167,7 +168,7 @@ impl<'a> ShardRunner<'a> {
 
 /// Waits for this order or a stricter one.
 async fn wait_for_order(orders: &mut RunnerCommands, least: RunnerCommand) {
-    let _ = orders.wait_for(|order| *order >= least).await; // Without a holder, the command must end, too.
+    let _ = orders.wait_for(|order| *order >= least).await; // A closed channel counts as such an order.
 }
 
 /// Returns the pause before a command starts again.

@@ -1,8 +1,9 @@
-//! The import: it lists the whole subtree first, and then copies it from the leaves to the top.
+//! `tenure import zookeeper` copies a subtree of znodes, ZooKeeper's keys, into the cluster. It lists the whole subtree
+//! first, and then copies it from the leaves to the top.
 //!
 //! So a znode that cannot be read, or whose access list the cluster could not enforce, stops the import before anything
-//! is stored. And a parent is stored after its children, so storing them does not raise its sequence number above the
-//! value in ZooKeeper.
+//! is stored. And a parent is stored after its children, because each new child increments its parent's counter for
+//! numbered children. In the other order, that counter would end up above its value in ZooKeeper.
 
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -34,12 +35,13 @@ pub(super) async fn run(
     kinds: &ZnodeKinds,
     cluster: Option<&Cluster>,
 ) -> Result<CopySummary, Diagnostic> {
-    // This server may be behind its leader.
+    // The ZooKeeper server may be behind its leader, and `sync` makes it catch up.
     source.require(&Request::Sync { path: format!("/{top}") }).await?;
     let mut copied = CopySummary::default();
     let mut listed = list(source, top, &mut copied).await?;
     listed.reverse();
     let (mut batch, mut bytes) = (Vec::new(), 0);
+    // The requests for `WINDOW` znodes are sent together, and their responses arrive in the same order.
     for window in listed.chunks(WINDOW) {
         window
             .iter()
@@ -59,7 +61,7 @@ pub(super) async fn run(
                 store(cluster, std::mem::take(&mut batch), source.zxid).await?;
                 bytes = 0;
             }
-            let key = document(znode, data.as_deref(), &stat, kinds.of(&znode.key, stat.czxid));
+            let key = imported_key(znode, data.as_deref(), &stat, kinds.of(&znode.key, stat.czxid));
             copied.count(len, key.container, key.idle_ms.is_some());
             batch.push(key);
             bytes += size;
@@ -70,9 +72,10 @@ pub(super) async fn run(
 
 /// Returns the znodes of a subtree, each parent before its children.
 async fn list(source: &mut ZooKeeper, top: &str, copied: &mut CopySummary) -> Result<Vec<ListedZnode>, Diagnostic> {
-    let (mut listed, mut unread, mut lists) = (Vec::new(), vec![top.to_owned()], BTreeSet::<Rc<Vec<Acl>>>::new());
-    while !unread.is_empty() {
-        let window = unread.split_off(unread.len().saturating_sub(WINDOW));
+    let (mut listed, mut unvisited, mut shared_acls) =
+        (Vec::new(), vec![top.to_owned()], BTreeSet::<Rc<Vec<Acl>>>::new());
+    while !unvisited.is_empty() {
+        let window = unvisited.split_off(unvisited.len().saturating_sub(WINDOW));
         for path in window.iter().map(|key| format!("/{key}")) {
             source.send(&Request::GetAcl { path: path.clone() });
             source.send(&Request::GetChildren { path, watch: false, with_stat: false });
@@ -82,11 +85,12 @@ async fn list(source: &mut ZooKeeper, top: &str, copied: &mut CopySummary) -> Re
                 (Ok(Reply::Acl(_, stat)), _) if stat.ephemeral_owner != 0 => copied.ephemerals_left_out += 1,
                 (Ok(Reply::Acl(acl, stat)), Ok(Reply::Names(names, _))) => {
                     check(&key, &acl, &stat)?;
-                    unread.extend(keys_below(&key, &names));
-                    let acl = lists.get(&acl).cloned().unwrap_or_else(|| Rc::new(acl));
-                    lists.insert(acl.clone());
+                    unvisited.extend(keys_below(&key, &names));
+                    let acl = shared_acls.get(&acl).cloned().unwrap_or_else(|| Rc::new(acl));
+                    shared_acls.insert(acl.clone());
                     listed.push(ListedZnode { key, acl });
                 }
+                // The znode was deleted after its parent was listed.
                 (Err(wire::Code::NO_NODE), _) | (_, Err(wire::Code::NO_NODE)) if key != top => {}
                 (Err(code), _) | (_, Err(code)) => return Err(refused("read", &key, code)),
                 (Ok(_), Ok(_)) => return Err(refused("read", &key, wire::Code::MARSHALLING)),
@@ -98,29 +102,31 @@ async fn list(source: &mut ZooKeeper, top: &str, copied: &mut CopySummary) -> Re
 
 /// Refuses a znode that the cluster could not store as it is.
 fn check(key: &str, acl: &[Acl], stat: &Stat) -> Result<(), Diagnostic> {
-    let wrong = |code, why: String| Diagnostic::new(code, format!("cannot import {:?}: {why}", format!("/{key}")));
+    let refusal = |code, why: String| Diagnostic::new(code, format!("cannot import {:?}: {why}", format!("/{key}")));
     if key.len() > MAX_PATH {
-        return Err(wrong(Code::TooLarge, format!("its path is longer than {MAX_PATH} bytes")));
+        return Err(refusal(Code::TooLarge, format!("its path is longer than {MAX_PATH} bytes")));
     }
-    let is_long = acl::to_list(acl, &Caller::ANYONE).is_ok_and(|list| list.size() > MAX_ACCESS_BYTES);
-    if is_long || stat.data_length > MAX_TREE_VALUE as i32 {
-        return Err(wrong(
+    let is_acl_too_large = acl::to_list(acl, &Caller::ANYONE).is_ok_and(|list| list.size() > MAX_ACCESS_BYTES);
+    if is_acl_too_large || stat.data_length > MAX_TREE_VALUE as i32 {
+        return Err(refusal(
             Code::TooLarge,
             "its data is larger than 8 MiB, or its access list larger than 64 KiB".into(),
         ));
     }
     // ZooKeeper replaces the password hash with `x` for a client that may not administer the znode.
     if acl.iter().any(|rule| rule.scheme == "digest" && rule.id.ends_with(":x")) {
-        return Err(wrong(Code::Forbidden, "ZooKeeper hides the passwords in its access list".into()).hint(NEEDS_AUTH));
+        return Err(
+            refusal(Code::Forbidden, "ZooKeeper hides the passwords in its access list".into()).hint(NEEDS_AUTH)
+        );
     }
     match acl.iter().find(|rule| acl::to_list(std::slice::from_ref(rule), &Caller::ANYONE).is_err()) {
-        Some(rule) => Err(wrong(Code::Invalid, format!("the rule {:?} cannot be enforced", rule.to_string()))
+        Some(rule) => Err(refusal(Code::Invalid, format!("the rule {:?} cannot be enforced", rule.to_string()))
             .hint("replace it in ZooKeeper with `setAcl`, by a rule of the scheme world, digest, ip, sasl or x509")),
         None => Ok(()),
     }
 }
 
-fn document(znode: &ListedZnode, data: Option<&[u8]>, stat: &Stat, kind: Option<ZnodeKind>) -> ImportedTreeKey {
+fn imported_key(znode: &ListedZnode, data: Option<&[u8]>, stat: &Stat, kind: Option<ZnodeKind>) -> ImportedTreeKey {
     let (value, value_encoding) = data.map(coded).unwrap_or_default();
     ImportedTreeKey {
         key: znode.key.clone(),

@@ -2,8 +2,9 @@
 //!
 //! A *source* is a local file that was sent with `--send`, and a *result* is a file that the command has returned. A
 //! result gets the time of its arrival, so it is newer than anything that was made from its previous version. That also
-//! makes it newer than a source that was edited while the command ran. So such sources are touched after the results
-//! have arrived. They keep their order among themselves.
+//! makes it newer than a source that was edited while the command ran. `make` would then consider the result up to
+//! date, although it was built from the old source. So such sources are touched after the results have arrived. They
+//! keep their order among themselves.
 //!
 //! # Invariants
 //!
@@ -27,7 +28,8 @@ pub(super) struct Dating {
     newest_ns: u64,
     /// The files that this process has written. They are recognized under any name, and without being read.
     written: HashSet<FileVersion>,
-    /// Many lines may share a large tree, so the searches pause until this time.
+    /// The time before which no further search begins. Many input lines of `tenure map` may share a large directory
+    /// tree, and searching it after each result would take too long.
     paused_until: Option<Instant>,
 }
 

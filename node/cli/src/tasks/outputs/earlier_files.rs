@@ -1,5 +1,8 @@
 //! The files that the directory of `--results` contained before a run. The user is warned of them, because a script
 //! that reads `*.out` would mistake them for results of this run.
+//!
+//! With `tenure map --results DIR`, the output of input line 7 is saved as `7.out`, or as `7.failed` if its command has
+//! failed, and its stderr as `7.err`. A *run* is one invocation of `tenure map`.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,6 +14,7 @@ use sdk::handler::outputs::OutputStream;
 /// The files of earlier runs, without those that this run has confirmed as its own.
 #[derive(Debug, Default)]
 pub(super) struct EarlierFiles {
+    /// The earlier files that this run has not written, removed or confirmed.
     remaining: BTreeSet<ResultFileName>,
     /// The files `N.out` that this run has replaced with different content.
     replaced: BTreeSet<ResultFileName>,

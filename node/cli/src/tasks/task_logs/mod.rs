@@ -78,29 +78,29 @@ pub(crate) async fn print(source: LogSubject, reading: LogSelection, frame: &Com
 async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let task = source.task(&cluster, output).await?;
-    let (last, is_following) = match cluster.fetch(task::GET.at(&task)).await {
+    let (last_attempt, is_following) = match cluster.fetch(task::GET.at(&task)).await {
         // The task's record has expired. With the attempt number 0, the node looks up the last attempt in the history.
         Err(error) if error.code == Code::NotFound => (0, false),
         known => (known?.attempts, reading.follow),
     };
-    // The cluster was there, so it is expected to come back.
+    // The cluster has just responded, so an outage from here on is probably temporary. A `patient` client retries.
     let reader =
         LogReader { cluster: cluster.patient(), output: output.clone(), task, is_following, timeout: frame.timeout };
-    let first = reading.attempt.unwrap_or(last);
+    let first_attempt = reading.attempt.unwrap_or(last_attempt);
     // An attempt that has not begun has no end yet from which `--tail` could count.
-    let is_awaited = is_following && !(1..=last).contains(&first);
+    let has_not_begun = is_following && !(1..=last_attempt).contains(&first_attempt);
     let mut offset = match reading.tail {
-        Some(lines) if !is_awaited => tail::start(&reader, first, lines).await?,
+        Some(lines) if !has_not_begun => tail::start(&reader, first_attempt, lines).await?,
         _ => 0,
     };
     if !is_following {
-        return print_log(reader.log(first, offset), output, false).await;
+        return print_log(reader.log(first_attempt, offset), output, false).await;
     }
-    for number in first.max(1).. {
+    for number in first_attempt.max(1).. {
         if !reader.begins(number).await? {
             break;
         }
-        if number > first.max(1) {
+        if number > first_attempt.max(1) {
             output.note(format!("{task}#{number} begins"));
         }
         print_log(reader.log(number, std::mem::take(&mut offset)).until_end(), output, true).await?;

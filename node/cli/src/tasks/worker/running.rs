@@ -1,4 +1,9 @@
 //! The table of the attempts that `tenure worker exec` holds, by their fencing tokens.
+//!
+//! `tenure worker exec` is an external worker: it registers at a node, polls it for attempts, and runs a *program* for
+//! each. An attempt stays in this table from its arrival until its result is reported. The worker reads the table to
+//! report progress, to stop attempts, and to list them when it *moves*, that is, resumes its registration at another
+//! node after an outage.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -89,7 +94,7 @@ impl RunningAttempts {
         }
     }
 
-    /// Returns true if a program has resources.
+    /// Returns true if the program of any attempt is still using resources that its task has requested.
     pub(super) fn has_resources(&self) -> bool {
         self.attempts.lock().running.values().any(|attempt| attempt.has_resources)
     }
@@ -145,9 +150,10 @@ impl RunningAttempts {
             ran_ms: attempt.since.map_or(0, |since| millis(since.elapsed())),
             gpu_ids: attempt.gpu_ids.clone(),
         };
-        // The next node would give away the resources of an attempt that is left out.
-        let named = attempts.running.iter().filter(|(_, attempt)| attempt.survives.is_some() || attempt.has_resources);
-        (named.map(held).collect(), attempts.last_fence)
+        // An attempt that was given up is still listed while its program has resources. Otherwise the next node would
+        // assign these resources to another attempt.
+        let listed = attempts.running.iter().filter(|(_, attempt)| attempt.survives.is_some() || attempt.has_resources);
+        (listed.map(held).collect(), attempts.last_fence)
     }
 
     /// Returns the attempts that were not told to stop.

@@ -10,7 +10,7 @@ use sdk::client::Client;
 use sdk::error::Error;
 use tokio::task::JoinSet;
 
-use super::{ACTORS, CALLERS, LOOK_EVERY, TIMEOUT, call, hosted_by};
+use super::{ACTORS, CALLERS, POLL_INTERVAL, TIMEOUT, call, hosted_by};
 use crate::bench::figure::{Figure, median_and_max};
 use crate::bench::rig::{NODES, Rig};
 
@@ -93,7 +93,7 @@ async fn stop(rig: &mut Rig, index: usize) -> Result<(), Diagnostic> {
             let message = format!("{} did not stop within {} s", processes.label(index), TIMEOUT.as_secs());
             return Err(Diagnostic::new(Code::Timeout, message));
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Ok(())
 }

@@ -60,8 +60,8 @@ async fn start() -> Result<Rig, Diagnostic> {
 async fn loads(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = transactions(rig, length).await?;
     for (name, width, actors) in LOADS {
-        let once = |_| call(&rig.client, rand::random_range(0..actors));
-        figures.extend(Load { name, width, length }.run(rig, once).await?);
+        let call_random_actor = |_| call(&rig.client, rand::random_range(0..actors));
+        figures.extend(Load { name, width, length }.run(rig, call_random_actor).await?);
     }
     let value = |name| figures.iter().find(|figure| figure.name == name).map_or(f64::NAN, |figure| figure.value);
     let ratios = RATIOS.map(|(name, base)| Figure::new(format!("{name}.ratio"), value(name) / value(base), ""));
@@ -90,7 +90,7 @@ async fn hosted_by(rig: &Rig, index: usize) -> Result<u32, Diagnostic> {
         if counters.inspect(&actor.to_string()).await?.host.is_some_and(|(node, _)| *node == *label) {
             return Ok(actor);
         }
-        tokio::time::sleep(LOOK_EVERY).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(Diagnostic::new(Code::Timeout, format!("{label} hosts no actors after {} s", TIMEOUT.as_secs())))
 }
@@ -115,4 +115,4 @@ const STATE_BYTES: f64 = 1.0;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
-const LOOK_EVERY: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);

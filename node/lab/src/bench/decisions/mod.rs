@@ -35,7 +35,7 @@ pub(super) async fn measure(waiting: u32, length: Duration, output: &Output) -> 
 #[derive(Default)]
 struct DecisionSample {
     /// The duration of each decision. They are sorted after the last round.
-    spans: Vec<Duration>,
+    durations: Vec<Duration>,
     /// The number of their grants. With resources, a result frees capacity for any number of tasks.
     grants: usize,
     /// The mean time for a grant in each round.
@@ -48,20 +48,20 @@ impl DecisionSample {
         for _ in 0..decisions {
             let at = Instant::now();
             cluster.finish_oldest();
-            round.spans.push(at.elapsed());
+            round.durations.push(at.elapsed());
             round.grants += cluster.collect_grants();
         }
         self.rounds_us.push(round.per_grant_us());
-        self.spans.append(&mut round.spans);
+        self.durations.append(&mut round.durations);
         self.grants += round.grants;
     }
 
     fn percentile_us(&self, percent: usize) -> f64 {
-        self.spans.get(self.spans.len() * percent / 100).map_or(f64::NAN, |span| span.as_secs_f64() * 1e6)
+        self.durations.get(self.durations.len() * percent / 100).map_or(f64::NAN, |span| span.as_secs_f64() * 1e6)
     }
 
     fn per_grant_us(&self) -> f64 {
-        self.spans.iter().sum::<Duration>().as_secs_f64() * 1e6 / self.grants as f64
+        self.durations.iter().sum::<Duration>().as_secs_f64() * 1e6 / self.grants as f64
     }
 }
 
@@ -78,18 +78,18 @@ async fn run<const N: usize>(
         output.note(format!("{waiting} tasks wait"));
     }
     let (mut samples, begin) = (workloads.map(|_| DecisionSample::default()), Instant::now());
-    let most = (waiting as usize / 10).max(1);
-    while begin.elapsed() < length && samples[0].spans.len() < most {
+    let decisions_max = (waiting as usize / 10).max(1);
+    while begin.elapsed() < length && samples[0].durations.len() < decisions_max {
         for (sample, (cluster, _)) in samples.iter_mut().zip(&mut clusters) {
-            sample.add_round(cluster, ROUND.min(most));
+            sample.add_round(cluster, DECISIONS_PER_ROUND.min(decisions_max));
         }
         tokio::task::yield_now().await;
     }
-    if clusters.iter().any(|(cluster, least)| cluster.running() < *least) {
+    if clusters.iter().any(|(cluster, running_min)| cluster.running() < *running_min) {
         return Err(Diagnostic::new(Code::Internal, "the measurement is invalid: a free slot got no task"));
     }
     for sample in &mut samples {
-        sample.spans.sort_unstable();
+        sample.durations.sort_unstable();
     }
     Ok(samples)
 }
@@ -99,8 +99,8 @@ async fn run<const N: usize>(
 async fn fill(workload: Workload, waiting: u32) -> Result<(FrozenCluster, usize), Diagnostic> {
     let mut cluster = FrozenCluster::new()?;
     workload.limits().try_for_each(|limit| cluster.write(limit))?;
-    for first in (0..waiting).step_by(BATCH as usize) {
-        cluster.write(workload.submission(first..waiting.min(first + BATCH)))?;
+    for first in (0..waiting).step_by(TASKS_PER_SUBMISSION as usize) {
+        cluster.write(workload.submission(first..waiting.min(first + TASKS_PER_SUBMISSION)))?;
         // An interrupt ends the benchmark here.
         tokio::task::yield_now().await;
     }
@@ -108,10 +108,10 @@ async fn fill(workload: Workload, waiting: u32) -> Result<(FrozenCluster, usize)
     Ok((cluster, if workload.has_resources() { 1 } else { slots }))
 }
 
-/// The number of decisions in one turn of a workload.
-const ROUND: usize = 1_000;
+/// The number of decisions that a workload makes before the next workload is measured.
+const DECISIONS_PER_ROUND: usize = 1_000;
 
-const BATCH: u32 = 500;
+const TASKS_PER_SUBMISSION: u32 = 500;
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,4 @@
-//! Benchmark of the port for ZooKeeper's clients, beside an ensemble of ZooKeeper itself.
+//! Benchmark that compares Tenure's ZooKeeper gateway with a real ZooKeeper ensemble, the *reference*.
 //!
 //! Both have three servers on this machine with their default settings, so both sync each write to the disk. The same
 //! client measures both. Each row has three figures: `.tenure`, `.reference`, and `.ratio`, which says how many times
@@ -39,12 +39,13 @@ type FigureRows = Vec<(String, &'static str, f64)>;
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut both = [(Servers::tenure().await?, FigureRows::new()), (Servers::reference()?, FigureRows::new())];
     for (servers, _) in &mut both {
-        requests(servers, WARMING).await?;
+        measure_requests(servers, WARM_UP).await?;
     }
     for round in 0..rounds as usize {
+        // The two systems take turns at going first.
         for index in [round % 2, 1 - round % 2] {
             let (servers, rows) = &mut both[index];
-            rows.extend(requests(servers, length).await?);
+            rows.extend(measure_requests(servers, length).await?);
             output.note(format!("zookeeper.{} {}/{rounds}", SYSTEMS[index], round + 1));
         }
     }
@@ -59,7 +60,7 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
     Ok(compare(&both.map(|(_, rows)| rows)))
 }
 
-async fn requests(servers: &mut Servers, length: Duration) -> Result<FigureRows, Diagnostic> {
+async fn measure_requests(servers: &mut Servers, length: Duration) -> Result<FigureRows, Diagnostic> {
     let roles = servers.roles().await?;
     let mut rows = FigureRows::new();
     for (name, kind) in [("create", LoadOperation::Create), ("set", LoadOperation::Set), ("get", LoadOperation::Get)] {
@@ -96,7 +97,7 @@ fn compare(both: &[FigureRows; 2]) -> Vec<Figure> {
 const SYSTEMS: [&str; 2] = ["tenure", "reference"];
 
 /// The length of each load in the round that is not counted.
-const WARMING: Duration = Duration::from_secs(4);
+const WARM_UP: Duration = Duration::from_secs(4);
 
 #[cfg(test)]
 mod tests {

@@ -13,20 +13,21 @@ use crate::client::{Client, ClientInternals as _};
 use crate::coordination::shards::look;
 use crate::error::Error;
 
-/// Reports each placement, and each error that a retry may not cure. It keeps trying, because the cause of a refusal,
-/// such as a wrong secret, can be corrected.
+/// Calls `report` with each new placement, and with each error that is not retryable. It keeps trying even after such
+/// an error, because the cause of a refusal, such as a wrong secret, can be corrected.
 pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<ShardPlacement, Error>)) -> Infallible {
     let mut known = PlacementInputs::default();
     loop {
         let (cluster, version) = (client.backend().cluster(), known.version);
         let result = tokio::select! {
             result = known.next(client, set) => result,
-            () = outdated(client, cluster, version) => {
+            () = until_outdated(client, cluster, version) => {
                 known = PlacementInputs::default();
                 continue;
             }
         };
-        // A new cluster repeats the revisions and the session ids of the one that it has replaced.
+        // Another cluster may have taken over the same addresses. It uses the same revisions and session ids for other
+        // things, so the known ones are worthless.
         let is_replaced = cluster.is_some() && cluster != client.backend().cluster();
         if result.is_err() || is_replaced {
             known = PlacementInputs::default();
@@ -34,7 +35,7 @@ pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<
         match result {
             Ok(_) if is_replaced => {}
             Ok(placement) => report(Ok(placement)),
-            Err(why) if why.is_retryable() => tokio::time::sleep(PAUSE).await,
+            Err(why) if why.is_retryable() => tokio::time::sleep(RETRY_PAUSE).await,
             Err(why) => {
                 report(Err(why));
                 tokio::time::sleep(REFUSAL_PAUSE).await;
@@ -50,6 +51,7 @@ struct PlacementInputs {
     revision: Option<Revision>,
     /// The cluster version that determines the format of the frames to the hosts.
     version: Option<Version>,
+    /// The address of each session that holds shards, so that it is looked up only once.
     hosts: BTreeMap<SessionId, Option<Endpoint>>,
 }
 
@@ -71,14 +73,14 @@ impl PlacementInputs {
 
 /// Waits until the cluster was replaced or upgraded. Both can happen without a change of the set's revision, so the
 /// wait for such a change would miss them.
-async fn outdated(client: &Client, cluster: Option<protocol::ClusterId>, version: Option<Version>) {
-    let is_old = version.is_some_and(|version| version < ShardPlacement::NEWEST_FRAMES_SINCE);
-    if cluster.is_none() && !is_old {
+async fn until_outdated(client: &Client, cluster: Option<protocol::ClusterId>, version: Option<Version>) {
+    let uses_old_frames = version.is_some_and(|version| version < ShardPlacement::NEWEST_FRAMES_SINCE);
+    if cluster.is_none() && !uses_old_frames {
         return std::future::pending().await;
     }
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
-        let is_upgraded = is_old && client.speaks(ShardPlacement::NEWEST_FRAMES_SINCE).await == Ok(true);
+        let is_upgraded = uses_old_frames && client.speaks(ShardPlacement::NEWEST_FRAMES_SINCE).await == Ok(true);
         if is_upgraded || cluster != client.backend().cluster() {
             return;
         }
@@ -93,7 +95,7 @@ async fn host_of(client: &Client, session: SessionId) -> Result<(SessionId, Opti
 }
 
 /// The pause after a read that has failed, and after one that was refused.
-const PAUSE: Duration = Duration::from_millis(100);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

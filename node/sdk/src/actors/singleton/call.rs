@@ -42,17 +42,20 @@ impl Client {
         message: impl FnOnce(RpcReplyPort<R>) -> M,
     ) -> Result<R, Error> {
         let (Singleton { name, version }, (sender, reply)) = (singleton.into(), oneshot::channel());
+        // The reply port stays in this process. The encoded reply is sent into it below, and comes out of `reply`
+        // decoded.
         let (body, port) = envelope::seal(message(sender.into()), version, MAX_ACTOR_VALUE)?;
         let port = port.ok_or_else(envelope::no_call)?;
-        let exchange = ActorRequests::begin(self.clone(), ActorId::singleton(&*name));
-        let id = exchange.send_one(NewMessage { body, is_call: true, once: None, keep: exchange.keep() }).await?;
-        let _ = port.send(exchange.reply(id).await.map_err(unanswered)?.into());
+        let requests = ActorRequests::begin(self.clone(), ActorId::singleton(&*name));
+        let id = requests.send_one(NewMessage { body, is_call: true, once: None, keep: requests.keep() }).await?;
+        let _ = port.send(requests.reply(id).await.map_err(unanswered)?.into());
         reply.await.map_err(|_| envelope::unreadable_reply::<R>())
     }
 }
 
-/// Marks the failure of a singleton as one that may have had an effect. The cluster stores it like the failure of a
-/// durable actor, which has no effect.
+/// Marks the failure of a singleton as one that may have had an effect. The cluster reports it in the same way as the
+/// failure of a durable actor. But a durable actor's failed turn changes nothing, whereas a singleton may have acted
+/// before it failed.
 fn unanswered(error: Error) -> Error {
     match error {
         Error::Actor(ActorFailure::Failed(why) | ActorFailure::Refused(why)) => {

@@ -1,5 +1,10 @@
 //! The membership of this process in a set of shards, and the task that follows its grants.
 //!
+//! The cluster divides the shards of a set among its members, and moves shards when members come and go. Each
+//! assignment of a shard to this member is a *grant*. To move a shard, the cluster *revokes* its grant, and waits until
+//! the member has *released* it. A background Tokio task passes each grant to the application as a `Shard`, and tells
+//! the cluster when the application has dropped one.
+//!
 //! # Invariants
 //!
 //! * A grant is released only when its [`Shard`] is dropped. Each `Shard` keeps the session alive.
@@ -31,10 +36,11 @@ use crate::error::Error;
 #[derive(Debug)]
 pub struct ShardMembership {
     update: Arc<ShardUpdate>,
+    /// When this is dropped, the background task begins to leave the set.
     _leaves: DropGuard,
 }
 
-/// The data that the task passes to the application.
+/// The data that the background task passes to the application.
 #[derive(Debug, Default)]
 struct ShardUpdate {
     /// The shards that the application has not taken yet.
@@ -72,7 +78,7 @@ impl ShardMembership {
             if let Some(why) = self.update.end.get() {
                 return Err(*why);
             }
-            // After a pause of this process, the task may not have noticed yet that the session has expired.
+            // After a pause of this process, the background task may not have noticed yet that the session has expired.
             if let Some((_, shard)) =
                 self.update.granted.lock().pop_first().filter(|(_, shard)| shard.valid_for().is_some())
             {

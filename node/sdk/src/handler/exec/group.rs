@@ -3,6 +3,10 @@
 //! For example, the script `server & work | tee log` leaves `server` running when the shell exits. [`Background`]
 //! decides what happens to such processes. `tee` is a *filter*: it reads from a pipe, and may still have output to
 //! write, so it gets more time to finish. The invariants are in the documentation of the module `exec`.
+//!
+//! The command's own process is called the *child*, and the field `leader` controls it. `work` runs a command from its
+//! start to its end. It reads the output while `supervise` waits for one of two ends: the child exits, and `linger`
+//! deals with the remaining processes; or a stop is requested, and `terminate` and `kill` end all of them.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -85,11 +89,12 @@ impl ProcessGroup {
         }
         // This token is cancelled if stdout cannot be stored. `LAST_WORDS` is the time that the worker gives a handler
         // to stop, and the command gets half of it as its grace period.
-        let is_lost = written.stdout.is_lost.clone();
+        let stdout_lost = written.stdout.is_lost.clone();
         let stop = async {
             // The attempt cannot succeed if its stdout cannot be stored, and the command might keep printing forever.
-            is_lost.run_until_cancelled(stop).await.unwrap_or((Cause::Stopped, LAST_WORDS / 2))
+            stdout_lost.run_until_cancelled(stop).await.unwrap_or((Cause::Stopped, LAST_WORDS / 2))
         };
+        // A `Cut` describes what is missing from the output. Here it tracks which streams have not reached their end.
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
         let (stdout_log, stderr_log) = (log_of(OutputStream::Stdout), log_of(OutputStream::Stderr));
@@ -140,6 +145,8 @@ impl ProcessGroup {
         Ok(end)
     }
 
+    /// Kills all processes when `event` happens. It never returns, so the `select!` in `work` continues until
+    /// `supervise` has seen their end.
     async fn kill_after(&self, event: impl Future<Output = ()>) -> Infallible {
         event.await;
         self.leader.kill();
@@ -157,7 +164,7 @@ impl ProcessGroup {
         stop: impl Future<Output = StopRequest>,
     ) -> GroupEnd {
         let mut stop = pin!(stop);
-        let feed = async move {
+        let write_input = async move {
             if let Some(mut stdin) = stdin {
                 // A program may end without reading its input. That is no error.
                 let _ = stdin.write_all(input).await;
@@ -177,7 +184,7 @@ impl ProcessGroup {
         };
         let end = tokio::select! {
             end = end => end,
-            never = feed => never,
+            never = write_input => never,
         };
         self.await_resource_holders(log).await;
         self.leader.ended().await;
@@ -271,7 +278,8 @@ impl ProcessGroup {
     /// a process of another user cannot be killed. There is no time limit, because a GPU could otherwise be assigned to
     /// a second task while it is still in use.
     async fn await_resource_holders(&self, log: &AttemptLog) {
-        // Only a command that has requested resources has a mark.
+        // A mark is a number that all processes of a command inherit. Only a command that has requested resources has
+        // one.
         let Some(pid) = self.leader.mark().and_then(|_| self.leader.member()) else { return };
         let text = format!("process {pid} has not ended at SIGKILL; its task keeps its resources until it ends");
         tracing::warn!("{text}");
@@ -284,7 +292,7 @@ impl ProcessGroup {
     /// Waits until the kept background processes have ended. Their output is read and discarded, because a write to a
     /// closed pipe would kill them.
     async fn await_background(self, OutputPipes { mut stdout, mut stderr }: OutputPipes) {
-        let listen = async {
+        let discard_output = async {
             let (mut sink, mut other_sink) = (tokio::io::sink(), tokio::io::sink());
             let _ =
                 tokio::join!(tokio::io::copy(&mut stdout, &mut sink), tokio::io::copy(&mut stderr, &mut other_sink));
@@ -296,7 +304,7 @@ impl ProcessGroup {
             }
         };
         tokio::select! {
-            () = listen => {}
+            () = discard_output => {}
             () = ended => {}
         }
         self.finish().await;

@@ -1,10 +1,12 @@
-//! *Notes* are metadata in an archive for which tar has no field, such as "the command has written this file".
+//! *Notes* are metadata in the tar archives that carry files to a command and back. They hold facts for which tar has
+//! no field, such as "the command has written this file".
 //!
 //! The note of an entry is a string such as `tenure-mtime=1700000000000000000 new`. It is stored in the header's field
 //! for a link target, which readers ignore in a regular file or a directory. A pax header would add 1 KiB to each file.
 //!
-//! An archive can also replace an earlier version of a name. That name is stored as a comment in a global pax header.
-//! Nodes before release 0.11.0 refuse such a header, so they never merge an archive that was meant to replace.
+//! An archive can also say that it replaces a file or directory from an earlier archive, instead of being merged with
+//! it. The replaced path is stored as a comment in a global pax header. Nodes before release 0.11.0 refuse such a
+//! header, so they never merge an archive that was meant to replace.
 
 use std::ffi::OsString;
 use std::io;

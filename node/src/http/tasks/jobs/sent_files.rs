@@ -1,4 +1,4 @@
-//! The check of a job's retry that brings new uploads for the job's commands.
+//! Checks a request that retries a job's commands with new uploads, for example with a corrected script.
 //!
 //! A *command* is a task that runs a program. If it neither receives nor returns files, it runs in an existing
 //! directory of the worker, such as a shared one, and leaves its results there. Otherwise it runs in a private

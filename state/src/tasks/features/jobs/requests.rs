@@ -135,7 +135,7 @@ numbered! {
         2, V8 => pub numbers: Option<BTreeSet<u64>>,
         /// The `next` of the previous answer, or zero in the first request.
         3, V8 => pub after: u64,
-        /// The form of [`TaskChanges::resources`] in version 8.
+        /// The new resources, as a client of version 8 sends them. Later clients use [`TaskChanges::resources`].
         4, V8 => pub resources: BTreeMap<String, u64>,
         /// The new options of the members.
         5, V9 => pub changes: TaskChanges,

@@ -41,7 +41,7 @@ pub struct Rate {
 pub struct TaskLimits {
     /// The names of limits. A name without a limit has no effect until the limit is set.
     pub names: BTreeSet<String>,
-    /// Of all tasks with the same key, one runs at a time.
+    /// A key, such as the id of a customer. Of all tasks with the same key, one runs at a time.
     pub one_per: Option<String>,
 }
 
@@ -101,7 +101,7 @@ impl TaskLimits {
         20 + names + self.one_per.as_ref().map_or(0, String::len)
     }
 
-    /// Returns the size that they count for, in bytes.
+    /// Returns the size that these limits count for in the quota, in bytes.
     pub(in crate::tasks) fn weight(&self) -> u64 {
         if self.is_empty() { 0 } else { weight(self.names.iter().map(String::len), self.one_per.as_deref()) }
     }
@@ -114,7 +114,7 @@ impl TaskLimits {
     }
 }
 
-/// Returns the size that the limits of a task count for, in bytes.
+/// Returns the size that the limits of a task count for in the quota, in bytes. `names` has the lengths of their names.
 pub(in crate::tasks) fn weight(names: impl Iterator<Item = usize>, one_per: Option<&str>) -> u64 {
     // The key counts twice, because the index of running tasks may have a copy.
     let key = one_per.map_or(0, |key| PERMIT_BYTES + 2 * key.len() as u64);
@@ -156,5 +156,6 @@ pub(in crate::tasks) fn check_name(name: &str) -> Result<(), Refused> {
     check_size(name.len(), MAX_KIND)
 }
 
+/// The shortest and the longest period of a rate.
 const PER_MIN: Duration = Duration::from_secs(1);
 const PER_MAX: Duration = Duration::from_secs(24 * 3600);

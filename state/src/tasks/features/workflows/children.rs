@@ -37,8 +37,9 @@ impl Tasks {
         let parent = self.records[&target.task].record();
         let shared_name = format!("{}/{}", parent.spec().kind, target.name);
         let name = format!("{shared_name}/{}", target.task);
-        // Tenants take turns, so a tenant for these children keeps them from blocking other work (J11). Steps with the
-        // same name and task type share that tenant, so they finish in order.
+        // The master serves tenants in turn. So if the parent has no tenant, several children get one of their own,
+        // which keeps a thousand of them from blocking other work (J11). Steps with the same name and task type share
+        // that tenant, so they finish in order.
         let tenant = parent.tenant().or((part.total > 1).then(|| cut(&shared_name, MAX_KIND))).map(str::to_owned);
         let inherited =
             Options { tenant, parent: Some(Parent { task: target.task, fence }), ..parent.options.unpack() };
@@ -90,8 +91,9 @@ impl Tasks {
         Ok(job)
     }
 
-    /// Refuses invalid children. That includes a child that survives outages if an undo task would have to wait for it,
-    /// because the end of its session does not prove that it has stopped.
+    /// Refuses invalid children. That includes a child with `survive_outage` if an undo task would have to wait until
+    /// the child has stopped. Such a child keeps running after its worker's session has ended, so the cluster could not
+    /// tell when to begin the undo.
     fn check_children(&self, parent: TaskId, tasks: &[JobTask], has_undo: bool) -> Result<(), Refused> {
         tasks.iter().try_for_each(|task| task.definition.check())?;
         let has_survivors = tasks.iter().any(|task| !task.definition.options.survive_outage.is_zero());
@@ -100,6 +102,8 @@ impl Tasks {
 
     /// Ends the step whose children have all ended and stopped.
     pub(in crate::tasks) fn on_children_ended(&mut self, parent: TaskId, job: JobId, step: &mut Step<'_>) {
+        // If no open step has this job, the parent may be closing, and waiting for these children before its undo
+        // tasks.
         let Some(name) = self.workflows.open_jobs.get(&(parent, job)).cloned() else {
             return self.go_on_closing(parent, step);
         };
@@ -112,7 +116,8 @@ impl Tasks {
         self.go_on_closing(parent, step);
     }
 
-    /// Returns true if the undo task of a step would wait for the stop of this task.
+    /// Returns true if this task or one of its ancestors has a step with an undo task. That undo task could begin only
+    /// after this task has stopped.
     pub(in crate::tasks) fn precedes_undo(&self, id: TaskId) -> bool {
         // This is called whenever an attempt stops, so it avoids decoding any record.
         let path = std::iter::successors(Some(id), |task| self.jobs.parent_of(*task));

@@ -4,6 +4,11 @@
 //! Suppose that a handler waits for a signal. The attempt first stores the wait, then stops the handler, and then
 //! reports the names of its waits. The signal may arrive at any time in between. So the state checks the steps again
 //! when it gets the report: the task sleeps only if none of them is ready.
+//!
+//! There are three ways to suspend. A task *sleeps* until a step is ready, for example until its signal has arrived. It
+//! *pauses* if it cannot continue, for example because it cannot read a stored value, and is tried again later; a
+//! `Hold` is a pause that lasts until a client ends it. It *restarts* to begin again with new steps. The *standing* of
+//! a task records that it sleeps or is paused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,6 +39,7 @@ impl Tasks {
             Suspension::Wait(name) => self.begin_sleep(id, &[name], now),
             Suspension::Any(names) => self.begin_sleep(id, &names, now),
             Suspension::Pause(pause) => {
+                // Another worker may have code with which the task can continue, so the next attempt prefers one.
                 self.pass_on_after_pause(id, grant);
                 self.begin_pause(attempt, pause, false, now)
             }
@@ -89,6 +95,7 @@ impl Tasks {
     /// task stays paused until a client resumes it. Returns the earliest time of the next attempt.
     fn begin_pause(&mut self, attempt: Attempt, pause: StepPause, needs_remedy: bool, now: ClusterTime) -> ClusterTime {
         let id = attempt.task;
+        // If the task pauses because it cannot read a signal, the timeout of the wait for that signal still applies.
         let timeout = self.note_unread(id, &pause.step, attempt.number).unwrap_or(ClusterTime::NEVER);
         if timeout <= now {
             self.workflows.drop_unread(id, &pause.step, now);

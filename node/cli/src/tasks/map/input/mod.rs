@@ -1,5 +1,9 @@
 //! The input of `map` as tasks: one for each line of a list, or for each row of a table.
 //!
+//! For example, `tenure map -- gzip {}` reads file names, and makes one command of each. `Input::open` opens the
+//! source, `complete` adds what depends on the cluster, and `read` delivers one `InputItem` for each line. A *table* is
+//! a CSV or TSV file, whose *dialect* says how its cells are separated.
+//!
 //! The same input and flags always give the same payloads, byte for byte, apart from the times of sent files. A job
 //! depends on that when it is resumed.
 
@@ -115,8 +119,8 @@ impl Input {
         truncated(&text, DESCRIPTION_MAX - "...".len())
     }
 
-    /// Returns a hash of everything that determines how cells become a task. The name and the dialect of the file are
-    /// not part of it.
+    /// Returns a hash of everything that determines how cells become a task. A job stores it, so that it cannot be
+    /// resumed with another command. The name and the dialect of the file are not part of it.
     pub(crate) fn signature(&self) -> String {
         let mut hash = Sha256::new().chain_update([self.args.syntax() as u8]).chain_update(self.kind());
         for word in self.exec.iter().flat_map(|exec| &exec.folder).map(|folder| &folder.0).chain(&self.args.command) {
@@ -156,28 +160,29 @@ impl Input {
         if args.header && !table.read_header()? {
             return Ok(());
         }
-        let (payloads, mut has_warned) = (payloads(&args, exec, shared, &table.header, &output)?, false);
-        let (mut joins, mut reported) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
-        let mut has_padding = false;
+        let (payloads, mut has_warned_of_encoding) = (payloads(&args, exec, shared, &table.header, &output)?, false);
+        let (mut joins, mut reported_joins) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
+        let mut has_warned_of_padding = false;
         while let Some(row) = table.next_row()? {
+            // A join is a row at which another file begins, in a table that was made with `cat *.csv`.
             let join = joins.find(&row, table.is_at_new_file())?;
             if let Some(join) = join
-                && reported.insert(join)
+                && reported_joins.insert(join)
             {
                 output.warning(&join.warning(row.line.number));
             }
             if join == Some(JoinedFileSign::Header) {
                 continue;
             }
-            if !has_padding && table.has_padding(&row) {
+            if !has_warned_of_padding && table.has_padding(&row) {
                 let line = row.line.number;
                 output.warning(&format!("line {line} has spaces around a cell, which are kept; --trim removes them"));
-                has_padding = true;
+                has_warned_of_padding = true;
             }
             let item = InputItem::new(row, &payloads);
-            if !has_warned && item.refusal.is_none() && str::from_utf8(&item.text).is_err() {
+            if !has_warned_of_encoding && item.refusal.is_none() && str::from_utf8(&item.text).is_err() {
                 output.warning(&format!("line {} is passed on unchanged, but {NOT_UTF8}", item.number));
-                has_warned = true;
+                has_warned_of_encoding = true;
             }
             if !take(item) {
                 break;
@@ -217,6 +222,7 @@ fn payloads(
             template.hint.as_ref().or(files.hint()).into_iter().for_each(|hint| output.note(hint));
             Ok(PayloadFormat::Command { template, exec: Box::new(exec), files })
         }
+        // Without a command, the task's input is the line itself, or the row as a JSON array or object.
         (None, Syntax::Line | Syntax::Paths) => Ok(PayloadFormat::Line),
         (None, Syntax::Numbers) => Ok(PayloadFormat::Array),
         (None, Syntax::Names) => PayloadFormat::objects(header),

@@ -1,4 +1,8 @@
 //! The counts of one limit: the permits that are taken, and the starts in the current window of its rate.
+//!
+//! A task takes its permit first, and starts later, when the master has found a worker. In between it is *admitted*,
+//! and counts in both `taken` and `queued`. A rate counts these tasks in addition to the starts of its window, because
+//! they may start at any moment.
 
 use serde::{Deserialize, Serialize};
 
@@ -37,7 +41,7 @@ impl LimitAccount {
     pub(super) fn has_room_for(&self, tasks: u64) -> bool {
         let at_once = self.limit.and_then(|limit| limit.at_once);
         let taken = if is_on(Bug::CountsRunningOnly) { self.taken - self.queued } else { self.taken };
-        at_once.is_none_or(|most| taken + tasks <= u64::from(most)) && self.has_starts_for(tasks)
+        at_once.is_none_or(|max| taken + tasks <= u64::from(max)) && self.has_starts_for(tasks)
     }
 
     /// Returns true if the rate allows no further start in the current window.

@@ -1,5 +1,8 @@
 //! The gate between a job and the lines of the limits: a job's members get permits only if the job lets them start.
 //!
+//! A *line* is the queue of the tasks that wait for one limit. A task is *ready* when it may take its permits, and
+//! *admitted* when it has taken them (see `permits`).
+//!
 //! Suppose that a job runs at most 2 members at a time, and its 1,000 members name the limit `api`. The waiting members
 //! must neither take permits that they cannot use, nor block other tasks in the line of `api`.
 //!
@@ -35,11 +38,12 @@ pub(super) struct Gates {
     /// The members that have been admitted and wait for a worker, with or without their permits (see `standby`). No set
     /// is empty.
     admitted: OrdMap<JobId, OrdSet<LinePosition>>,
+    /// The parked members, by job.
     parked: OrdSet<(JobId, LinePosition)>,
     /// The jobs that have more admitted members than they may start.
-    crowded: OrdSet<JobId>,
+    over_limit: OrdSet<JobId>,
     /// The jobs that have a parked member, and may start it.
-    open: OrdSet<JobId>,
+    may_unpark: OrdSet<JobId>,
 }
 
 /// The key of a group: a job, the names of limits, and a priority.
@@ -48,15 +52,15 @@ type GateKey = (JobId, Vec<Arc<str>>, Reverse<i32>);
 impl Gates {
     /// Returns true if a member must lose its permits, or may return to the lines.
     pub(super) fn has_work(&self) -> bool {
-        !self.crowded.is_empty() || !self.open.is_empty()
+        !self.over_limit.is_empty() || !self.may_unpark.is_empty()
     }
 
     /// Returns an admitted member that its job cannot start.
     pub(super) fn surplus_member(&self) -> Option<TaskId> {
-        Some(self.admitted.get(self.crowded.get_min()?)?.get_max()?.task)
+        Some(self.admitted.get(self.over_limit.get_min()?)?.get_max()?.task)
     }
 
-    /// Adds a member to the index of its stage, or removes it.
+    /// Adds a member to the index of its stage if `is_new` is true, and removes it otherwise.
     pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
         let Some(job) = task.job else { return };
         match stage {
@@ -70,15 +74,15 @@ impl Gates {
             }
             _ => return,
         }
-        self.review(job);
+        self.update_job_indexes(job);
     }
 
-    /// Updates the indexes `crowded` and `open` for one job.
-    fn review(&mut self, job: JobId) {
-        let is_crowded = self.free_slots(job) < 0 && self.admitted.contains_key(&job);
-        let is_open = self.free_slots(job) > 0 && self.first_parked(job).is_some();
-        set_membership(&mut self.crowded, &job, is_crowded);
-        set_membership(&mut self.open, &job, is_open);
+    /// Updates the indexes `over_limit` and `may_unpark` for one job.
+    fn update_job_indexes(&mut self, job: JobId) {
+        let is_over_limit = self.free_slots(job) < 0 && self.admitted.contains_key(&job);
+        let may_unpark_member = self.free_slots(job) > 0 && self.first_parked(job).is_some();
+        set_membership(&mut self.over_limit, &job, is_over_limit);
+        set_membership(&mut self.may_unpark, &job, may_unpark_member);
     }
 
     /// Returns the number of further members that may take their permits.
@@ -103,48 +107,50 @@ impl Permits {
             Some(room) => self.gates.room.insert(job, room),
             None => self.gates.room.remove(&job),
         };
-        self.gates.review(job);
+        self.gates.update_job_indexes(job);
     }
 
     /// Adds a task to its group or removes it, and keeps the first task of the group in the lines of its limits. A task
     /// without a job enters or leaves the lines directly.
-    pub(super) fn set_at_gate(&mut self, place: LinePosition, is_waiting: bool) {
-        let Some(group) = self.group_of(place) else {
-            return if is_waiting { self.join_lines(place) } else { self.leave_lines(place) };
+    pub(super) fn set_at_gate(&mut self, position: LinePosition, is_waiting: bool) {
+        let Some(group) = self.group_of(position) else {
+            return if is_waiting { self.join_lines(position) } else { self.leave_lines(position) };
         };
         let before = self.gates.first_of(&group);
-        set_membership(&mut self.gates.groups, &(group.clone(), place), is_waiting);
+        set_membership(&mut self.gates.groups, &(group.clone(), position), is_waiting);
         let after = self.gates.first_of(&group);
         if before != after {
-            before.into_iter().for_each(|place| self.leave_lines(place));
-            after.into_iter().for_each(|place| self.join_lines(place));
+            before.into_iter().for_each(|position| self.leave_lines(position));
+            after.into_iter().for_each(|position| self.join_lines(position));
         }
     }
 
     /// Parks the next ready task if its job is full. If no task is ready, returns a parked task to the lines. Returns
     /// false if it does neither.
     pub(super) fn park_or_unpark(&mut self) -> bool {
-        let Some(&place) = self.ready.get_min() else { return self.unpark_next() };
-        let is_full = self.tasks[&place.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
+        let Some(&position) = self.ready.get_min() else { return self.unpark_next() };
+        let is_full = self.tasks[&position.task].job.is_some_and(|job| self.gates.free_slots(job) <= 0);
         if is_full {
-            self.set_stage(place.task, PermitStage::Parked);
-            self.leave_lines(place);
+            self.set_stage(position.task, PermitStage::Parked);
+            self.leave_lines(position);
         }
         is_full
     }
 
     fn unpark_next(&mut self) -> bool {
-        let Some(place) = self.gates.open.get_min().and_then(|job| self.gates.first_parked(*job)) else { return false };
-        self.set_stage(place.task, PermitStage::InLine);
+        let Some(position) = self.gates.may_unpark.get_min().and_then(|job| self.gates.first_parked(*job)) else {
+            return false;
+        };
+        self.set_stage(position.task, PermitStage::InLine);
         // Another task may have become the first of the group meanwhile.
-        if self.group_of(place).and_then(|group| self.gates.first_of(&group)) == Some(place) {
-            self.join_lines(place);
+        if self.group_of(position).and_then(|group| self.gates.first_of(&group)) == Some(position) {
+            self.join_lines(position);
         }
         true
     }
 
-    fn group_of(&self, place: LinePosition) -> Option<GateKey> {
-        let task = self.tasks.get(&place.task)?;
-        Some((task.job?, task.names.clone(), place.priority))
+    fn group_of(&self, position: LinePosition) -> Option<GateKey> {
+        let task = self.tasks.get(&position.task)?;
+        Some((task.job?, task.names.clone(), position.priority))
     }
 }

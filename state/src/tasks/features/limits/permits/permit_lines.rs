@@ -7,8 +7,8 @@
 //! All lines must have the same order, or two tasks could wait for each other. So a task gets one position for all its
 //! lines when it joins them. This is its [`PermitSeat`]: a priority and a turn.
 //!
-//! To prevent starvation, one of [`AGED_EVERY`] admissions, on average, gives its priority to the oldest task that it
-//! has overtaken.
+//! A steady stream of tasks with a high priority would starve the others. So in one of [`AGED_EVERY`] admissions, on
+//! average, the oldest task that the admitted one has overtaken *moves up* to the admitted task's priority.
 //!
 //! # Invariants
 //!
@@ -84,29 +84,33 @@ impl Permits {
     /// Returns the position for a task that joins the lines. `before` is its previous stage. A task that has had its
     /// turn already goes to the front.
     pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: PermitStage) -> Option<PermitSeat> {
+        // A task from version 3 has no `PermitSeat`, and gets none.
         task.seat?;
         let priority = task.priority;
+        // Its limits reserve a permit for this task, because it has missed its chance before (see `claims`).
         if self.has_claim(id, task) {
             return Some(PermitSeat::first(priority));
         }
         // Turn 0 is the foremost position. From version 9 on, the search begins at turn 1, so it ignores the tasks in
         // that position and puts no task there.
         let begin = LinePosition { turn: u64::from(self.version >= Version::V9), ..LinePosition::before(priority) };
-        // The tasks on standby count as fronts, too, because the similar tasks that wait behind them are in no line
-        // (see `lanes`).
+        // A *front* is the first task with this priority at one of the task's limits. The tasks on standby count as
+        // fronts, too, because the similar tasks that wait behind them are in no line (see `lanes`).
         let fronts_in = |index| task.names.iter().filter_map(move |name| first_from(index, name, begin));
         let fronts = fronts_in(&self.lines).chain(fronts_in(&self.standby.by_limit));
         // The last task of the same tenant and priority at each limit.
-        let lasts = task.names.iter().filter_map(|name| {
+        let last_of_tenant = task.names.iter().filter_map(|name| {
             let end = (name.clone(), task.tenant.clone(), LinePosition::after(priority));
             let (limit, tenant, last) = self.turns.get_prev(&end)?;
             Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
         });
+        // A task that returns to the lines joins the earliest front. Any other task goes behind all fronts, and behind
+        // its tenant's last tasks.
         let turn = match before {
             PermitStage::Later(_) | PermitStage::Admitted | PermitStage::Standby => {
                 fronts.map(|front| front.turn).min().unwrap_or(begin.turn)
             }
-            _ => fronts.chain(lasts).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
+            _ => fronts.chain(last_of_tenant).map(|other| other.turn).max().unwrap_or(0).saturating_add(1),
         };
         Some(PermitSeat { priority, turn })
     }
@@ -138,7 +142,8 @@ impl Permits {
 
     /// For some admissions, moves up the oldest task that the admitted task has overtaken because of its priority.
     pub(super) fn move_up_overtaken(&mut self, id: TaskId, admitted: &LimitedTask) {
-        // A hash needs no counter in the state, and no pattern of ids can avoid it.
+        // The hash of the id selects the admissions. Unlike a counter, it needs no field in the state, and unlike the
+        // id itself, it has no pattern that a workload could miss every time.
         if admitted.seat.is_none() || !fingerprint(Tag::Aging, &id).is_multiple_of(u64::from(AGED_EVERY)) {
             return;
         }
@@ -152,8 +157,10 @@ impl Permits {
         }
     }
 
-    /// Returns the first tasks of the lowest priorities in a line, as far as they are below this one.
+    /// Returns the first task of each priority below `priority` in the line of a limit, beginning with the lowest
+    /// priority. It visits at most `PRIORITIES_MAX` of them.
     fn fronts_below<'a>(&'a self, name: &'a Arc<str>, priority: i32) -> impl Iterator<Item = LinePosition> + 'a {
+        // The priority of the last task before `end`, which is the next higher priority in the line.
         let before = move |end: LinePosition| {
             let (line, last) = self.lines.get_prev(&(name.clone(), end))?;
             Some(last.priority.0).filter(|found| line == name && *found < priority)
