@@ -21,6 +21,7 @@ use crate::mutants::{Bug, is_on};
 /// Outgoing messages that wait for the disk. The actors and the simulator put a gate between a replica and its links.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct DiskGate {
+    /// The number of the last batch that is durable.
     durable: u64,
     held: VecDeque<OutgoingMessage>,
 }
@@ -59,13 +60,14 @@ fn is_superseded_by(earlier: &OutgoingMessage, later: &OutgoingMessage) -> bool 
     else {
         return false;
     };
-    let says_no_less = match (old.verdict, new.verdict) {
+    let covers_earlier = match (old.verdict, new.verdict) {
         (AppendVerdict::Matched(old), AppendVerdict::Matched(new)) => old <= new,
-        // The leader gets a new hint with the response to every probe.
+        // A rejection only carries a hint on where the logs match. The leader gets a newer one with each later
+        // response.
         (AppendVerdict::Rejected { .. }, _) => true,
         (AppendVerdict::Matched(_), AppendVerdict::Rejected { .. }) => false,
     };
-    says_no_less && earlier.to == later.to && earlier.after == later.after && old.epoch == new.epoch
+    covers_earlier && earlier.to == later.to && earlier.after == later.after && old.epoch == new.epoch
 }
 
 #[cfg(test)]

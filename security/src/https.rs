@@ -1,11 +1,12 @@
-//! HTTPS: the server shows a certificate, and the client sends a token instead of one.
+//! HTTPS for a node's HTTP server and for its clients. Only the server presents a certificate. A client identifies
+//! itself with a token instead.
 //!
-//! A node issues its certificate itself, with the authority that is derived from the secret, or uses a certificate of
-//! an organisation. The certificate has the host names and addresses of the node, so that every HTTP client can check
-//! it.
+//! A node issues its own certificate, with a certificate authority that is derived from the cluster's secret, or it
+//! uses a certificate that the operator's organisation has issued. The certificate has the host names and addresses of
+//! the node, so that every HTTP client can check it.
 //!
-//! A secret gives two authorities, and a node has a certificate of each. The signature algorithms in a client's TLS
-//! `ClientHello` decide which certificate it gets:
+//! Browsers do not accept Ed25519 certificates. So two authorities are derived from a secret, and a node has a
+//! certificate from each. The signature algorithms in a client's TLS `ClientHello` decide which certificate it gets:
 //!
 //! | client | certificate | the client may trust |
 //! |---|---|---|
@@ -120,6 +121,8 @@ impl HttpsServer {
         Ok(self.acceptor()?.config().cert_resolver.clone())
     }
 
+    /// Returns the cached acceptor, or makes a new one if its certificates are due for renewal or the keys have
+    /// changed. Certificates that were `given` to the process take precedence over issuing its own.
     fn acceptor(&self) -> io::Result<TlsAcceptor> {
         let (keys, now) = (self.keyring.keys(), unix_time());
         let mut issued = self.issued.lock();
@@ -136,7 +139,7 @@ impl HttpsServer {
             }
             (None, _) => return Err(io::Error::other("this process has no certificate")),
         };
-        let acceptor = TlsAcceptor::from(Arc::new(server(certificates).map_err(io::Error::other)?));
+        let acceptor = TlsAcceptor::from(Arc::new(server_config(certificates).map_err(io::Error::other)?));
         *issued = Some(IssuedAcceptor { keys, at: now, acceptor: acceptor.clone() });
         Ok(acceptor)
     }
@@ -246,7 +249,7 @@ fn certified_key(own: &Certified) -> io::Result<Arc<CertifiedKey>> {
     CertifiedKey::from_der(own.chain.clone(), own.key.clone_key(), &provider()).map(Arc::new).map_err(io::Error::other)
 }
 
-fn server(certificates: Certificates) -> Result<ServerConfig, Error> {
+fn server_config(certificates: Certificates) -> Result<ServerConfig, Error> {
     let mut config = ServerConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&TLS13, &TLS12])?
         .with_no_client_auth()
@@ -316,7 +319,7 @@ mod tests {
     use crate::tls::{UnixClock, roots};
 
     /// Connects a client to a server, and sends a byte back. Returns the reason why the client refused.
-    async fn meet(server: &HttpsServer, client: &HttpsClient, host: &str) -> Result<(), String> {
+    async fn handshake(server: &HttpsServer, client: &HttpsClient, host: &str) -> Result<(), String> {
         let (near, far) = duplex(64 * 1024);
         let accept = async {
             let mut stream = server.accept(near).await?;
@@ -340,13 +343,13 @@ mod tests {
         let (server, client) =
             (HttpsServer::new(photos.clone(), names), HttpsClient::new(&photos.authorities()).unwrap());
         for host in ["n1.example", "10.0.0.1", "::1"] {
-            assert_eq!(meet(&server, &client, host).await, Ok(()), "{host}");
+            assert_eq!(handshake(&server, &client, host).await, Ok(()), "{host}");
         }
-        let why = meet(&server, &client, "n2.example").await.unwrap_err();
+        let why = handshake(&server, &client, "n2.example").await.unwrap_err();
         assert!(why.contains("is for other names") && why.contains("n1.example"), "{why}");
         let other = file(directory.path(), "other", &[&Secret::generate().to_text()]);
         let stranger = HttpsClient::new(&keyring("photos", other).authorities()).unwrap();
-        let why = meet(&server, &stranger, "10.0.0.1").await.unwrap_err();
+        let why = handshake(&server, &stranger, "10.0.0.1").await.unwrap_err();
         assert!(why.contains("a CA that this client does not know"), "{why}");
     }
 
@@ -358,10 +361,10 @@ mod tests {
         let photos = keyring("photos", path);
         let (server, client) =
             (HttpsServer::new(photos.clone(), vec!["n1".into()]), HttpsClient::new(&photos.authorities()).unwrap());
-        assert_eq!(meet(&server, &client, "n1").await, Ok(()));
+        assert_eq!(handshake(&server, &client, "n1").await, Ok(()));
         file(directory.path(), "secret", &[&new]);
         photos.reload().unwrap();
-        assert_eq!(meet(&server, &client, "n1").await, Ok(()));
+        assert_eq!(handshake(&server, &client, "n1").await, Ok(()));
     }
 
     #[tokio::test]
@@ -373,9 +376,9 @@ mod tests {
         let own = Keyring::open("photos", files).unwrap();
         let server = HttpsServer::new(own.clone(), vec!["n1".into()]);
         let derived = HttpsClient::new(&keyring("photos", secret).authorities()).unwrap();
-        assert!(meet(&server, &derived, "n1").await.unwrap_err().contains("does not know"));
+        assert!(handshake(&server, &derived, "n1").await.unwrap_err().contains("does not know"));
         let client = HttpsClient::new(&own.authorities()).unwrap();
-        assert!(meet(&server, &client, "n1").await.unwrap_err().contains("other names"), "it has no host name");
+        assert!(handshake(&server, &client, "n1").await.unwrap_err().contains("other names"), "it has no host name");
     }
 
     #[test]
@@ -403,7 +406,7 @@ mod tests {
         let p256 = usual.mapping.iter().find(|(scheme, _)| *scheme == SignatureScheme::ECDSA_NISTP256_SHA256).unwrap();
         let of_browsers = WebPkiSupportedAlgorithms { all: p256.1, mapping: std::slice::from_ref(p256) };
         for algorithms in [of_browsers, usual] {
-            assert_eq!(meet(&server, &client_with(&photos, algorithms, unix_time), "n1").await, Ok(()));
+            assert_eq!(handshake(&server, &client_with(&photos, algorithms, unix_time), "n1").await, Ok(()));
         }
     }
 
@@ -415,7 +418,7 @@ mod tests {
         let clocks = [(UnixClock(|| 1_000_000_000), "not valid before"), (UnixClock(|| 5_000_000_000), "expired")];
         for (UnixClock(clock), fact) in clocks {
             let client = client_with(&photos, provider().signature_verification_algorithms, clock);
-            let why = meet(&server, &client, "n1").await.unwrap_err();
+            let why = handshake(&server, &client, "n1").await.unwrap_err();
             assert!(why.contains(fact) && why.ends_with(&format!("this machine shows {}", utc(clock()))), "{why}");
         }
     }

@@ -1,6 +1,9 @@
 //! Certificates that this process did not issue: the files of an organisation, and the certificate that a member has
 //! issued for a worker.
 //!
+//! The files can be replaced and reloaded while the node runs. A wrong file must not cut the node off from its peers
+//! and clients, so `may_replace` checks the new certificate as they would.
+//!
 //! # Invariants
 //!
 //! * A certificate that peers or clients would refuse never replaces one that they accept.
@@ -87,13 +90,13 @@ impl ProvidedCertificates {
             return Some(CertificateDefect::of(&error, CertificateDefect::NotForServers));
         }
         // rustls ignores the dates of an authority, but other HTTPS clients do not.
-        let mut valid = self.authorities.clone();
-        valid.retain(|authority| {
+        let mut current_authorities = self.authorities.clone();
+        current_authorities.retain(|authority| {
             // The authority is verified against itself, only to learn if its dates are valid.
             let alone = std::slice::from_ref(authority);
             !tls::verify_server(alone, alone, now).is_err_and(|error| is_about_dates(&error))
         });
-        if tls::verify_server(chain, &valid, now).is_err() {
+        if tls::verify_server(chain, &current_authorities, now).is_err() {
             return Some(CertificateDefect::AuthorityDates);
         }
         tls::verify_client(chain, &self.authorities, now)
@@ -104,8 +107,8 @@ impl ProvidedCertificates {
     /// Returns an error if these certificates must not take the place of the `old` ones.
     pub(crate) fn may_replace(&self, old: &Self, names: &CertificateNames, now: u64) -> Result<(), CertificateDefect> {
         let is_same = self.own.chain == old.own.chain;
-        let lost = if is_same { None } else { self.lost_name(old, names) };
-        let fault = lost.or_else(|| self.fault(now)).or_else(|| self.unknown_to(old, now));
+        let name_defect = if is_same { None } else { self.lost_name(old, names) };
+        let fault = name_defect.or_else(|| self.fault(now)).or_else(|| self.unknown_to(old, now));
         let Some(fault) = fault else { return Ok(()) };
         // If the old certificate is faulty, too, two cases are allowed. The certificate is unchanged: its fault must
         // not prevent the reload of a new secret. Or the new one lacks only clientAuth: a single node never connects to
@@ -232,17 +235,17 @@ pub(crate) fn chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, FileErr
 /// between them.
 fn normalize_pem(text: &[u8]) -> Zeroizing<Vec<u8>> {
     // The buffer never grows, because that would leave copies in memory.
-    let mut tidy = Zeroizing::new(Vec::with_capacity(2 * text.len() + 2));
+    let mut normalized = Zeroizing::new(Vec::with_capacity(2 * text.len() + 2));
     for line in text.split(|byte| b"\r\n".contains(byte)) {
-        let joint = find(line, b"-----BEGIN").filter(|_| line.trim_ascii_start().starts_with(b"-----END"));
-        let (first, second) = line.split_at(joint.unwrap_or(line.len()));
+        let second_marker = find(line, b"-----BEGIN").filter(|_| line.trim_ascii_start().starts_with(b"-----END"));
+        let (first, second) = line.split_at(second_marker.unwrap_or(line.len()));
         for part in [first, second].map(trim_line).into_iter().filter(|part| !part.is_empty()) {
-            tidy.push(b'\n');
-            tidy.extend_from_slice(part);
+            normalized.push(b'\n');
+            normalized.extend_from_slice(part);
         }
     }
-    tidy.push(b'\n');
-    tidy
+    normalized.push(b'\n');
+    normalized
 }
 
 /// Removes white space and byte order marks from both ends of a line.

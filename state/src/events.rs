@@ -4,7 +4,8 @@
 //! continue at another node. *Observations*, such as the suspicion that a node has failed, are known only to the
 //! replica that answers.
 //!
-//! The replica writes the sentences. So a client of an earlier release can show the events of a later one.
+//! The replica sends each event with its text, and not only with its name. So a client of an earlier release can show
+//! events that a later release has introduced.
 
 use std::fmt;
 use std::str::FromStr;

@@ -1,7 +1,8 @@
-//! The disk budget of the archive: the space that is left when the log is at its largest.
+//! The disk budget of the archive: the space that is left when the replicated log is at its largest.
 //!
-//! The log is small while the archive works, and grows exactly when the archive stalls. So the space for the log must
-//! be set aside in advance, whatever its present size.
+//! While the archive works, finished tasks leave the state, so the log and its snapshots stay small. If the archive
+//! stalls, for example on a full disk, these tasks stay in the state, and the log grows just when space is short. So
+//! the space for the log must be set aside in advance, whatever its present size.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -51,17 +52,18 @@ impl DiskBudget {
 
 /// Returns true if an operator has moved the archive to another disk.
 pub(super) fn has_own_disk(data: &Path) -> bool {
-    let device = |path: &Path| fs::metadata(path).map(|about| about.dev());
+    let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev());
     matches!((device(data), device(&data.join(ARCHIVE))), (Ok(own), Ok(other)) if own != other)
 }
 
-/// Returns the bytes that the archive leaves free on a disk of this size, beside a log of this size.
+/// Returns the bytes that the archive must leave free, for a cluster with this `quota`, a disk of `disk_size` bytes,
+/// and a log that takes `log_size` bytes at present.
 ///
 /// A disk that is too small for the largest log still gives a quarter to the archive, which then keeps the log small.
-fn reserve(quota: u64, size: u64, log: u64) -> u64 {
-    let largest_log = quota.saturating_mul(LOG_QUOTAS).min(size / 4 * 3);
+fn reserve(quota: u64, disk_size: u64, log_size: u64) -> u64 {
+    let largest_log = quota.saturating_mul(LOG_QUOTAS).min(disk_size / 4 * 3);
     // The log must be able to grow to its largest size. In any case, a second copy of the present log must fit.
-    largest_log.saturating_sub(log).max(log + spare::margin(size))
+    largest_log.saturating_sub(log_size).max(log_size + spare::margin(disk_size))
 }
 
 /// The maximum size of the log, as a multiple of the quota: the old snapshot, the new one, and the entries between

@@ -1,6 +1,9 @@
 //! The journal: the commits since the redb file was last written. It is one small file, and each commit is one write
 //! and one fsync.
 //!
+//! The *redb file* is the database that holds the log and the votes. The store makes a small commit durable here first,
+//! and later moves many commits to the redb file together. After a crash, it replays the journal.
+//!
 //! A *round* is the series of commits between two writes of the redb file. The *head* is a record at offset zero that
 //! identifies the node.
 //!
@@ -70,13 +73,13 @@ impl Journal {
 
     /// Refuses a journal of a later format. Opening the file finds all other errors.
     pub(super) fn check_form(file: &dyn StorageBackend, path: &Path) -> Result<(), StoreError> {
-        let mut head = [0; HEADER + FORM_LEN];
+        let mut head = [0; HEADER + FORMAT_LEN];
         if file.read(0, &mut head).is_err() {
             return Ok(());
         }
         // The words at the offsets 0, 4 and 8 are the record's tag, length and checksum. The body follows the header.
         let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let names_a_format = word(4) as usize == FORM_LEN && word(8) == checksum(word(0), &head[HEADER..]);
+        let names_a_format = word(4) as usize == FORMAT_LEN && word(8) == checksum(word(0), &head[HEADER..]);
         match word(HEADER) {
             found if names_a_format && found > FORMAT => {
                 Err(StoreError::Format { path: path.to_path_buf(), found, known: FORMAT })
@@ -281,9 +284,9 @@ fn put(part: &impl Serialize, body: &mut Vec<u8>) -> Result<(), WireError> {
 /// Decodes the body that [`encode`] made.
 fn decode(mut body: &[u8], batches: &mut Vec<Persist>) -> Result<(), WireError> {
     while !body.is_empty() {
-        let (mut batch, count): BatchHeader = wire::decode(piece(&mut body)?, wire::MAX_ENCODED)?;
+        let (mut batch, count): BatchHeader = wire::decode(take_part(&mut body)?, wire::MAX_ENCODED)?;
         for _ in 0..count {
-            batch.append.push(wire::decode::<Entry>(piece(&mut body)?, wire::MAX_ENCODED)?);
+            batch.append.push(wire::decode::<Entry>(take_part(&mut body)?, wire::MAX_ENCODED)?);
         }
         batches.push(batch);
     }
@@ -291,9 +294,10 @@ fn decode(mut body: &[u8], batches: &mut Vec<Persist>) -> Result<(), WireError> 
 }
 
 /// Takes the next part off the front.
-fn piece<'body>(body: &mut &'body [u8]) -> Result<&'body [u8], WireError> {
-    let cut = body.split_first_chunk().and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize));
-    let (piece, rest) = cut.ok_or_else(|| WireError::Malformed(String::from("a piece is cut off")))?;
+fn take_part<'body>(body: &mut &'body [u8]) -> Result<&'body [u8], WireError> {
+    let split =
+        body.split_first_chunk().and_then(|(len, rest)| rest.split_at_checked(u32::from_le_bytes(*len) as usize));
+    let (piece, rest) = split.ok_or_else(|| WireError::Malformed(String::from("a piece is cut off")))?;
     *body = rest;
     Ok(piece)
 }
@@ -307,8 +311,8 @@ fn padded(len: usize) -> usize {
     len.next_multiple_of(ALIGN)
 }
 
-/// Length of the file, in bytes. Everything in a journal is written again in one commit, for which all others wait.
-/// That takes one or two milliseconds for each thousand small entries.
+/// Length of the file, in bytes. At the end of a round, the whole content of the journal is written to the redb file in
+/// one commit, and all other commits wait for it. That takes one or two milliseconds for each thousand small entries.
 pub(super) const LEN: usize = if cfg!(test) { 32 * 1024 } else { 1024 * 1024 };
 
 /// The offset of the first record of each round. It is after the first page, so the head is never written again.
@@ -333,7 +337,7 @@ const ALIGN: usize = 8;
 const HEADER: usize = ROUND_AT + 8;
 
 /// Length of the number of a later format, in bytes.
-const FORM_LEN: usize = 4;
+const FORMAT_LEN: usize = 4;
 
 /// The offset of the round in a record.
 const ROUND_AT: usize = 12;

@@ -1,6 +1,7 @@
 //! The comparison of large member tables by checksums, so that two nodes exchange only the parts that differ.
 //!
-//! A table is divided into parts by the hashes of the node ids.
+//! Gossip can miss an update, so nodes compare their tables from time to time. A table is divided into `PARTS` parts by
+//! the hashes of the node ids.
 //!
 //! 1. A node sends one checksum of its table. In a quiet cluster, the receiver has the same checksum, and the
 //!    comparison ends.
@@ -8,7 +9,8 @@
 //! 3. The first node sends the entries of the parts that differ, and then its own checksums.
 //! 4. The receiver sends the entries of the parts that still differ.
 //!
-//! No node keeps state about a comparison, and no message is answered with one of the same or an earlier step.
+//! No node keeps state about a comparison. A message is only ever answered with a message of a later step, so every
+//! comparison ends.
 
 use std::net::SocketAddr;
 
@@ -19,17 +21,20 @@ use crate::member::MemberState;
 use crate::packet::Message;
 
 impl Engine {
+    /// Begins a comparison (step 1).
     pub(super) fn send_digest(&mut self, to: SocketAddr, effects: &mut GossipEffects) {
         let sum = self.digest();
         self.send_message(to, &Message::Digest { sum }, effects);
     }
 
+    /// Handles the checksum of another node's whole table (step 2).
     pub(super) fn on_digest(&mut self, from: SocketAddr, sum: u32, effects: &mut GossipEffects) {
         if sum != self.digest() {
             self.send_sums(from, true, effects);
         }
     }
 
+    /// Handles the checksums of another node's parts: step 3 if `wants_reply` is true, and otherwise step 4.
     pub(super) fn on_parts(
         &mut self,
         from: SocketAddr,

@@ -20,12 +20,12 @@ use crate::identity::Identity;
 use crate::packet::MAX_BODY;
 use crate::timing::GossipTiming;
 
-type Raw = Foca<Identity, Codec, SmallRng, Anything>;
+type BareFoca = Foca<Identity, Codec, SmallRng, AcceptAll>;
 
 /// Accepts every broadcast item as new.
-struct Anything;
+struct AcceptAll;
 
-impl foca::BroadcastHandler<Identity> for Anything {
+impl foca::BroadcastHandler<Identity> for AcceptAll {
     type Key = crate::broadcasts::BroadcastKey;
     type Error = std::convert::Infallible;
 
@@ -34,17 +34,17 @@ impl foca::BroadcastHandler<Identity> for Anything {
     }
 }
 
-fn name(node: u64) -> Identity {
+fn identity(node: u64) -> Identity {
     let addr = std::net::SocketAddr::from(([127, 0, 0, 1], 1000 + u16::try_from(node).unwrap()));
     Identity { node: NodeId(node), incarnation: Incarnation(1), bump: 0, addr, link: addr }
 }
 
 /// Returns foca as node 1, which knows node 2.
-fn raw() -> (Raw, FocaOutbox) {
+fn bare_foca() -> (BareFoca, FocaOutbox) {
     let config = super::foca_config(&GossipTiming::LAN);
-    let mut foca = Foca::with_custom_broadcast(name(1), config, SmallRng::seed_from_u64(1), Codec, Anything);
+    let mut foca = Foca::with_custom_broadcast(identity(1), config, SmallRng::seed_from_u64(1), Codec, AcceptAll);
     let mut outbox = FocaOutbox::default();
-    foca.apply_many([Member::alive(name(2))].into_iter(), true, &mut outbox).unwrap();
+    foca.apply_many([Member::alive(identity(2))].into_iter(), true, &mut outbox).unwrap();
     outbox.sends.clear();
     (foca, outbox)
 }
@@ -57,11 +57,11 @@ fn sent_messages(outbox: &FocaOutbox) -> Vec<Message<Identity>> {
 /// prevents this.
 #[test]
 fn foca_tells_a_member_that_refuted_that_it_is_down() {
-    let (mut foca, mut outbox) = raw();
-    let suspected = Member::new(name(2), 0, State::Suspect);
-    let refuted = Member::new(name(2), 1, State::Alive);
+    let (mut foca, mut outbox) = bare_foca();
+    let suspected = Member::new(identity(2), 0, State::Suspect);
+    let refuted = Member::new(identity(2), 1, State::Alive);
     foca.apply_many([suspected, refuted].into_iter(), true, &mut outbox).unwrap();
-    let timer = Timer::ChangeSuspectToDown { member_id: name(2), incarnation: 0, token: 0 };
+    let timer = Timer::ChangeSuspectToDown { member_id: identity(2), incarnation: 0, token: 0 };
     foca.handle_timer(timer, &mut outbox).unwrap();
     assert_eq!(foca.num_members(), 1, "it is still there");
     assert!(
@@ -74,7 +74,7 @@ fn foca_tells_a_member_that_refuted_that_it_is_down() {
 /// foca keeps an item forever, and never sends it, if it fits no packet. `MAX_ITEM` in `broadcasts.rs` prevents this.
 #[test]
 fn foca_keeps_an_item_for_ever_that_fits_no_packet() {
-    let (mut foca, mut outbox) = raw();
+    let (mut foca, mut outbox) = bare_foca();
     assert!(foca.add_broadcast(&vec![0; MAX_BODY - 8]).unwrap());
     for _ in 0..100 {
         foca.gossip(&mut outbox).unwrap();
@@ -88,7 +88,7 @@ fn foca_keeps_an_item_for_ever_that_fits_no_packet() {
 #[test]
 #[cfg(debug_assertions)]
 fn foca_panics_when_packets_may_become_longer() {
-    let (mut foca, mut outbox) = raw();
+    let (mut foca, mut outbox) = bare_foca();
     let longer = NonZeroUsize::new(MAX_BODY * 2).unwrap();
     foca.set_config(foca::Config { max_packet_size: longer, ..super::foca_config(&GossipTiming::LAN) }).unwrap();
     let outcome = catch_unwind(AssertUnwindSafe(|| foca.gossip(&mut outbox)));
@@ -99,13 +99,13 @@ fn foca_panics_when_packets_may_become_longer() {
 /// own leave message.
 #[test]
 fn foca_comes_back_to_life_after_its_farewell() {
-    let (mut foca, mut outbox) = raw();
+    let (mut foca, mut outbox) = bare_foca();
     foca.leave_cluster(&mut outbox).unwrap();
     let mut packet = Vec::new();
-    let header = Header { src: name(2), src_incarnation: 0, dst: name(1), message: Message::Gossip };
+    let header = Header { src: identity(2), src_incarnation: 0, dst: identity(1), message: Message::Gossip };
     Codec.encode_header(&header, &mut packet).unwrap();
     packet.extend_from_slice(&1u16.to_be_bytes());
-    Codec.encode_member(&Member::down(name(1)), &mut packet).unwrap();
+    Codec.encode_member(&Member::down(identity(1)), &mut packet).unwrap();
     outbox.notes.clear();
     foca.handle_data(&packet, &mut outbox).unwrap();
     let is_back = outbox.notes.iter().any(|note| matches!(note, OwnedNotification::Rejoin(_)));
@@ -122,5 +122,5 @@ fn foca_by_itself_sends_news_too_rarely_in_small_clusters() {
     assert!(ours.max_transmissions.get() >= 15);
     assert_eq!(ours.suspect_to_down_after, Duration::from_secs(1));
     let _: Foca<Identity, Codec, SmallRng, SharedBroadcasts> =
-        Foca::with_custom_broadcast(name(1), ours, SmallRng::seed_from_u64(1), Codec, SharedBroadcasts::default());
+        Foca::with_custom_broadcast(identity(1), ours, SmallRng::seed_from_u64(1), Codec, SharedBroadcasts::default());
 }

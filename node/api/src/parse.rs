@@ -22,7 +22,8 @@ use crate::cron::Cron;
 /// The message for the user.
 pub fn duration(text: &str) -> Result<Duration, String> {
     let text = text.trim();
-    let bounded = |span| if span <= MAX { Ok(span) } else { Err(format!("`{text}` is more than a thousand years")) };
+    let bounded =
+        |span| if span <= DURATION_MAX { Ok(span) } else { Err(format!("`{text}` is more than a thousand years")) };
     let invalid = || format!("`{text}` is not a duration; use for example 250ms, 5s, 1h30m or 7d");
     // jiff reads no fractions of a day.
     let (number, unit_s) = text.strip_suffix('d').map_or((text, 1), |days| (days, DAY_S));
@@ -56,10 +57,10 @@ pub fn duration_text(duration: Duration) -> String {
 pub fn date(text: &str) -> Result<UnixTime, String> {
     let text = text.trim();
     let in_a_zone = || text.parse().ok().map(|date: Zoned| date.timestamp());
-    let here = || text.parse().ok().and_then(|date: DateTime| date.to_zoned(TimeZone::system()).ok());
-    let next = || text.parse().ok().and_then(|time: Time| next_time(time, &Zoned::now()));
+    let in_local_zone = || text.parse().ok().and_then(|date: DateTime| date.to_zoned(TimeZone::system()).ok());
+    let next_time_of_day = || text.parse().ok().and_then(|time: Time| next_time(time, &Zoned::now()));
     let date: Option<Timestamp> = text.parse().ok().or_else(in_a_zone);
-    let date = date.or_else(|| here().or_else(next).map(|date| date.timestamp()));
+    let date = date.or_else(|| in_local_zone().or_else(next_time_of_day).map(|date| date.timestamp()));
     date.and_then(|date| u64::try_from(date.as_millisecond()).ok()).map(UnixTime).ok_or_else(|| {
         format!("`{text}` is not a date; use for example 02:00, `2026-12-24 02:00` or 2026-12-24T02:00:00+01:00")
     })
@@ -178,8 +179,9 @@ pub fn memory(text: &str) -> Result<u64, String> {
 /// Returns an amount of memory as one word that [`memory`] reads back exactly: `1.5GiB`, `1500MiB`.
 #[must_use]
 pub fn memory_text(bytes: u64) -> String {
-    let short = [Resources::amount_text("memory", bytes), format!("{}MiB", bytes >> 20), format!("{}KiB", bytes >> 10)];
-    short.into_iter().find(|text| memory(text) == Ok(bytes)).unwrap_or_else(|| format!("{bytes}B"))
+    let spellings =
+        [Resources::amount_text("memory", bytes), format!("{}MiB", bytes >> 20), format!("{}KiB", bytes >> 10)];
+    spellings.into_iter().find(|text| memory(text) == Ok(bytes)).unwrap_or_else(|| format!("{bytes}B"))
 }
 
 /// Parses the amount of any resource: `cpus=4`, `memory=8GiB`, `licence=2`.
@@ -340,8 +342,8 @@ pub fn lines_of_file(bytes: &[u8]) -> Cow<'_, [u8]> {
 
 /// Splits a list into its entries. Commas, blanks and line ends separate them, and empty entries are skipped.
 pub fn list(text: &str) -> impl Iterator<Item = &str> {
-    let is_between = |c: char| c == ',' || c == '\u{feff}' || c.is_whitespace();
-    text.split(is_between).filter(|entry| !entry.is_empty())
+    let is_separator = |c: char| c == ',' || c == '\u{feff}' || c.is_whitespace();
+    text.split(is_separator).filter(|entry| !entry.is_empty())
 }
 
 /// Splits these strings into addresses, because each may be a list. An empty string is kept, so that it is reported as
@@ -359,7 +361,7 @@ pub fn addresses(texts: impl IntoIterator<Item = String>) -> Vec<String> {
 pub const NAME_MAX: usize = 64;
 
 /// The longest duration that is accepted.
-const MAX: Duration = Duration::from_secs(1_000 * 365 * DAY_S);
+const DURATION_MAX: Duration = Duration::from_secs(1_000 * 365 * DAY_S);
 
 const DAY_S: u64 = 24 * 3600;
 
@@ -422,7 +424,7 @@ mod tests {
         assert_eq!(duration("30s"), Ok(Duration::from_secs(30)));
         assert_eq!(duration("1h 30m"), Ok(Duration::from_secs(5400)));
         assert_eq!(duration("1.5"), Ok(Duration::from_millis(1500)));
-        assert_eq!(duration("31536000000"), Ok(MAX));
+        assert_eq!(duration("31536000000"), Ok(DURATION_MAX));
         for wrong in ["", "soon", "-5s", "-1", "NaN", "1e300", "1e19", "31536000001", "9000000h"] {
             assert!(duration(wrong).is_err(), "{wrong}");
         }
@@ -444,7 +446,7 @@ mod tests {
             assert_eq!(duration(text).map(duration_text).as_deref(), Ok(text));
         }
         let all_sizes = std::iter::successors(Some(0), |ms| Some(ms + ms / 200 + 1));
-        for ms in all_sizes.take_while(|ms| Duration::from_millis(*ms) <= MAX) {
+        for ms in all_sizes.take_while(|ms| Duration::from_millis(*ms) <= DURATION_MAX) {
             for unit_ms in [1, 1_000, 60_000, 3_600_000, DAY_S * 1_000] {
                 let time = Duration::from_millis(ms - ms % unit_ms);
                 assert_eq!(duration(&duration_text(time)), Ok(time));

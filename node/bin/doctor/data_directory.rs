@@ -1,4 +1,4 @@
-//! The data directory: its owner, its mode, and the format of the data in it.
+//! The checks of `tenure doctor` for the data directory: its owner, its mode, and the format of the data in it.
 
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -66,9 +66,9 @@ impl DirectoryState {
             }
             Ok(Some(owner)) => judge_owner(&path, *owner, geteuid().as_raw()),
             Err(error) => {
-                let unread =
+                let unreadable =
                     Finding::new(FindingLevel::Fault, "folder", &path, error.to_string()).should_be("readable");
-                return vec![unread.remedy("run this command as the user of the node")];
+                return vec![unreadable.remedy("run this command as the user of the node")];
             }
         };
         findings.push(judge_contents(&path, &self.contents, is_running));
@@ -89,30 +89,37 @@ fn owner(path: &Path) -> io::Result<Option<DirectoryOwner>> {
 
 /// Judges the owner and the mode. `user` is the user who runs this command.
 fn judge_owner(path: &str, owner: DirectoryOwner, user: u32) -> Vec<Finding> {
-    let DirectoryOwner { user: own, mode, .. } = owner;
+    let DirectoryOwner { user: node_user, mode, .. } = owner;
     let (level, value, wanted, remedy) = match owner.foreign_owner {
         Some(foreign_owner) => {
-            let value = format!("user {own}, but some files in it belong to user {foreign_owner}");
+            let value = format!("user {node_user}, but some files in it belong to user {foreign_owner}");
             // Typically the node runs as a service user, and a command that root ran has left some files. So the proper
             // owner is the one that is not root.
-            let service = if own == 0 { foreign_owner } else { own };
+            let service = if node_user == 0 { foreign_owner } else { node_user };
             (FindingLevel::Warning, value, service, format!("`chown -R {service} {path}`"))
         }
-        None if own != user => {
-            (FindingLevel::Note, format!("user {own}"), user, format!("run the node and this command as user {own}"))
-        }
-        None => (FindingLevel::Ok, format!("user {own}"), own, String::new()),
+        None if node_user != user => (
+            FindingLevel::Note,
+            format!("user {node_user}"),
+            user,
+            format!("run the node and this command as user {node_user}"),
+        ),
+        None => (FindingLevel::Ok, format!("user {node_user}"), node_user, String::new()),
     };
-    let owned = Finding::new(level, "owner", format!("owner of {path}"), value).should_be(format!("user {wanted}"));
+    let owner_finding =
+        Finding::new(level, "owner", format!("owner of {path}"), value).should_be(format!("user {wanted}"));
     // In a volume, the node writes through the group's permissions, so these are allowed. Permissions for other users
     // are only a note there, because other users seldom have access to a volume.
-    let (others, worst, wanted) =
-        if owner.is_volume { (0o007, FindingLevel::Note, "770") } else { (OTHERS, FindingLevel::Warning, "700") };
-    let level = if mode & others == 0 { FindingLevel::Ok } else { worst };
-    let closed = Finding::new(level, "mode", format!("mode of {path}"), format!("{mode:03o}"))
+    let (forbidden_bits, worst, wanted) = if owner.is_volume {
+        (0o007, FindingLevel::Note, "770")
+    } else {
+        (FORBIDDEN_BITS, FindingLevel::Warning, "700")
+    };
+    let level = if mode & forbidden_bits == 0 { FindingLevel::Ok } else { worst };
+    let mode_finding = Finding::new(level, "mode", format!("mode of {path}"), format!("{mode:03o}"))
         .should_be(format!("{wanted}, so that no other user reads the data"))
         .remedy(format!("`chmod {wanted} {path}`"));
-    vec![owned.remedy(remedy), closed]
+    vec![owner_finding.remedy(remedy), mode_finding]
 }
 
 fn judge_contents(path: &str, contents: &Result<StoredLog, StoreError>, is_running: bool) -> Finding {
@@ -138,7 +145,7 @@ fn judge_contents(path: &str, contents: &Result<StoredLog, StoreError>, is_runni
 }
 
 /// The bits of a mode that let other users read or change a directory. Members of the group may read it.
-const OTHERS: u32 = 0o027;
+const FORBIDDEN_BITS: u32 = 0o027;
 
 /// A directory at the top of a file system. It belongs to root, and does not count as a file of another user.
 const LOST_AND_FOUND: &str = "lost+found";

@@ -1,4 +1,7 @@
-//! A bounded queue of log lines, with a thread that writes them. A reader that stalls delays only that thread.
+//! A bounded queue of the node's log messages, with a thread that writes them to stderr.
+//!
+//! Suppose that stderr is a pipe whose reader has stalled. A direct write would block whichever thread logs a message.
+//! With the queue, only the queue's own thread waits, and lines are dropped when the queue is full.
 //!
 //! # Invariants
 //!
@@ -38,7 +41,7 @@ impl LineQueue {
     ) -> io::Result<Arc<Self>> {
         let queue = Arc::new(Self { state: Mutex::default(), filled: Condvar::new(), drained: Condvar::new() });
         let shared = Arc::clone(&queue);
-        std::thread::Builder::new().name("tenure-log".into()).spawn(move || shared.write_all(output, report))?;
+        std::thread::Builder::new().name("tenure-log".into()).spawn(move || shared.write_forever(output, report))?;
         Ok(queue)
     }
 
@@ -62,7 +65,7 @@ impl LineQueue {
         state.bytes == 0
     }
 
-    fn write_all(&self, mut output: impl Write, report: impl Fn(u64)) {
+    fn write_forever(&self, mut output: impl Write, report: impl Fn(u64)) {
         loop {
             let mut state = self.state.lock();
             self.filled.wait_while(&mut state, |state| state.lines.is_empty());

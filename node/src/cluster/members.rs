@@ -87,6 +87,8 @@ pub enum MemberEvent {
 
 /// Distributes the membership events of a node to all its [`Members`] streams.
 pub(crate) struct Sightings {
+    /// The member list after all events that were sent. Its lock makes a snapshot and the subscription to later events
+    /// atomic.
     view: Mutex<View>,
     events: broadcast::Sender<MemberEvent>,
 }

@@ -1,4 +1,7 @@
 //! The transport of a client that runs in the process of a node.
+//!
+//! The SDK's `Client` sends all its calls through the trait `Backend`. This implementation passes them to the node's
+//! client actor. The implementation for a process without a node is in `node/sdk/src/remote.rs`.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -28,6 +31,7 @@ pub(crate) struct LocalBackend {
     client: ClientHandle,
     router: Option<actors::router::Router>,
     host: protocol::state::Host,
+    /// Reads the status of this node, which has the cluster version.
     probe: StatusReader,
     /// Tells other nodes of this machine which sessions this process has. They report it when the process ends.
     /// It is `None` until `watched` is called.
@@ -63,6 +67,7 @@ impl LocalBackend {
         self
     }
 
+    /// Searches the task history, and fills the gaps in the result from the histories of the voters.
     async fn search_history(&self, search: HistorySearch, work: CallWork, timeout: Duration) -> Result<Answer, Error> {
         Ok(match self.client.call(work, timeout).await? {
             Answer::TaskHistory(page) => {

@@ -87,7 +87,8 @@ struct HttpWorkerRecord {
     seen: Instant,
     /// The token with which it has registered.
     token: Option<TokenHash>,
-    /// The number of its polls that listed its attempts. The worker has abandoned all but the last one.
+    /// The number of its polls that listed its attempts. It identifies the latest such poll; the worker has abandoned
+    /// the earlier ones.
     polls: u64,
     recent_exchanges: RecentExchanges,
     /// Wakes it while it waits for attempts.
@@ -138,24 +139,30 @@ impl HttpWorkers {
         assert!(self.feed.set(Box::new(feed)).is_ok(), "a node starts once");
     }
 
-    /// Returns the worker's attempts that must stop, as soon as there are any or the wait has expired. Leaves out the
-    /// attempts that the worker is already `stopping`.
+    /// Handles a heartbeat, in which a worker lists the attempts that it has (`held`) and those that it is already
+    /// `stopping`. Returns the other attempts that it must stop, as soon as there are any or `wait` has expired.
     pub(crate) async fn stopped(&self, id: &str, held: &[Fence], stopping: &[Fence], wait: Duration) -> Vec<Fence> {
         let stopping = stopping.iter().copied().collect_tree::<BTreeSet<_>>();
         self.note_heartbeat(id, held, &stopping);
         let running = held.iter().filter(|&fence| !stopping.contains(fence));
-        let own: Vec<_> = running.map(|&fence| (fence, self.held(id, fence))).collect();
-        let ended = |own: &[(Fence, Option<RelayedAttempt>)]| -> Vec<Fence> {
+        let attempts: Vec<_> = running.map(|&fence| (fence, self.held(id, fence))).collect();
+        let ended = |attempts: &[(Fence, Option<RelayedAttempt>)]| -> Vec<Fence> {
             let has_ended = |held: &Option<RelayedAttempt>| held.as_ref().is_none_or(|held| held.cx.is_cancelled());
-            own.iter().filter(|(_, held)| has_ended(held)).map(|&(fence, _)| fence).collect()
+            attempts.iter().filter(|(_, held)| has_ended(held)).map(|&(fence, _)| fence).collect()
         };
-        let known: Vec<_> = own.iter().filter_map(|(_, held)| Some(Box::pin(held.as_ref()?.cx.cancelled()))).collect();
-        if ended(&own).is_empty() {
-            let any =
-                async { if known.is_empty() { std::future::pending().await } else { drop(select_all(known).await) } };
-            let _ = tokio::time::timeout(wait, any).await;
+        let cancellations: Vec<_> =
+            attempts.iter().filter_map(|(_, held)| Some(Box::pin(held.as_ref()?.cx.cancelled()))).collect();
+        if ended(&attempts).is_empty() {
+            let any_cancelled = async {
+                if cancellations.is_empty() {
+                    std::future::pending().await
+                } else {
+                    drop(select_all(cancellations).await)
+                }
+            };
+            let _ = tokio::time::timeout(wait, any_cancelled).await;
         }
-        let stop = ended(&own);
+        let stop = ended(&attempts);
         stop.iter().for_each(|&fence| self.note_stop_order(id, fence));
         stop
     }
@@ -164,7 +171,8 @@ impl HttpWorkers {
     /// wait for the stop begins anew. It does so only once, because a worker may ignore the order.
     fn note_stop_order(&self, id: &str, fence: Fence) {
         let mut table = self.table.lock();
-        if let Some(relayed) = table.attempts.get_mut(fence).filter(|one| one.is_running_at(id) && !one.has_stop_order)
+        if let Some(relayed) =
+            table.attempts.get_mut(fence).filter(|relayed| relayed.is_running_at(id) && !relayed.has_stop_order)
         {
             relayed.has_stop_order = true;
             relayed.timing.still_runs.notify_one();
@@ -177,11 +185,15 @@ impl HttpWorkers {
         let Some(worker) = table.workers.get_mut(id) else { return };
         worker.has_heartbeats = true;
         let owner = worker.address();
-        for one in table.attempts.of_owner(owner).filter(|one| one.attempt.cx.is_cancelled() && one.is_running_at(id)) {
-            if stopping.contains(&one.fence()) {
-                one.timing.still_runs.notify_one();
-            } else if one.handout.has_begun() && !held.contains(&one.fence()) {
-                one.timing.is_told.cancel();
+        for relayed in table
+            .attempts
+            .of_owner(owner)
+            .filter(|relayed| relayed.attempt.cx.is_cancelled() && relayed.is_running_at(id))
+        {
+            if stopping.contains(&relayed.fence()) {
+                relayed.timing.still_runs.notify_one();
+            } else if relayed.handout.has_begun() && !held.contains(&relayed.fence()) {
+                relayed.timing.is_told.cancel();
             }
         }
     }
@@ -296,7 +308,8 @@ impl HttpWorkers {
 
     /// Hands back the attempts of an owner that no worker has or may fetch.
     fn hand_back_unserved(&self, table: &mut HttpWorkerTable, owner: Option<Address>) {
-        let unserved = table.attempts.of_owner(owner).filter(|one| !one.handout.has_ended() && !table.serves(one));
+        let unserved =
+            table.attempts.of_owner(owner).filter(|relayed| !relayed.handout.has_ended() && !table.serves(relayed));
         let fences: Vec<Fence> = unserved.map(Relayed::fence).collect();
         fences.into_iter().for_each(|fence| self.abandon(table, fence));
     }
@@ -392,8 +405,8 @@ impl RelayedAttempt {
         // Without `previous`, this is normally the first try. But `previous` is not looked up for a brought attempt, so
         // its number is used instead. In a task with steps, that number could be too high, because each earlier attempt
         // may have been suspended.
-        let unknown = if self.is_brought && !self.cx.has_steps() { self.cx.attempt().number } else { 1 };
-        self.previous.as_ref().map_or(unknown, |previous| previous.number - previous.skipped + 1)
+        let fallback = if self.is_brought && !self.cx.has_steps() { self.cx.attempt().number } else { 1 };
+        self.previous.as_ref().map_or(fallback, |previous| previous.number - previous.skipped + 1)
     }
 }
 

@@ -1,7 +1,8 @@
 //! Probes of the nodes at which queries wait (Q2 in `docs/internals/rules.md`).
 //!
-//! A node that holds a waiting query sends nothing, exactly like a node that is frozen. So the client regularly sends
-//! each such node one cheap read, however many queries wait there. Any response, even a refusal, is a sign of life.
+//! Suppose that a client waits for the result of a task, with a query that a node answers only when the task ends.
+//! Until then that node sends nothing, exactly like a node that is frozen. So the client regularly sends each such node
+//! a *probe*: one cheap read, however many queries wait there. Any response, even a refusal, is a sign of life.
 
 use std::collections::{BTreeMap, BTreeSet};
 

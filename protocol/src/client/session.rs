@@ -1,7 +1,9 @@
 //! The session of a client, and the numbers of its requests.
 //!
-//! Each write gets the next number of the session, by which the cluster recognises a retry. The cluster stores the
-//! responses from the first incomplete number on, so a new number must lie within a window after that one.
+//! Each write gets the next number of the session. The cluster stores its response under that number, so that a retry
+//! gets the same response and is not executed again. A number is *incomplete* while the client waits for its response.
+//! The cluster must keep all responses from the first incomplete number on. To bound them, a new number must be less
+//! than `WINDOW` above the first incomplete one.
 //!
 //! # Invariants
 //!

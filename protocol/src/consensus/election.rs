@@ -13,7 +13,9 @@
 //! has ended. Only lease reads depend on that.
 //!
 //! In the code, `waived` is true while this node has evidence that the last leader is dead, and `hard` is its epoch and
-//! vote. The functions named `draw_*` return random times.
+//! vote. `contact` is the time and the sender of the last message from a leader, and `boot` is the time of a restart. A
+//! *batch* is one write to the disk, and a message with `after` leaves only when that batch is durable. The functions
+//! named `draw_*` return random times. Codes such as E3 name rules in `docs/internals/rules.md`.
 //!
 //! # Invariants
 //!
@@ -38,7 +40,7 @@ impl Consensus {
     /// Handles deadlines that have passed.
     pub(super) fn on_tick(&mut self, effects: &mut Vec<Effect>) {
         match self.role {
-            Role::Leader if self.now >= self.heartbeat_due => self.on_beat(effects),
+            Role::Leader if self.now >= self.heartbeat_due => self.on_heartbeat_due(effects),
             Role::Leader if self.now >= self.tell_at => self.tell_commit(effects),
             Role::Leader | Role::Halted => {}
             _ if self.now < self.deadline || !self.may_campaign() => {}
@@ -47,7 +49,7 @@ impl Consensus {
     }
 
     /// Sends the heartbeats that are due. Their delay is one of the signs of a slow leader.
-    fn on_beat(&mut self, effects: &mut Vec<Effect>) {
+    fn on_heartbeat_due(&mut self, effects: &mut Vec<Effect>) {
         let late = self.now.since(self.heartbeat_due);
         if late >= self.profile.heartbeat {
             self.health.note_lag(self.now, late);
@@ -69,8 +71,8 @@ impl Consensus {
         if is_unanswered {
             self.extend_elections((self.election_grace * 2).max(self.profile.election_timeout));
         }
-        let is_fit = self.now < self.stalls_at() && !self.is_leaving;
-        if is_fit || self.is_long_without_leader() {
+        let is_fit_to_lead = self.now < self.stalls_at() && !self.is_leaving;
+        if is_fit_to_lead || self.is_long_without_leader() {
             self.pre_campaign(effects);
         }
     }
@@ -84,6 +86,7 @@ impl Consensus {
         }
     }
 
+    /// Gives elections at least this much additional time, up to `ELECTION_GRACE_MAX` election timeouts.
     fn extend_elections(&mut self, grace: Duration) {
         self.election_grace = self.election_grace.max(grace).min(self.profile.election_timeout * ELECTION_GRACE_MAX);
     }
@@ -128,11 +131,11 @@ impl Consensus {
 
     /// Handles a message from another node. Before this node has accepted a genesis, it ignores all of them.
     pub(super) fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Vec<Effect>) {
-        let is_absurd = message.epoch() > EPOCH_MAX;
+        let is_epoch_invalid = message.epoch() > EPOCH_MAX;
         if matches!(message, Message::PreVote { .. } | Message::Vote { .. } | Message::AppendReply(_)) {
             self.answer_outsider(from, effects);
         }
-        if !self.is_founded() || from == self.node || self.role == Role::Halted || is_absurd {
+        if !self.is_founded() || from == self.node || self.role == Role::Halted || is_epoch_invalid {
             return;
         }
         match message {
@@ -157,10 +160,10 @@ impl Consensus {
 
     fn on_pre_vote(&mut self, from: NodeId, epoch: Epoch, last: LogId, effects: &mut Vec<Effect>) {
         let granted = epoch > self.hard.epoch && self.is_electable(last) && !self.is_sticky();
-        let named = if granted { epoch } else { self.hard.epoch };
+        let reply_epoch = if granted { epoch } else { self.hard.epoch };
         // A rejection reveals this node's epoch, which may not be durable yet.
         let after = if granted { None } else { self.hard_pending() };
-        effects.push(Effect::Send { to: from, message: Message::PreVoteReply { epoch: named, granted }, after });
+        effects.push(Effect::Send { to: from, message: Message::PreVoteReply { epoch: reply_epoch, granted }, after });
         // A node that can send but not receive asks forever. It must not keep the others from an election.
         if granted && !self.is_long_without_leader() {
             self.yield_to(from, last);
@@ -188,8 +191,9 @@ impl Consensus {
         if !granted && epoch > self.hard.epoch && !is_on(Bug::IgnoresHigherEpochs) {
             return self.follow(epoch, None, effects);
         }
-        let is_ours = if granted { epoch == self.hard.epoch.next() } else { epoch <= self.hard.epoch };
-        if self.role == Role::PreCandidate && is_ours {
+        // A grant repeats the epoch that this node has asked for. A rejection has the voter's own epoch instead.
+        let answers_our_request = if granted { epoch == self.hard.epoch.next() } else { epoch <= self.hard.epoch };
+        if self.role == Role::PreCandidate && answers_our_request {
             self.note_vote(from, granted);
             self.count_pre_votes(effects);
         }
@@ -198,10 +202,10 @@ impl Consensus {
     /// Starts the election if a quorum would vote for this node. A sticky node does not count its own pre-vote and
     /// never starts an election (F3). The same holds for a node that lacks a committed entry (E10).
     fn count_pre_votes(&mut self, effects: &mut Vec<Effect>) {
-        let is_bound = (self.is_sticky() && !is_on(Bug::BreaksOwnPromise)) || !self.is_electable(self.log.last());
-        let own = (!is_bound).then_some(true);
-        match self.tally(own) {
-            VoteTally::Won if !is_bound => self.campaign(false, effects),
+        let may_not_stand = (self.is_sticky() && !is_on(Bug::BreaksOwnPromise)) || !self.is_electable(self.log.last());
+        let own_vote = (!may_not_stand).then_some(true);
+        match self.tally(own_vote) {
+            VoteTally::Won if !may_not_stand => self.campaign(false, effects),
             VoteTally::Lost => self.role = Role::Follower,
             VoteTally::Won | VoteTally::Pending => {}
         }
@@ -214,9 +218,9 @@ impl Consensus {
         if epoch > self.hard.epoch {
             self.follow(epoch, None, effects);
         }
-        let is_free = self.hard.vote.is_none() || self.hard.vote == Some(from);
-        let is_idle = matches!(self.role, Role::Follower | Role::PreCandidate) && self.leader.is_none();
-        let granted = is_free && is_idle && self.is_electable(last);
+        let may_vote_for_sender = self.hard.vote.is_none() || self.hard.vote == Some(from);
+        let follows_no_leader = matches!(self.role, Role::Follower | Role::PreCandidate) && self.leader.is_none();
+        let granted = may_vote_for_sender && follows_no_leader && self.is_electable(last);
         if granted {
             if self.hard.vote.is_none() {
                 self.set_hard(epoch, Some(from), effects);
@@ -245,8 +249,8 @@ impl Consensus {
 
     /// Becomes leader if a quorum has voted for this node. Its own vote counts when it is durable (E6, F25).
     pub(super) fn count_votes(&mut self, effects: &mut Vec<Effect>) {
-        let own = self.hard_pending().is_none().then_some(true);
-        match self.tally(own) {
+        let own_vote = self.hard_pending().is_none().then_some(true);
+        match self.tally(own_vote) {
             VoteTally::Won => self.win(effects),
             VoteTally::Lost => self.role = Role::Follower,
             VoteTally::Pending => {}
@@ -331,9 +335,9 @@ impl Consensus {
             return;
         }
         let timeout = self.profile.election_timeout;
-        let free = self.contact.map_or(self.now, |(at, _)| self.now.max(at + timeout));
+        let sticky_until = self.contact.map_or(self.now, |(at, _)| self.now.max(at + timeout));
         let wait = self.draw(nanos(timeout) / 2);
-        self.deadline = self.deadline.min(Nanos(free.0.saturating_add(wait)));
+        self.deadline = self.deadline.min(Nanos(sticky_until.0.saturating_add(wait)));
         let hears_leader = self.contact.is_some_and(|(at, _)| self.now < at + self.profile.heartbeat * 2);
         if self.is_sticky() && !hears_leader {
             self.pre_campaign(effects);
@@ -373,8 +377,8 @@ impl Consensus {
     pub(super) fn may_campaign(&self) -> bool {
         let votes = |conf: &ConfState| quorum::votes(conf, self.node);
         let committed = || self.confs.iter().rev().find(|(index, _)| *index <= self.commit.index);
-        let is_whole = !self.is_dismissed() && self.installing.is_none();
-        is_whole && (self.conf().is_some_and(votes) || committed().is_some_and(|(_, conf)| votes(conf)))
+        let is_available = !self.is_dismissed() && self.installing.is_none();
+        is_available && (self.conf().is_some_and(votes) || committed().is_some_and(|(_, conf)| votes(conf)))
     }
 
     /// Returns true if a log that ends with `last` is at least as new as this node's log (E4), and may hold every entry
@@ -384,8 +388,8 @@ impl Consensus {
     /// that a quorum elects holds all committed entries. The condition protects entries that another voter has
     /// acknowledged and then lost with its disk.
     pub(super) fn is_electable(&self, last: LogId) -> bool {
-        let reaches = last.epoch >= self.required.epoch && last.index >= self.required.index;
-        last >= self.log.last() && (reaches || is_on(Bug::ForgetsCommits))
+        let has_committed_entries = last.epoch >= self.required.epoch && last.index >= self.required.index;
+        last >= self.log.last() && (has_committed_entries || is_on(Bug::ForgetsCommits))
     }
 
     /// Returns the index up to which this node's log lacks committed entries, if it does.
@@ -433,10 +437,11 @@ impl Consensus {
         }
     }
 
-    fn tally(&self, own: Option<bool>) -> VoteTally {
+    /// Counts the responses of the voters. `own_vote` is this node's vote, or `None` if it does not count yet.
+    fn tally(&self, own_vote: Option<bool>) -> VoteTally {
         let vote = |voter: NodeId| {
             if voter == self.node {
-                return own;
+                return own_vote;
             }
             self.votes.iter().find(|(node, _)| *node == voter).map(|(_, granted)| *granted)
         };

@@ -28,10 +28,12 @@ pub struct BatchRun {
     messages: VecDeque<ActorMessage>,
     /// The state after the last successful turn, with its version.
     state: Option<(Bytes, u32)>,
+    /// The version of the actor's code on this host, which is unrelated to the cluster version.
     version: u32,
     retry: ActorRetry,
     /// True if the cluster version supports rejections, awaited answers and retry policies.
     has_version_8: bool,
+    /// The report so far: the result of each turn, the effects, and the change of the state.
     turns: Turns,
     /// The size of the results and effects so far, in bytes.
     bytes: usize,
@@ -126,9 +128,9 @@ impl BatchRun {
 
     /// Adopts the state and the effects of a turn, and returns its reply.
     fn apply(&mut self, Handled { reply, state, effects }: Handled) -> Bytes {
-        let versioned = state.clone().map(|state| (state, self.version));
-        if versioned != self.state {
-            self.state = versioned;
+        let new_state = state.clone().map(|state| (state, self.version));
+        if new_state != self.state {
+            self.state = new_state;
             self.turns.state = state.map_or(StateChange::Delete, StateChange::Set);
         }
         self.bytes += effects.iter().map(TurnEffect::size).sum::<usize>();

@@ -77,8 +77,10 @@ pub(super) struct Candidates<'a> {
 /// A reachable worker, which may be full.
 pub(super) struct Candidate<'a> {
     pub(super) node: NodeId,
+    /// True if the worker is the master's own node, or an external worker that is connected to it.
     is_at_master: bool,
     session: SessionId,
+    /// The number of its slots that are taken, including the grants of this placement.
     load: usize,
     offer: &'a WorkerOffer,
     /// The free slots of each kind.
@@ -116,7 +118,7 @@ impl<'a> Candidates<'a> {
         self.cluster
     }
 
-    /// Returns false if no worker that may meet these requirements has enough resources left.
+    /// Returns false if it is certain that no suitable worker has enough spare resources for these requirements.
     pub(super) fn may_cover(&mut self, requirements: &Requirements) -> bool {
         let (offers, asked) = (self.cluster.workers.offers(), &requirements.resources);
         // The gaps of all workers rule out most sizes without a search for their group.
@@ -125,14 +127,15 @@ impl<'a> Candidates<'a> {
                 && offers.narrowest(requirements).is_some_and(|group| self.gaps(group).may_cover(asked)))
     }
 
+    /// Returns the largest gaps in a group of workers, and computes them if they are not in the cache.
     fn gaps(&mut self, group: &'a OfferGroup) -> &LargestGaps {
-        let known = self.gaps.iter().position(|(other, _)| std::ptr::eq(*other, group)).unwrap_or_else(|| {
+        let position = self.gaps.iter().position(|(other, _)| std::ptr::eq(*other, group)).unwrap_or_else(|| {
             let gaps =
                 group.spare.largest_gaps(|node| self.examined.get(&node).map(|candidate| &candidate.spare.amounts));
             self.gaps.push((group, gaps));
             self.gaps.len() - 1
         });
-        &self.gaps[known].1
+        &self.gaps[position].1
     }
 
     /// Reserves resources of a worker for a task, and returns the reserved amounts.

@@ -111,12 +111,13 @@ impl BlockingQueries {
     /// keys need one or two searches, however many watches wait.
     pub(super) fn watching(&self, key: &str) -> Vec<Subject> {
         let (mut watched, mut longest) = (Vec::new(), Some(key));
-        while let Some(limit) = longest {
-            // The subjects are sorted. So the last one up to `limit` is the longest watched prefix of `limit`, or no
-            // watched prefix is longer than what the two have in common.
-            let last = self.queries.range(..=Subject::Keys(limit.to_owned())).next_back();
+        while let Some(rest) = longest {
+            // The subjects are sorted, so look at the last watched prefix that sorts at or before `rest`. If `rest`
+            // begins with it, it is a match, and the search continues with shorter prefixes. Otherwise no match can be
+            // longer than the part that the two have in common.
+            let last = self.queries.range(..=Subject::Keys(rest.to_owned())).next_back();
             let Some((Subject::Keys(prefix), _)) = last else { break };
-            let common = common_prefix(limit, prefix);
+            let common = common_prefix(rest, prefix);
             longest = Some(common);
             if common.len() == prefix.len() {
                 watched.push(Subject::Keys(prefix.clone()));
@@ -158,15 +159,15 @@ impl BlockingQueries {
         self.len == 0
     }
 
-    /// Returns the number of waiting queries. Long ones count several times.
+    /// Returns the number of waiting queries. A query that takes much memory counts several times.
     pub(super) fn len(&self) -> usize {
         self.len
     }
 
-    fn take_if(&mut self, is_meant: impl Fn(&BlockingQuery) -> bool) -> Vec<BlockingQuery> {
+    fn take_if(&mut self, should_take: impl Fn(&BlockingQuery) -> bool) -> Vec<BlockingQuery> {
         let mut taken = Vec::new();
         self.queries.retain(|_, queries| {
-            taken.extend(queries.extract_if(.., |_, blocked| is_meant(blocked)).map(|(_, blocked)| blocked));
+            taken.extend(queries.extract_if(.., |_, blocked| should_take(blocked)).map(|(_, blocked)| blocked));
             !queries.is_empty()
         });
         self.len -= taken.iter().map(BlockingQuery::weight).sum::<usize>();
@@ -190,10 +191,11 @@ fn common_prefix<'a>(key: &'a str, other: &str) -> &'a str {
     &key[..difference.map_or(key.len().min(other.len()), |((at, _), _)| at)]
 }
 
-/// The number of queries that may wait; long ones count several times. Further ones are refused as `Busy`.
+/// The number of queries that may wait. A query that takes much memory counts several times. Further queries are
+/// refused as `Busy`.
 const WAITING_MAX: usize = 262_144;
 
-/// The number of claims that take as much memory as any other query.
+/// The number of claims in an `AwaitEnd` query that take as much memory as one ordinary query.
 const CLAIMS_PER_QUERY: usize = 64;
 
 #[cfg(test)]

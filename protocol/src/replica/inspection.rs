@@ -12,7 +12,7 @@ pub const HOLD: Duration = timeouts::HOLD;
 pub const WATCH_TIMEOUT: Duration = timeouts::WATCH_TIMEOUT;
 pub const UNAPPLIED_MAX: usize = heavy::UNAPPLIED_MAX;
 
-/// Returns the number of waiting queries. Long ones count several times.
+/// Returns the number of waiting queries. A query that takes much memory counts several times.
 pub fn blocking_queries(replica: &Replica) -> usize {
     replica.blocking_queries.len()
 }
@@ -27,12 +27,12 @@ pub fn next_sweep(replica: &Replica) -> Nanos {
     replica.sweep_at
 }
 
-/// Returns the version that a node must speak to get a place in the log.
+/// Returns the version that a node must speak to become a voter or a learner.
 pub fn needed_version(replica: &Replica) -> Version {
     replica.needed_version()
 }
 
-/// Returns the part that the replica has in the latest configuration.
+/// Returns the replica's role in the latest configuration, such as voter or learner.
 pub fn part(replica: &Replica) -> Part {
     replica.part()
 }

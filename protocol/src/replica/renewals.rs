@@ -35,8 +35,9 @@ pub(super) struct Renewals {
     /// The promised deadlines that the applied state may not have yet.
     promised: BTreeMap<SessionId, ClusterTime>,
     /// The master has proposed the expiry of all sessions with deadlines up to this time.
-    expired: ClusterTime,
-    /// For each worker, the shortest time to live that entries up to this index may give its session.
+    expired_up_to: ClusterTime,
+    /// For each worker whose time to live is set by entries that may not be applied yet: the shortest of these times,
+    /// and the index of the last such entry.
     pending_ttls: BTreeMap<NodeId, (Duration, Index)>,
     /// The responses that wait for a quorum, with the arrival times of their requests, oldest first.
     unconfirmed: VecDeque<(Nanos, Confirmation)>,
@@ -53,8 +54,8 @@ impl Renewals {
     /// Renews a session at this time. Returns `None` if the session has ended or is about to.
     pub(super) fn renew(&mut self, session: SessionId, now: ClusterTime, state: &State) -> Option<Lease> {
         let (ttl, recorded) = state.session_lifetime(session)?;
-        let known = self.promised.get(&session).map_or(recorded, |&promised| promised.max(recorded));
-        if known <= self.expired {
+        let deadline = self.promised.get(&session).map_or(recorded, |&promised| promised.max(recorded));
+        if deadline <= self.expired_up_to {
             return None;
         }
         self.promised.insert(session, now + ttl);
@@ -64,7 +65,7 @@ impl Renewals {
 
     /// Records that the master has proposed to end the sessions with deadlines up to this time.
     pub(super) fn note_expiry(&mut self, before: ClusterTime) {
-        self.expired = self.expired.max(before);
+        self.expired_up_to = self.expired_up_to.max(before);
     }
 
     /// Returns true if the next entry has sessions to renew.
@@ -77,7 +78,8 @@ impl Renewals {
         self.has_unrecorded().then(|| Command::Renew { sessions: self.unrecorded.iter().copied().collect() })
     }
 
-    /// Records that the log has an entry with the last [command](Self::command), which sets these times to live.
+    /// Records that the entry at `index` was appended to the log. It begins with the last [command](Self::command), if
+    /// there was one. `ttls` are the times to live that the entry sets for workers.
     pub(super) fn on_appended(&mut self, index: Index, ttls: Vec<(NodeId, Duration)>, applied: Index, state: &State) {
         self.pending_ttls.retain(|_, &mut (_, last)| last > applied);
         for (worker, ttl) in ttls {
@@ -86,7 +88,9 @@ impl Renewals {
         }
         if self.has_unrecorded() {
             self.unrecorded.clear();
-            let is_ahead = |session, promised| state.session_lifetime(session).is_some_and(|(_, it)| it < promised);
+            // A promise can be forgotten once the applied state has caught up with it.
+            let is_ahead =
+                |session, promised| state.session_lifetime(session).is_some_and(|(_, recorded)| recorded < promised);
             self.promised.retain(|&session, &mut promised| is_ahead(session, promised));
         }
     }

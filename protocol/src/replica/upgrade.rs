@@ -4,9 +4,10 @@
 //! A node announces its build when it opens its session. The leader proposes the next version in two steps, because a
 //! process may end without the leader's knowledge, and an older build may run there now:
 //!
-//! 1. All sessions announce a build that speaks the next version, and each belongs to the process (*run*) with which
-//!    the leader has its link to that node.
-//! 2. Every voter and learner answers a message that was sent after that.
+//! 1. All sessions announce a build that speaks the next version, and each belongs to the same incarnation of its
+//!    node as the leader's link to that node. The code calls an incarnation a `run`.
+//! 2. Every voter and learner answers a message that was sent after step 1 was found to hold. That proves that the
+//!    announced process is still running.
 //!
 //! # Invariants
 //!
@@ -22,7 +23,7 @@ use crate::state::Command;
 use crate::types::{Epoch, Nanos, NodeId};
 use crate::version::Version;
 
-/// The steps of a leader to the next cluster version.
+/// The progress of a leader towards the next cluster version.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Raising {
     /// The epoch of the leadership that the other fields belong to.
@@ -48,20 +49,20 @@ impl Replica {
         // Each step needs the response to a heartbeat. A new cluster refuses many requests until its version has risen.
         self.raising.check_at = now + self.profile.heartbeat;
         let spoken = (next.0..=self.speaks.0).map(Version).take_while(|version| self.all_speak(*version));
-        let Some(last) = spoken.last() else {
+        let Some(target) = spoken.last() else {
             self.raising.since = None;
             return;
         };
-        if self.raising.since.is_none_or(|(_, version)| version != last) {
-            self.raising.since = Some((now, last));
+        if self.raising.since.is_none_or(|(_, version)| version != target) {
+            self.raising.since = Some((now, target));
         }
         let since = self.raising.since.map_or(now, |(since, _)| since);
         if self.consensus.followers(now).all(|follower| follower.acked > since) || is_on(Bug::RaisesWithoutTheSilent) {
-            (self.raising.proposed, self.raising.since) = (last, None);
-            effects.note(format!("the cluster version rises to {last}, because all nodes speak it"));
-            // The steps share an entry, so no client sees a version in between. If the batch is full, a later check
-            // proposes them again.
-            for version in (next.0..=last.0).map(Version) {
+            (self.raising.proposed, self.raising.since) = (target, None);
+            effects.note(format!("the cluster version rises to {target}, because all nodes speak it"));
+            // One command raises the version by one. All these commands share an entry, so no client sees a version in
+            // between. If the batch is full, a later check proposes them again.
+            for version in (next.0..=target.0).map(Version) {
                 let _ = self.batch.push(Command::Raise { version }, None, self.state.version());
             }
         }
@@ -87,16 +88,16 @@ impl Replica {
     /// belongs to an earlier process of a node than the link.
     fn all_speak(&self, version: Version) -> bool {
         let Some(conf) = self.consensus.conf() else { return false };
-        let mut holders = [&conf.voters, &conf.outgoing, &conf.learners].into_iter().flatten();
+        let mut log_holders = [&conf.voters, &conf.outgoing, &conf.learners].into_iter().flatten();
         let has_announced = |node: &NodeId| {
             let run = self.state.session_run(*node);
-            let is_same = run.is_some() && (run == self.known_nodes.linked_run(*node) || *node == self.node);
-            is_same || (is_on(Bug::RaisesForOldRuns) && run.is_some()) || is_on(Bug::RaisesWithoutTheSilent)
+            let is_linked_process = run.is_some() && (run == self.known_nodes.linked_run(*node) || *node == self.node);
+            is_linked_process || (is_on(Bug::RaisesForOldRuns) && run.is_some()) || is_on(Bug::RaisesWithoutTheSilent)
         };
-        let is_worker = |node: &&NodeId| self.state.session_run(**node).is_some();
+        let has_session = |node: &&NodeId| self.state.session_run(**node).is_some();
         let (speaking, all) = self.state.speakers(version);
-        holders.all(has_announced)
-            && self.known_nodes.links().filter(is_worker).all(has_announced)
+        log_holders.all(has_announced)
+            && self.known_nodes.links().filter(has_session).all(has_announced)
             && (speaking == all || (is_on(Bug::RaisesWithMost) && speaking * 2 > all))
             && self.state.outside_workers_speak(version)
     }

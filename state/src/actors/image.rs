@@ -57,7 +57,7 @@ impl Actors {
     /// Adds a record from an image, where `revision` is the revision of the image's state. Returns false if the record
     /// is out of order, is a duplicate, or contradicts another record.
     pub(crate) fn restore(&mut self, item: ActorItem, revision: Revision) -> bool {
-        let before = self.len();
+        let records_before = self.len();
         // The guards check the order: notes come before letters, letters before mailboxes, and a reply before its
         // method. A message's id is a revision, so it cannot be newer than the state.
         match item {
@@ -76,7 +76,8 @@ impl Actors {
             ActorItem::Method(id, method) if self.replies.contains_key(&id) => drop(self.methods.insert(&id, method)),
             ActorItem::Letter(..) | ActorItem::Mailbox(..) | ActorItem::Note(..) | ActorItem::Method(..) => {}
         }
-        self.len() > before
+        // A record that a guard has refused, or that has replaced a duplicate, leaves the number of records unchanged.
+        self.len() > records_before
     }
 
     /// Returns true if every letter has its mailbox.
@@ -89,6 +90,7 @@ impl Actors {
         self.letters_of(actor).count() == len as usize && takeovers <= MAX_TAKEOVERS
     }
 
+    /// Returns the number of records in all tables.
     fn len(&self) -> usize {
         let Self { states, letters, mailboxes, replies, timers, dead, methods, .. } = self;
         let others =

@@ -5,7 +5,7 @@
 //! message that a caller may still ask for.
 //!
 //! A letter is stored under its *place*, its sort key in the mailbox. The place equals the message's id, except for a
-//! replayed dead letter. The modules `notes`, `answers`, `holdovers`, `methods` and `stuck` explain the other records.
+//! replayed dead letter, which keeps its id but goes to the end of the mailbox.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -34,12 +34,17 @@ pub struct Actors {
     pub(super) letters: Table<Letter>,
     pub(super) mailboxes: Table<Mailbox>,
     pub(super) replies: Table<Reply>,
+    /// The method that each reply with an idempotency key belongs to (see `methods`).
     pub(super) methods: Table<Method>,
     pub(super) timers: Table<Timer>,
     pub(super) dead: Table<DeadLetter>,
+    /// Further facts about letters, such as their origin (see `notes`).
     pub(super) notes: Notes,
+    /// The results of tasks and the replies for which actors wait (see `answers`).
     pub(super) waits: ActorWaits,
+    /// The turns that continue on a host after their shard has moved away (see `holdovers`).
     pub(crate) holdovers: Holdovers,
+    /// The singletons that do not start (see `stuck`).
     pub(super) failed_starts: Table<FailedStart>,
     /// True if the version of the cluster has notes.
     pub(super) has_notes: bool,
@@ -49,7 +54,7 @@ pub struct Actors {
     pub(super) frees_keys: bool,
     /// The mailboxes whose first letters have failed more often than the default policy allows.
     pub(super) failing: OrdSet<ActorId>,
-    /// The keys of the mailboxes that are ready, by kind, shard and stamp.
+    /// The keys of the actors whose mailboxes are ready, by actor type, shard and stamp.
     pub(super) ready: OrdMap<(SetId, u32, Revision), Arc<str>>,
     /// The letters and replies that have an idempotency key.
     pub(super) once: OrdMap<(ActorId, Arc<str>), MessageId>,
@@ -154,24 +159,25 @@ impl Actors {
 
     /// Adds or replaces a mailbox. An empty one is removed.
     pub(super) fn set_mailbox(&mut self, actor: &ActorId, mailbox: Mailbox) {
-        let new = (mailbox.len > 0).then_some(mailbox.phase);
-        let old = if new.is_some() { self.mailboxes.insert(actor, mailbox) } else { self.mailboxes.remove(actor) };
-        if new.is_some() && mailbox.failures >= MAX_TRIES {
+        let new_phase = (mailbox.len > 0).then_some(mailbox.phase);
+        let old =
+            if new_phase.is_some() { self.mailboxes.insert(actor, mailbox) } else { self.mailboxes.remove(actor) };
+        if new_phase.is_some() && mailbox.failures >= MAX_TRIES {
             self.failing.insert(actor.clone());
         } else {
             self.failing.remove(actor);
         }
-        let place = |stamp| (actor.kind.clone(), actor.shard(), stamp);
+        let ready_key = |stamp| (actor.kind.clone(), actor.shard(), stamp);
         match old.map(|old| old.phase) {
-            old if old == new => return,
-            Some(MailboxPhase::Ready(stamp)) => drop(self.ready.remove(&place(stamp))),
+            old if old == new_phase => return,
+            Some(MailboxPhase::Ready(stamp)) => drop(self.ready.remove(&ready_key(stamp))),
             Some(MailboxPhase::Paused(until)) => {
                 drop(self.deadlines.remove(&(until, DueRecord::Mailbox(actor.clone()))))
             }
             None => {}
         }
-        match new {
-            Some(MailboxPhase::Ready(stamp)) => drop(self.ready.insert(place(stamp), actor.key.clone())),
+        match new_phase {
+            Some(MailboxPhase::Ready(stamp)) => drop(self.ready.insert(ready_key(stamp), actor.key.clone())),
             Some(MailboxPhase::Paused(until)) => {
                 drop(self.deadlines.insert((until, DueRecord::Mailbox(actor.clone()))))
             }

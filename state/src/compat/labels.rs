@@ -68,8 +68,8 @@ impl TaskDefinition {
     /// schedule's name is only in the task's `one_per` limit, as `NAME/schedule`.
     pub(crate) fn of_record(spec: TaskSpec, limits: TaskLimits, options: &PackedOptions) -> Self {
         let mut options = options.unpack_for(&spec.kind, spec.once_key.as_deref());
-        let by_hand = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
-        options.schedule = options.schedule.or_else(|| by_hand?.strip_suffix(OVERLAP).map(str::to_owned));
+        let manual_run_key = limits.one_per.as_ref().filter(|_| spec.once_key.is_none());
+        options.schedule = options.schedule.or_else(|| manual_run_key?.strip_suffix(OVERLAP).map(str::to_owned));
         Self { spec, plan: TaskPlan { limits, ..TaskPlan::default() }, options }.lifted()
     }
 
@@ -143,6 +143,7 @@ pub(super) fn write_labels(task: &mut TaskSpec, mut options: Options) -> bool {
     if let Some(trace) = options.trace.take().filter(|_| task.needs.len() < MAX_LABELS) {
         task.needs.insert(TaskSpec::TRACE.to_owned(), trace);
     }
+    // An option that the idempotency key already encodes needs no label.
     let implied = options_in(task);
     options.attached_to.take_if(|session| Some(*session) == implied.attached_to);
     options.replay_of.take_if(|dead| Some(*dead) == implied.replay_of);
@@ -168,8 +169,8 @@ pub fn attached_key(session: &str, random: u128) -> String {
 #[must_use]
 pub fn attached_to(once_key: &str) -> Option<SessionId> {
     let (session, rest) = once_key.strip_prefix(ATTACHED)?.strip_prefix('s')?.split_once('-')?;
-    let is_ours = rest.len() >= 32 && rest.bytes().take(32).all(|byte| byte.is_ascii_hexdigit());
-    session.parse().ok().filter(|_| is_ours).map(SessionId)
+    let has_random_part = rest.len() >= 32 && rest.bytes().take(32).all(|byte| byte.is_ascii_hexdigit());
+    session.parse().ok().filter(|_| has_random_part).map(SessionId)
 }
 
 /// Returns the dead task that a task with this kind and idempotency key replays. `None` if it is no replay.

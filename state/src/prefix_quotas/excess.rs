@@ -3,10 +3,10 @@
 //!
 //! A new request must fit into the quota. Work that was already accepted may exceed it, because the sizes of results
 //! and steps are unknown in advance. An excess uses the *spare room*: the free space of the cluster, minus the unused
-//! quotas of all prefixes. For example, 46 MiB are free and another team has 10 MiB of its quota left. An excess can
-//! then grow to 18 MiB, which leaves 18 MiB of spare room.
+//! quotas of all prefixes. For example, 46 MiB are free and another team has 10 MiB of its quota left. The spare room
+//! is then 36 MiB. Each byte of excess takes a byte from it, so the two are equal when the excess has grown to 18 MiB.
 //!
-//! | excess | consequence |
+//! | the excess is more than | consequence |
 //! |---|---|
 //! | half of the spare room | no workflow begins a new tree of children |
 //! | the spare room | no attempt starts, and steps, signals, checkpoints and turns of actors are refused |
@@ -61,13 +61,13 @@ impl State {
         let narrowed = self.with_prefix(name, |ceiling, spare| {
             // Each added byte increases the excess, and also reduces the spare room. So `n` more bytes are allowed
             // while `excess + n <= spare - n`, or, for a new tree, while `2 * (excess + n) <= spare - n`.
-            let beyond = match growth {
+            let allowed_excess = match growth {
                 Growth::Request => 0,
                 Growth::NewTree => spare.saturating_sub(2 * ceiling.excess()) / 3,
                 Growth::Accepted => spare.saturating_sub(ceiling.excess()) / 2,
             };
             let recommended_quota = ceiling.taken.max(ceiling.quota) + MAX_VALUE as u64;
-            NameRoom { bytes: ceiling.unused() + beyond, of_prefix: Some(ceiling.refusal(recommended_quota)) }
+            NameRoom { bytes: ceiling.unused() + allowed_excess, of_prefix: Some(ceiling.refusal(recommended_quota)) }
         });
         narrowed.filter(|room| room.bytes < bytes).unwrap_or(NameRoom { bytes, of_prefix: None })
     }
@@ -139,7 +139,8 @@ impl State {
         self.kind_under_quotas(task).and_then(|kind| self.with_prefix(&kind, is_large)).unwrap_or(false)
     }
 
-    /// Calls `judge` with the ceiling of a name and the spare room, if the name has a quota.
+    /// Calls `judge` with the `Ceiling` of the name's prefix, which is its quota and its usage, and with the spare
+    /// room. Returns `None` if no quota applies to the name.
     fn with_prefix<T>(&self, name: &str, judge: impl FnOnce(Ceiling<'_>, u64) -> T) -> Option<T> {
         let index = self.prefix_quotas.quotas.index_of(name).filter(|_| self.limits_excess())?;
         let usage = self.usage();

@@ -5,10 +5,13 @@
 //! In the second case it is a *directory*, which the code calls a `folder`: it has no value, and it disappears with the
 //! last key below it.
 //!
-//! The first session or write of the tree creates the root. From then on every write records a version and two dates
-//! with its key, also a plain [`Put`](super::Put). A cluster that never uses the tree pays nothing for it.
+//! The first session or write of the tree creates the root. From then on every write, even a plain [`Put`](super::Put),
+//! records a version and the dates of creation and modification with its key. A cluster that never uses the tree pays
+//! nothing for it.
 //!
-//! This module has the operations and the sessions of the tree. The records are in `keys`.
+//! This module has the operations and the sessions of the tree. The records are in `keys`. As in ZooKeeper, each
+//! session has a *password*, with which its client can resume the session over a new connection, for example at another
+//! node.
 //!
 //! # Invariants
 //!
@@ -83,6 +86,7 @@ impl State {
         Ok(Connection { session, since })
     }
 
+    /// Refuses a connection whose session has ended, or has been resumed over a newer connection.
     fn require_current(&self, connection: Connection) -> Result<(), Refused> {
         match self.passwords.connection(connection.session) {
             Some(current) if current == connection || is_on(Bug::ObeysOldConnections) => Ok(()),
@@ -90,6 +94,7 @@ impl State {
         }
     }
 
+    /// Executes the transactions of a batch in order. Each succeeds or fails on its own.
     fn transact_all(&mut self, batch: &TreeBatch, changes: &mut Vec<ClusterChange>) -> Result<TreeResults, Refused> {
         batch.connection.map_or(Ok(()), |connection| self.require_current(connection))?;
         self.keys.ensure_root(batch.date, self.time);

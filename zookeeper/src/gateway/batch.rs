@@ -21,6 +21,7 @@ use crate::znodes::Znodes;
 pub(super) struct RequestBatch {
     /// One entry for each transaction of the call, in order: a write, or the reads at one read point.
     turns: VecDeque<BatchTurn>,
+    /// The result of each entry of `turns`, once the call has returned.
     results: VecDeque<TreeResult>,
     /// The reads that set watches, for each read point that the changes from the replica have not reached yet.
     unreached: VecDeque<Vec<Request>>,
@@ -32,6 +33,7 @@ pub(super) struct RequestBatch {
     bytes: usize,
 }
 
+/// The requests that belong to one transaction of the call. This is unrelated to the turns of actors.
 #[derive(Debug)]
 enum BatchTurn {
     Write(PendingWrite),
@@ -61,7 +63,9 @@ pub(super) enum NextSend {
     /// The reply to a write. The revision is set if a read point follows. The reply must then carry that point's
     /// revision, so that the client is not told a newer one before the replies to those reads.
     Write(PendingWrite, TreeResult, Option<Revision>),
+    /// The reply to a read, which is answered from this copy of the tree.
     Read(Arrival, Znodes),
+    /// The watch events that have waited behind the replies to the reads of a read point.
     Events(BytesMut),
 }
 
@@ -80,17 +84,19 @@ impl RequestBatch {
     pub(super) fn gather(
         requests: &mut Requests,
         (caller, session): (&Caller, SessionId),
-        room: BatchLimits,
+        limits: BatchLimits,
     ) -> Option<(Self, Vec<Vec<TreeStep>>)> {
-        let (mut batch, mut transactions, mut total) = (Self::default(), Vec::new(), 0);
+        let (mut batch, mut transactions, mut log_bytes) = (Self::default(), Vec::new(), 0);
         while requests.has_writes() {
             let reads = requests.iter().take_while(|next| fits_between_writes(next.op)).count();
             let Some(next) = requests.iter().nth(reads).filter(|next| Request::is_write(next.op)) else { break };
-            if reads > 0 && batch.unreached.len() >= room.read_points {
+            if reads > 0 && batch.unreached.len() >= limits.read_points {
                 break;
             }
-            let left = if transactions.is_empty() { room.first_write } else { BATCH_MAX.saturating_sub(total) };
-            let planned = Request::decode(&next.frame).ok().and_then(|write| Write::plan(write, caller, session, left));
+            let bytes_left =
+                if transactions.is_empty() { limits.first_write } else { BATCH_MAX.saturating_sub(log_bytes) };
+            let planned =
+                Request::decode(&next.frame).ok().and_then(|write| Write::plan(write, caller, session, bytes_left));
             // A `multi` without parts ends the batch, because its empty transaction would be taken for a read point.
             let Some((write, steps, size)) = planned.filter(|(_, steps, _)| !steps.is_empty()) else { break };
             // The memory is at least the size of the frame: the parts of a `multi` after an invalid one become no step,
@@ -103,7 +109,8 @@ impl RequestBatch {
             requests.pop();
             batch.turns.push_back(BatchTurn::Write(pending));
             transactions.push(steps);
-            (total, batch.bytes, batch.outstanding) = (total + size, batch.bytes + bytes, batch.outstanding + 1);
+            (log_bytes, batch.bytes, batch.outstanding) =
+                (log_bytes + size, batch.bytes + bytes, batch.outstanding + 1);
         }
         (!transactions.is_empty()).then_some((batch, transactions))
     }

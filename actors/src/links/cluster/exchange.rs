@@ -6,8 +6,8 @@
 //!
 //! 1. The caller sends four magic bytes, which name the type of its requests. With a secret, a TLS handshake follows.
 //! 2. Both sides send a hello, and check the other side's hello as for a link.
-//! 3. The caller sends one request after the other, and gets a response to each. Every type of [`ExchangeRequest`] has its own
-//!    encoding, which never changes.
+//! 3. The caller sends one request after the other, and gets a response to each. Every type of [`ExchangeRequest`] has
+//!    its own encoding, which never changes.
 //!
 //! A node may close a connection at any time. If it was a reused one, the caller repeats its request on a new
 //! connection, so a request can arrive twice.
@@ -70,7 +70,7 @@ pub(super) trait ExchangeRequest: Sized + Send + Sync + 'static {
     ) -> impl Future<Output = io::Result<Result<Self, Self::Response>>> + Send;
 }
 
-/// All exchanges of one process.
+/// All exchanges of one process, one for each type of request.
 pub(super) struct Exchanges {
     pub logs: Exchange<(OutputQuestion, LogView)>,
     pub stored: Exchange<(NodeId, StoredQuestion)>,
@@ -213,15 +213,15 @@ pub(super) async fn connect(
     if !shared.may_dial(addr) {
         return Err(refused(Refusal::NotLoopback(addr)));
     }
-    let _turn = shared.exchanges.handshakes.acquire().await;
+    let _handshake_permit = shared.exchanges.handshakes.acquire().await;
     let mut stream = partition::connect(addr).await?;
     stream::tune(&stream)?;
     stream.write_all(&magic).await?;
     let mut stream = HelloStream::connect(shared.tls.as_deref(), stream).await?;
     hello::write(&mut stream, &shared.hello()).await?;
     let Answer { hello: theirs, refusal } = hello::read(&mut stream).await?;
-    let is_other = (theirs.node != expected).then_some(Refusal::OtherNode { expected, found: theirs.node });
-    match stream.contradicts(&theirs).or(refusal).or(is_other) {
+    let wrong_node = (theirs.node != expected).then_some(Refusal::OtherNode { expected, found: theirs.node });
+    match stream.contradicts(&theirs).or(refusal).or(wrong_node) {
         Some(why) => Err(refused(why)),
         None => Ok(stream),
     }
@@ -237,9 +237,9 @@ async fn greet(
     stream.read_exact(&mut magic).await?;
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
     let (theirs, ours): (Hello, _) = (hello::read(&mut stream).await?, shared.hello());
-    let stranger =
+    let wrong_role =
         (!roles.contains(&theirs.role)).then(|| Refusal::Untrusted { why: "only members read output".into() });
-    let untrusted = stream.contradicts(&theirs).or(stranger).or_else(|| shared.refuse_role(&theirs));
+    let untrusted = stream.contradicts(&theirs).or(wrong_role).or_else(|| shared.refuse_role(&theirs));
     let refusal = untrusted.or_else(|| ours.refusal(&theirs, &shared.cookie));
     let is_accepted = refusal.is_none();
     hello::write(&mut stream, &Answer { hello: ours, refusal }).await?;

@@ -1,12 +1,12 @@
 //! The hello: the first messages on every stream, before ractor_cluster uses it. They identify both sides and decide
 //! whether the stream becomes a link.
 //!
-//! 1. The dialler sends its [`Hello`].
+//! 1. The *dialler*, the side that has opened the connection, sends its [`Hello`].
 //! 2. The other side responds with its own hello, and with a refusal if it has a reason.
-//! 3. The dialler decides.
+//! 3. The dialler sends its `Decision`: the stream becomes a link, or is closed.
 //!
-//! So a node can find out which node is at an address, even if it is itself, without making a link. If there are two
-//! streams between the same nodes, one is closed before it becomes a link.
+//! So a node can find out which node is at an address without making a link, even if the address turns out to be its
+//! own. If there are two streams between the same nodes, one is closed before it becomes a link.
 //!
 //! # Invariants
 //!
@@ -206,5 +206,6 @@ const MAX_HELLO: usize = 1024;
 
 pub(super) const MAGIC: [u8; 4] = *b"TENU";
 
-/// The first bytes that a process sends if it encrypts, and gets a hello without a handshake.
+/// The first bytes of a TLS alert. A process that encrypts its links sends one if it receives a plain hello instead of
+/// a TLS handshake.
 const TLS_ALERT: [u8; 2] = [0x15, 3];

@@ -1,6 +1,8 @@
 //! The history store: the three series of files of the task history, and their limits of age and size.
 //!
-//! A *series* has the files of one class of tasks, and each file is called a *segment*.
+//! The history sorts finished tasks into three classes (see `class`). A *series* has the files of one class, and each
+//! file is called a *segment*. Each finished task has a *serial number*, and a *gap* is a range of these numbers whose
+//! tasks this node lacks.
 //!
 //! # Invariants
 //!
@@ -46,12 +48,12 @@ impl HistoryStore {
     /// Opens the files in a directory. The directory is created with the first file.
     pub(super) fn open(directory: &Path, settings: HistorySettings, now: ClusterTime) -> io::Result<Self> {
         let series = HistoryClass::ALL.into_iter().map(|class| Series::open(directory, class, now));
-        let bytes_max = settings.bytes.max(PARTS * BLOCK_BYTES);
+        let bytes_max = settings.bytes.max(SEGMENTS_PER_LIMIT * BLOCK_BYTES);
         Ok(Self {
             series: series.collect::<io::Result<_>>()?,
             keep_ms: u64::try_from(settings.keep.as_millis()).unwrap_or(u64::MAX),
             bytes_max,
-            segment_max: SEGMENT_MAX.min(bytes_max / PARTS),
+            segment_max: SEGMENT_MAX.min(bytes_max / SEGMENTS_PER_LIMIT),
             now,
             has_joined: false,
             erased: TaskSet::default(),
@@ -59,7 +61,8 @@ impl HistoryStore {
         })
     }
 
-    /// Updates the cluster id and the time from the replica. Call it before adding the news that lead to this position.
+    /// Updates the cluster id and the time from the replica. Call it before adding the tasks that have finished up to
+    /// this position.
     pub(super) fn follow(&mut self, position: ReplicaPosition) -> io::Result<()> {
         self.set_time(position.time);
         if !self.has_joined && position.has_state() && position.cluster != ClusterId::NONE {
@@ -85,7 +88,7 @@ impl HistoryStore {
         }
     }
 
-    /// Leaves a gap up to this mark, unless the store has reached it.
+    /// Records a gap up to `mark`, a position in the history, unless the store has reached that position.
     pub(super) fn skip(&mut self, mark: Mark, cause: GapCause) {
         self.series.iter_mut().for_each(|series| series.skip(mark, cause, self.now));
     }
@@ -133,7 +136,7 @@ impl HistoryStore {
         let age_ms = |time: ClusterTime| now.0.saturating_sub(time.0);
         for series in &mut self.series {
             // `times.0` is the time of a segment's first record, and `times.1` is the time of its last.
-            if series.open.len > 0 && age_ms(series.open.times.0) > keep_ms / PARTS {
+            if series.open.len > 0 && age_ms(series.open.times.0) > keep_ms / SEGMENTS_PER_LIMIT {
                 series.rotate(now);
             }
             // If a segment has expired, so have all earlier ones, even if this node wrote them later.
@@ -152,4 +155,4 @@ impl HistoryStore {
 
 /// A segment covers at most the allowed age and size divided by this number. Only whole segments are removed, so
 /// smaller ones keep the history closer to its limits.
-const PARTS: u64 = 32;
+const SEGMENTS_PER_LIMIT: u64 = 32;

@@ -23,7 +23,7 @@ class Actor:
 
     def __init__(self, http: Transport, kind: str, key: str) -> None:
         self._http = http
-        self._path = f"/v1/actors/{_part('kind', kind)}/{_part('key', key)}"
+        self._path = f"/v1/actors/{_path_segment('kind', kind)}/{_path_segment('key', key)}"
         self.kind = kind
         self.key = key
 
@@ -95,7 +95,8 @@ class Actor:
         timeout: float | timedelta | None,
     ) -> Any:
         timeout_ms = millis(self._http.timeout if timeout is None else timeout)
-        # An idempotency key must outlast the retries of this request. A random key is of no use after them.
+        # Every message has an idempotency key: the caller's, or else a random one. The cluster must keep it for as long
+        # as a retry of this request may arrive. Only the caller's key is of use after that.
         keep_ms = min(timeout_ms + millis(LATE_REQUEST), millis(KEEP_MAX))
         if once is not None:
             keep_ms = max(keep_ms, millis(KEEP if keep is None else keep))
@@ -124,7 +125,7 @@ class Actors:
 
     def list(self, kind: str) -> Iterator[ActorRow]:
         """Yield the actors of this type that have a state, messages or timers, sorted by key."""
-        return (record(ActorRow, row) for row in self._http.rows(f"/v1/actors/{_part('kind', kind)}", "actors"))
+        return (record(ActorRow, row) for row in self._http.rows(f"/v1/actors/{_path_segment('kind', kind)}", "actors"))
 
     def singletons(self) -> Iterator[Singleton]:
         """Yield the singletons, sorted by name. Only Rust code can send messages to them."""
@@ -132,7 +133,7 @@ class Actors:
 
     def dead_letters(self, kind: str) -> Iterator[DeadLetter]:
         """Yield the dead letters of this actor type, oldest first."""
-        rows = self._http.rows(f"/v1/dead-letters/{_part('kind', kind)}", "dead_letters")
+        rows = self._http.rows(f"/v1/dead-letters/{_path_segment('kind', kind)}", "dead_letters")
         return (record(DeadLetter, {**row, **row["failure"]}) for row in rows)
 
     def retry_dead(self, kind: str, ids: str | Iterable[str]) -> int:
@@ -144,7 +145,7 @@ class Actors:
         return self._change_dead("remove", kind, ids)
 
     def _change_dead(self, verb: str, kind: str, ids: str | Iterable[str]) -> int:
-        path, count = f"/v1/dead-letters/{_part('kind', kind)}/{verb}", 0
+        path, count = f"/v1/dead-letters/{_path_segment('kind', kind)}/{verb}", 0
         # The ids are read first: a running list of dead letters would also yield those that have failed again.
         rest = iter([ids] if isinstance(ids, str) else tuple(ids))
         while part := tuple(islice(rest, IDS_MAX)):
@@ -221,7 +222,7 @@ class DeadLetter:
     detail: str
 
 
-def _part(what: str, name: str) -> str:
+def _path_segment(what: str, name: str) -> str:
     """Return a name as a part of a path. An empty one would lead to another route."""
     if not name:
         raise Invalid(f"the {what} of an actor cannot be empty", code="invalid")

@@ -248,6 +248,8 @@ class Client:
         kind, args = pop_first("kind", args, named)
         hook, options = pop_hook(kind, named), pop_options(ScheduleOptions, YIELDING_IN_SCHEDULES, kind, args, named)
         call = call_of(kind, args, named)
+        # In a Django project, the time zone defaults to `TIME_ZONE`, but only for the default client and for the tasks
+        # of another framework, which `adapt` recognises.
         timing = with_project_zone(options) if DefaultClient.is_default(self) or adapt(call.kind) else options
         new = describe_schedule(describe(call, self.nodes, options, "schedule"), timing)
         if hook is not None:
@@ -445,8 +447,8 @@ class Client:
         """Return the one-time work with this name."""
         return Once(self._primitive("once", name))
 
-    def _primitive(self, kinds: str, name: str) -> Primitive:
-        return Primitive(self._http, self.session, kinds, name)
+    def _primitive(self, route: str, name: str) -> Primitive:
+        return Primitive(self._http, self.session, route, name)
 
     def counter(self, name: str) -> Counter:
         """Return a counter."""

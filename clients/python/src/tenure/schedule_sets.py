@@ -1,5 +1,8 @@
 """Schedules that are declared in code.
 
+An application lists its schedules in a :class:`ScheduleSet`. A *deployment* then adds, replaces and removes schedules
+in the cluster until they match that list. A *run* is a task that a schedule has submitted.
+
 Invariants:
 
 * Only a deployment changes the cluster. Importing a set or starting a worker never does, so an old worker that restarts
@@ -107,7 +110,11 @@ class ScheduleSet:
 
     def differences(self, client: Client | None = None) -> list[str]:
         """Describe each schedule that the cluster lacks, has in addition, or runs with another task type or timing."""
-        found = {one.name: one for one in (client or default_client()).schedules.list() if one.app == self.app}
+        found = {
+            schedule.name: schedule
+            for schedule in (client or default_client()).schedules.list()
+            if schedule.app == self.app
+        }
         lines = [f"`{name}` is deployed, but not declared" for name in found if name not in self._declared]
         for name, (call, options) in self._declared.items():
             if name not in found:

@@ -1,8 +1,13 @@
-//! The progress of one exchange, which distinguishes a slow network from a frozen node.
+//! The progress of one exchange, that is, one HTTP request and its response. It distinguishes a slow network from a
+//! frozen node.
 //!
-//! The time limit of an exchange counts from its last progress. Progress is a byte that arrives at either end. A proxy
-//! or a tunnel may accept a large request immediately, and pass it on slowly. So for such a request, a sign of life on
-//! another connection counts, too. `line.py` in the Python package has the same rules.
+//! Suppose that a client uploads a large file over a slow link. A fixed time limit would end the request although the
+//! node is healthy.
+//!
+//! So the time limit of an exchange counts from its last progress. Progress is a byte that arrives at either end, which
+//! the connection's *meter* counts. A proxy or a tunnel may accept a large request immediately, and pass it on slowly.
+//! So for such a request, a sign of life on another connection counts, too. `line.py` in the Python package has the
+//! same rules.
 //!
 //! # Invariants
 //!
@@ -47,7 +52,7 @@ impl ExchangeProgress {
             if left.is_zero() {
                 return;
             }
-            let next = tokio::time::Instant::now() + left.min(limit / READINGS).min(READING_INTERVAL_MAX);
+            let next_reading_at = tokio::time::Instant::now() + left.min(limit / READINGS).min(READING_INTERVAL_MAX);
             // Ask for a sign of life only after a quarter of the limit has passed without progress.
             if left <= limit / 4 * 3
                 && self.may_be_buffered(begin.elapsed())
@@ -55,7 +60,7 @@ impl ExchangeProgress {
             {
                 self.alive_at = begin.elapsed();
             }
-            tokio::time::sleep_until(next).await;
+            tokio::time::sleep_until(next_reading_at).await;
             if let Some(bytes) = reading(connection) {
                 self.note(begin.elapsed(), bytes);
             }
@@ -69,6 +74,7 @@ impl ExchangeProgress {
         self.moved_at.max(self.alive_at).min(Duration::from_secs(moved.max(self.size) / RATE_MIN))
     }
 
+    /// Records a reading of the meter.
     fn note(&mut self, now: Duration, bytes: u64) {
         let (_, last) = self.readings.get_or_insert((bytes, bytes));
         if std::mem::replace(last, bytes) != bytes {
@@ -82,6 +88,7 @@ impl ExchangeProgress {
     }
 }
 
+/// Returns the number of bytes that the connection's meter has counted, if that is known.
 fn reading(connection: &CaptureConnection) -> Option<u64> {
     let mut extras = Extensions::new();
     connection.connection_metadata().as_ref()?.get_extras(&mut extras);

@@ -41,7 +41,7 @@ pub(super) fn options_in_words(task: &Task, options: &TaskOptions) -> String {
     words.join(", ")
 }
 
-/// Returns each flag for options with the value that it has here.
+/// Returns the command-line flag of each option, with the value that `options` has for it, or `None` if it is not set.
 pub(super) fn as_flags(options: &TaskOptions) -> Vec<(&'static str, Option<String>)> {
     let listed = |values: Vec<String>| (!values.is_empty()).then(|| values.join(","));
     let mut resources = options.resources.clone();

@@ -126,9 +126,10 @@ impl Args {
     }
 
     fn read_payload(&self, is_literal: bool) -> Result<Option<Vec<u8>>, Diagnostic> {
-        let short = if is_literal { ShortForms::None } else { ShortForms::StdinAndFile };
-        let payload =
-            ByteSource::of(self.payload.as_deref(), self.file.as_deref(), short).map(ByteSource::read).transpose();
+        let short_forms = if is_literal { ShortForms::None } else { ShortForms::StdinAndFile };
+        let payload = ByteSource::of(self.payload.as_deref(), self.file.as_deref(), short_forms)
+            .map(ByteSource::read)
+            .transpose();
         payload.map_err(|error| {
             if self.payload.is_none() || error.hint.is_some() {
                 return error;
@@ -166,10 +167,11 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         if has_piped_data() && !frame.output.is_quiet() {
             frame.output.warning("the command does not get the data on stdin; `tenure run -- COMMAND` passes it on");
         }
-        let order = args.submission.command_options.order(command, places)?;
-        let order = args.submission.command_options.complete(order, &settings, known);
-        let order = args.submission.command_options.files.upload(None, &cluster, &frame.output).await?.add_to(order);
-        command_task(&exec::ExecPayload { short_result, ..order }, &settings)
+        let payload = args.submission.command_options.order(command, places)?;
+        let payload = args.submission.command_options.complete(payload, &settings, known);
+        let payload =
+            args.submission.command_options.files.upload(None, &cluster, &frame.output).await?.add_to(payload);
+        command_task(&exec::ExecPayload { short_result, ..payload }, &settings)
     } else if let Some(payload) = args.read_payload(frame.is_last_literal)? {
         payload_task(&payload, settings)
     } else {
@@ -187,7 +189,7 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         note.inspect(|note| frame.output.note(note));
         return task::wait(&[TaskName::Id(parse_response_id(&recorded.id)?)], ReturnedFiles::Fetch, frame).await;
     }
-    let dead = if args.submission.key.is_some() { note_if_dead(&cluster, &recorded).await } else { None };
+    let dead_note = if args.submission.key.is_some() { note_if_dead(&cluster, &recorded).await } else { None };
     match frame.output.format() {
         Format::Json | Format::Jsonl => {
             // This program made the key up, so it is of no use to the user.
@@ -199,7 +201,7 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         _ => frame.output.line(&recorded.id),
     }
     // Printed after the result, for scripts that read both streams as one.
-    note.into_iter().chain(dead).for_each(|note| frame.output.note(note));
+    note.into_iter().chain(dead_note).for_each(|note| frame.output.note(note));
     Ok(Exit::OK)
 }
 
@@ -207,9 +209,9 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
 /// has a record remains a dependency, so that the cluster keeps its result.
 async fn still_needed(name: &TaskName, cluster: &Cluster) -> Result<Option<TaskId>, Diagnostic> {
     let (id, state) = name.find(cluster).await?;
-    let is_past = state == Some(TaskState::Done)
+    let is_only_in_history = state == Some(TaskState::Done)
         && cluster.fetch(GET.at(&id)).await.is_err_and(|error| error.code == Code::NotFound);
-    Ok((!is_past).then_some(id))
+    Ok((!is_only_in_history).then_some(id))
 }
 
 /// Returns true if stdin is a pipe or a file with data that is meant for this process. That is not the case in a `while
@@ -239,14 +241,14 @@ pub(super) async fn check_kind(key: &KeyUse, recorded: &Recorded, cluster: &Clus
 /// cancelled, unless it has stored a step.
 async fn submit_attached(task: &NewTask, frame: &CommandFrame, cluster: Cluster) -> Result<Exit, Diagnostic> {
     let session = WaitingSession::new(cluster.clone(), "submit --wait", Duration::ZERO).for_task(task);
-    let mut open = None;
+    let mut unfinished = None;
     let result = tokio::select! {
-        result = submit_and_wait(task, (&cluster, &session), &mut open, frame) => result,
+        result = submit_and_wait(task, (&cluster, &session), &mut unfinished, frame) => result,
         exit = interrupted() => Ok(exit),
         exit = unread() => Ok(exit),
     };
     let mut keeps_running = false;
-    if let Some(id) = open {
+    if let Some(id) = unfinished {
         // If a request fails, the nodes cancel the task when the session has ended.
         let fate = abandon(id, &cluster.timeout(ABANDON_TIMEOUT)).await.ok();
         keeps_running = fate == Some(AbandonedTask::KeepsRunning);
@@ -285,23 +287,24 @@ async fn abandon(id: TaskId, cluster: &Cluster) -> Result<AbandonedTask, Diagnos
     cluster.call(CANCEL, &id, &reason).await.map(|_| AbandonedTask::Cancelled)
 }
 
-/// Records a task and waits for its end. As long as the task may run, `open` holds its id.
+/// Records a task and waits for its end. As long as the task may run, `unfinished` holds its id.
 async fn submit_and_wait(
     task: &NewTask,
     (cluster, session): (&Cluster, &WaitingSession),
-    open: &mut Option<TaskId>,
+    unfinished: &mut Option<TaskId>,
     frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let mut wait_state = task::WaitState { begin: Instant::now(), has_responded: true };
+    // The idempotency key names the session. That is how the nodes know to cancel the task when the session ends.
     let mut key = session.prefix().await?;
     let mut recorded = record(cluster, &NewTask { once_key: Some(key.clone()), ..task.clone() }).await?;
     loop {
         recorded.note.iter().for_each(|note| frame.output.note(note));
         let id = parse_response_id(&recorded.id)?;
-        *open = Some(id);
+        *unfinished = Some(id);
         let end = task::end_of(id, &mut wait_state, frame).await;
         if !matches!(&end, Err(error) if error.code == Code::Timeout || error.code.is_retryable()) {
-            *open = None;
+            *unfinished = None;
         }
         let end = end?;
         // The nodes cancel ("give up") the task if this client's session has expired. The client is still running, so

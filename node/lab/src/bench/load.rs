@@ -18,15 +18,15 @@ pub(super) struct Load<'a> {
 }
 
 impl Load<'_> {
-    /// Runs `width` concurrent loops that call `once` with their index, until the time has passed. A warm-up of a tenth
-    /// of that time comes first, and is not counted.
-    pub(super) async fn run<E, F>(&self, rig: &Rig, once: impl Fn(usize) -> F) -> Result<Vec<Figure>, E>
+    /// Runs `width` concurrent loops that call `operation` with their index, until the time has passed. A warm-up of a
+    /// tenth of that time comes first, and is not counted.
+    pub(super) async fn run<E, F>(&self, rig: &Rig, operation: impl Fn(usize) -> F) -> Result<Vec<Figure>, E>
     where
         F: Future<Output = Result<(), E>>,
     {
-        self.repeat(self.length / 10, &once).await?;
+        self.repeat(self.length / 10, &operation).await?;
         let before = rig.usage();
-        let (latencies, took) = self.repeat(self.length, &once).await?;
+        let (latencies, took) = self.repeat(self.length, &operation).await?;
         let used = rig.usage().zip(before).map(|(after, before)| after.since(before));
         let rate = latencies.count() as f64 / took.as_secs_f64();
         let mut figures = vec![Figure::new(format!("{}.per_s", self.name), rate, "1/s")];
@@ -35,7 +35,7 @@ impl Load<'_> {
         Ok(figures)
     }
 
-    async fn repeat<E, F>(&self, length: Duration, once: &impl Fn(usize) -> F) -> Result<(Latencies, Duration), E>
+    async fn repeat<E, F>(&self, length: Duration, operation: &impl Fn(usize) -> F) -> Result<(Latencies, Duration), E>
     where
         F: Future<Output = Result<(), E>>,
     {
@@ -44,7 +44,7 @@ impl Load<'_> {
             let mut latencies = Latencies::new();
             while begin.elapsed() < length {
                 let at = Instant::now();
-                once(index).await?;
+                operation(index).await?;
                 latencies.add(at.elapsed());
             }
             Ok::<_, E>(latencies)

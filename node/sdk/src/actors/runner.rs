@@ -21,29 +21,28 @@ use crate::client::{Client, ClientInternals as _};
 /// Returns a kind of durable actor, as a node hosts it.
 pub fn durable<A: DurableActor>(actor: A) -> Hosted {
     let actor = Arc::new(actor);
-    Hosted::new(SetId::new(SetPurpose::Actors, A::KIND), A::VERSION, move |member| {
-        Box::new(DurableRunner { actor: actor.clone(), member })
+    Hosted::new(SetId::new(SetPurpose::Actors, A::KIND), A::VERSION, move |session| {
+        Box::new(DurableRunner { actor: actor.clone(), session })
     })
 }
 
 struct DurableRunner<A> {
     actor: Arc<A>,
-    member: HostSession,
+    session: HostSession,
 }
 
 impl<A: DurableActor> ActorRunner for DurableRunner<A> {
     fn run(&mut self, batch: MessageBatch, jobs: &mut HostFutures) {
-        let (id, client) = (ActorId::durable(A::KIND, batch.key.clone()), self.member.client.clone());
+        let (id, client) = (ActorId::durable(A::KIND, batch.key.clone()), self.session.client.clone());
         let turns = run_batch(self.actor.clone(), client.clone(), batch);
-        self.member.spawn(jobs, own_turn::scope(id, client, turns).map(Ok));
+        self.session.spawn(jobs, own_turn::scope(id, client, turns).map(Ok));
     }
 }
 
 async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: MessageBatch) -> HostInput {
     let (key, fence, stamp, began) = (batch.key.clone(), batch.fence, batch.stamp, Instant::now());
-    // The version of the cluster.
-    let cluster = client.seen_version().unwrap_or_default();
-    let (mut run, mut decoded) = (BatchRun::new(batch, A::VERSION, A::RETRY, cluster), None);
+    let cluster_version = client.seen_version().unwrap_or_default();
+    let (mut run, mut decoded) = (BatchRun::new(batch, A::VERSION, A::RETRY, cluster_version), None);
     while let Some(message) = run.message() {
         let turn = Turn::new(key.clone(), message, fence, client.clone());
         let turn = take_turn(&*actor, turn, &message.body, &run, &mut decoded);
@@ -65,7 +64,8 @@ async fn run_batch<A: DurableActor>(actor: Arc<A>, client: Client, batch: Messag
     HostInput::Ran { fence, stamp, turns: Some(run.finish()) }
 }
 
-/// Handles one message. `decoded` is the last state that a turn has written, with its JSON.
+/// Handles one message. `decoded` caches the state that the previous turn has written, together with its JSON, so that
+/// the same JSON is not decoded twice.
 async fn take_turn<A: DurableActor>(
     actor: &A,
     mut turn: Turn<A>,
@@ -80,14 +80,15 @@ async fn take_turn<A: DurableActor>(
         (None, _) => A::State::default(),
     };
     let message = serde_json::from_slice(message).map_err(|error| UnreadableMessage(error.to_string()))?;
-    let before = Canonical::of(&state);
+    let canonical_before = Canonical::of(&state);
     let reply = actor.handle(&mut turn, message, &mut state).await.map_err(|error| error.0)?;
 
     let reply = encode("reply", &reply).map_err(Failed)?;
     let effects = turn.effects.into_iter().collect::<Result<_, _>>().map_err(Failed)?;
     let json = encode("state", &state).map_err(Failed)?;
-    // Two equal hash maps differ in the order of their JSON.
-    let is_unchanged = || before.is_some() && before == Canonical::of(&state);
+    // The bytes of the JSON cannot tell whether the state has changed, because two equal hash maps may write their
+    // entries in different orders. The canonical form does not depend on that order.
+    let is_unchanged = || canonical_before.is_some() && canonical_before == Canonical::of(&state);
     // True if the `known` JSON stands for the new state: it has the same bytes, or it is the state from before the turn
     // in another order.
     let is_same = |known: &Bytes| *known == json || (is_reordering(known, &json) && is_unchanged());
@@ -106,8 +107,10 @@ async fn take_turn<A: DurableActor>(
     Ok(Handled { reply, state: Some(json), effects })
 }
 
-/// Returns true if both slices have the same bytes, in any order. This is false for a stored state and its new JSON if
-/// decoding has filled in a new field, so that the new JSON is stored then.
+/// Returns true if both slices have the same bytes, in any order.
+///
+/// Suppose that new code has added a field with a default to the state. A turn that changes nothing then still produces
+/// longer JSON. This function returns false for it, so the new JSON is stored.
 fn is_reordering(one: &[u8], other: &[u8]) -> bool {
     let counts = |bytes: &[u8]| {
         let mut counts = [0u32; 256];

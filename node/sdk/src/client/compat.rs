@@ -1,7 +1,8 @@
 //! Adapts the client's requests to clusters of earlier versions.
 //!
 //! A node of an earlier release drops a request that it does not know, without a response. So the client checks each
-//! request before it sends it. A process with the log reads the version there, and any other process asks the cluster.
+//! request against the cluster version before it sends it. A process that stores the replicated log reads the version
+//! from its own replica, and any other process asks the cluster.
 //!
 //! A node *speaks* a version if its build supports that version. The version of the cluster rises only when all nodes
 //! speak the new one.
@@ -60,9 +61,9 @@ pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) ->
     let reached = seen.unwrap_or(supported);
     if let CallWork::Write(operation) = &work
         && reached < needed
-        && let Some(old) = operation.clone().downgraded(reached)
+        && let Some(downgraded) = operation.clone().downgraded(reached)
     {
-        return Ok(CallWork::Write(old));
+        return Ok(CallWork::Write(downgraded));
     }
     if is_worth_waiting(seen, needed, consistency) {
         await_version(&client.timeout(timeout.saturating_sub(began.elapsed())), needed).await?;
@@ -143,7 +144,7 @@ impl Client {
     }
 }
 
-/// Notes the version in the log of this process. Returns false if it has no log.
+/// Notes the cluster version that the replica of this process has. Returns false if the process does not store the log.
 async fn read_own_log(client: &Client) -> bool {
     client.backend.version().await.inspect(|version| client.memo.version.note(*version)).is_some()
 }

@@ -239,10 +239,11 @@ impl PendingAcquire {
     /// Claims the primitive under the client's shared session, and starts again under a new session if that one has
     /// ended.
     async fn take_with_shared_session(&self) -> Result<HeldRight, Error> {
-        let (mut has_waited, mut was_ended) = (false, false);
+        let (mut has_expired_in_wait, mut has_replaced_ended_session) = (false, false);
         loop {
             let session = match self.client.shared_session(self.time_left().at_most(self.client.call_timeout())).await {
-                Err(Error::NoQuorum { .. }) if has_waited && self.timeout == WaitLimit::Endless => {
+                // A caller without a time limit keeps waiting through the outage in which its session has expired.
+                Err(Error::NoQuorum { .. }) if has_expired_in_wait && self.timeout == WaitLimit::Endless => {
                     tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
@@ -250,9 +251,9 @@ impl PendingAcquire {
             };
             let id = session.id();
             match self.take(session).await {
-                Err(Error::SessionExpired { maybe_applied: false }) => has_waited = true,
+                Err(Error::SessionExpired { maybe_applied: false }) => has_expired_in_wait = true,
                 // Another client has ended the shared session, and this client did not know it yet. Nothing was claimed.
-                Err(Error::NoSession(_)) if !was_ended => was_ended = true,
+                Err(Error::NoSession(_)) if !has_replaced_ended_session => has_replaced_ended_session = true,
                 taken => return taken,
             }
             self.client.forget_shared(id).await;

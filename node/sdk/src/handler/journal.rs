@@ -40,7 +40,8 @@ use crate::handler::task_error::{ErrorCause, TaskError};
 pub(crate) struct StepJournal {
     /// The first halt with any cause but [`ErrorCause::Outcome`].
     halt: OnceLock<TaskError>,
-    /// The first halt with [`ErrorCause::Outcome`]. It takes precedence over `halt`.
+    /// The first halt with [`ErrorCause::Outcome`]: the code of a step has run, but its outcome cannot be stored. It
+    /// takes precedence over `halt`.
     outcome_halt: OnceLock<TaskError>,
     /// The first step that was dropped between the beginning of its code and its end.
     pub(crate) cut_off: OnceLock<String>,
@@ -50,12 +51,13 @@ pub(crate) struct StepJournal {
     pub(crate) lost_race: OnceLock<TaskError>,
     /// Set when the stored steps have been read.
     pub(crate) loaded: OnceCell<()>,
+    /// The steps that have begun in this attempt and have not returned to the handler yet.
     open: Mutex<OpenSteps>,
     facts: Mutex<JournalFacts>,
     /// The steps at the last read, once the attempt has read any.
     known: Mutex<Option<KnownSteps>>,
-    /// Set when the attempt has warned that a step's value has another order after it is read back, so that it warns
-    /// only once.
+    /// Set when the attempt has warned that the items in a step's value have another order when the value is read back,
+    /// so that it warns only once.
     pub(crate) order_warning: OnceLock<()>,
     /// The head of a linked list of step contexts. The list only grows, so the code of a step can borrow its context
     /// for as long as the attempt's context lives.
@@ -174,8 +176,8 @@ impl fmt::Debug for StepCx {
 impl StepJournal {
     /// Records a halt with this error, unless the attempt already has a halt of the same or a higher precedence.
     pub(crate) fn halt(&self, error: TaskError) {
-        let place = if error.fault() == ErrorCause::Outcome { &self.outcome_halt } else { &self.halt };
-        place.get_or_init(|| error);
+        let slot = if error.fault() == ErrorCause::Outcome { &self.outcome_halt } else { &self.halt };
+        slot.get_or_init(|| error);
     }
 
     pub(crate) fn halted_by(&self) -> Option<&TaskError> {
@@ -244,8 +246,8 @@ impl StepJournal {
             // sign of that is a stored step that began after the wait ended, and that this attempt has not reached.
             // Such a wait is not withdrawn, or its signal would be used twice. With a checkpoint, unreached steps are
             // normal, and prove nothing.
-            let is_built_on = |end: &ClusterTime| stored.values().any(|it| it.attempt > 0 && it.began >= Some(*end));
-            cancelled.retain(|name| has_checkpoint || !received.get(name).is_some_and(is_built_on));
+            let has_later_step = |end: &ClusterTime| stored.values().any(|it| it.attempt > 0 && it.began >= Some(*end));
+            cancelled.retain(|name| has_checkpoint || !received.get(name).is_some_and(has_later_step));
             let unreached = unreceived.drain(..).filter(|name| !used.contains(name)).map(|name| (name, false));
             let waits = Vec::from_iter(unreached.chain(cancelled.drain(..).map(|name| (name, true))));
             *withdrawals = (!waits.is_empty()).then(|| send(waits));
@@ -375,18 +377,19 @@ impl StepJournal {
     /// Returns the names of this failed step and of the failed steps that were open at the same time.
     pub(crate) fn failed_with(&self, name: &str) -> BTreeSet<String> {
         let facts = self.facts.lock();
-        let Some(own) = facts.failures.iter().rfind(|failure| failure.name == name) else { return BTreeSet::new() };
-        let beside = facts.failures.iter().filter(|other| other.began <= own.ended && own.began <= other.ended);
-        beside.map(|failure| failure.name.clone()).collect()
+        let Some(failed) = facts.failures.iter().rfind(|failure| failure.name == name) else { return BTreeSet::new() };
+        let concurrent =
+            facts.failures.iter().filter(|other| other.began <= failed.ended && failed.began <= other.ended);
+        concurrent.map(|failure| failure.name.clone()).collect()
     }
 
     /// Returns a new context for the code of a step.
     pub(crate) fn add_context(&self, once_key: String) -> &StepCx {
-        let mut place = &self.contexts;
-        while let Some(earlier) = place.get() {
-            place = &earlier.next;
+        let mut tail = &self.contexts;
+        while let Some(earlier) = tail.get() {
+            tail = &earlier.next;
         }
-        place.get_or_init(|| Box::new(StepCx { once_key, effects: Arc::default(), next: OnceLock::new() }))
+        tail.get_or_init(|| Box::new(StepCx { once_key, effects: Arc::default(), next: OnceLock::new() }))
     }
 }
 

@@ -28,7 +28,8 @@ struct Lender {
     notify_worker: Box<dyn Fn(bool) + Send + Sync>,
 }
 
-/// The numbers of waits in progress, by their task if it is known. No number is zero.
+/// The number of waits in progress for each awaited task. Waits for which no task is known count under `None`. An entry
+/// is removed when its count reaches zero.
 type WaitCounts = BTreeMap<Option<TaskId>, usize>;
 
 /// A wait in progress.
@@ -81,8 +82,8 @@ impl Slot {
         Some(SlotWait::begin(Lender::current()?, task))
     }
 
-    /// Waits for a task or a job. Meanwhile this slot is lent, or else the slot of the calling handler, if there is
-    /// one.
+    /// Awaits `wait`, a wait for a task or a job, and lends a slot meanwhile. That is this slot if it belongs to a
+    /// worker, and otherwise the slot of the calling handler, if there is one.
     pub(crate) async fn lend_during<T>(&self, task: Option<TaskId>, wait: impl Future<Output = T>) -> T {
         let Some(lender) = self.lender() else { return wait.await };
         let mut wait = pin!(wait);

@@ -1,4 +1,5 @@
-//! A word of a command in JSON: text, or base64 if it is not UTF-8.
+//! The JSON encoding of a *word*, such as a program's name or one of its arguments: a string, or base64 if the word is
+//! not UTF-8.
 //!
 //! File names are bytes, and JSON has only text. Words that are text are plain strings, so that nodes of older
 //! releases can read them.

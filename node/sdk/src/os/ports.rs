@@ -1,4 +1,4 @@
-//! Ports: listening at one, and the search for free ones.
+//! Network ports: `listen` binds a given address, and `hold` and `reserve` search for free ports.
 //!
 //! A node has one port number: TCP for its links and UDP for its gossip. If a whole cluster is started together, each
 //! node needs all addresses before it starts, and keeps its address after a crash. Therefore these ports lie outside

@@ -1,6 +1,8 @@
-//! The service thread. It runs HTTP and membership events, so that the application's handlers cannot delay them.
+//! The service thread: a thread with its own Tokio runtime, on which a node serves HTTP and handles membership events,
+//! so that the application's handlers cannot delay them.
 //!
-//! A task without which the node cannot work is [`vital`]: if it panics, the node stops and reports the reason.
+//! In this file, a *task* is a Tokio task. A task without which the node cannot work is [`vital`]: if it panics, the
+//! node stops and reports the reason.
 
 use std::cell::OnceCell;
 use std::io;

@@ -1,7 +1,8 @@
 //! Queries for the details of tasks. A `TaskPart` selects how much of each task is returned.
 //!
-//! A cluster of an older version lacks some of these queries, and `compat` then substitutes what it can. For facts that
-//! never change, the functions try a stale read first, and ask the master only if that node lacks the task.
+//! A cluster of an older version lacks some of these queries. The module `compat` then builds the answer from older
+//! queries, as far as that is possible. For facts that never change, the functions try a stale read first, and ask the
+//! master only if the stale answer lacks a task.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -15,7 +16,8 @@ use crate::client::{Client, ClientInternals as _};
 use crate::compat;
 use crate::error::Error;
 
-/// Returns the first of these tasks, as many as fit into one response, but at least one.
+/// Returns the details of the first of these tasks: as many as fit into one response, but at least one. A task without
+/// a record is `None`.
 pub async fn page(client: &Client, tasks: &[TaskId], part: TaskPart) -> Result<Vec<Option<TaskDetails>>, Error> {
     let tasks = &tasks[..tasks.len().min(PAGE as usize)];
     let found: Vec<_> = match client.read_if_known(Query::Details(tasks.to_vec(), part)).await? {

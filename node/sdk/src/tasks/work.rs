@@ -55,6 +55,8 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
     if !compat::replays::are_known(client).await? {
         return Ok(in_records(client, Query::TaskWithKey(key.to_owned())).await?.0);
     }
+    // The task in the records is the answer if it has not finished, or if no later task can have had the key. Otherwise
+    // the history may know a later task whose record has expired.
     let (recorded, view) = in_records(client, Query::NewestWithKey(key.to_owned())).await?;
     if let Some(view) = &view
         && (!view.state.stage().is_final()
@@ -74,6 +76,7 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
         Err(_) if view.is_some() => HistoryPage::default(),
         page => page?,
     };
+    // The task with the greater id is the newer one. An empty page with `next` means that the search ran out of time.
     Ok(match page.tasks.first() {
         Some(past) if Some(past.id) >= recorded.task => {
             Newest { task: Some(past.id), stage: Some(past.stage), next: None }
@@ -84,7 +87,8 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
 }
 
 /// Returns true if this finished task is certainly the newest for the key, so that the history need not be searched.
-/// Other finished tasks may outlast the record of a later task with the key.
+/// For any other finished task, a later task may have used the key, and the record of that later task may have expired
+/// first.
 fn is_newest(task: &TaskDetails, key: &str) -> bool {
     let has_key = task.definition.spec.once_key.as_deref() == Some(key);
     // A lingering record is retained only for a replay, and has released its key. So a later task may have used the key

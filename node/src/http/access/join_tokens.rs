@@ -1,6 +1,7 @@
 //! The route `/v1/join-tokens`: creates tokens with which workers join without the secret of the cluster.
 //!
-//! The response contains the token. So a server that other machines reach without encryption issues none.
+//! The response contains the token, which is a secret. So a node refuses the request if other machines can reach its
+//! HTTP server without encryption.
 
 use std::time::Duration;
 
@@ -44,6 +45,8 @@ async fn create(
     // make this node issue one.
     admission::allow_write(&Operation::CreateJoinToken(NewJoinToken { hash: TokenHash([0; 32]), ttl }))?;
     state.may_answer_with_a("join token")?;
+    // The token lists the addresses of the live members that store the log, so that the worker can join at one of them.
+    // A *foreigner* belongs to another cluster of the same name.
     let foreigners = state.node.foreigners();
     let members = state.node.members().into_iter().filter(|member| {
         member.part != Part::Outside && member.presence == Presence::Alive && !foreigners.contains_key(&member.node)

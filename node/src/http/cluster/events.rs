@@ -104,6 +104,8 @@ impl ClusterEventStream {
         }
     }
 
+    /// Converts a page to server-sent events: a `gap` if events are missing, the events themselves, and `progress` once
+    /// the stream has caught up.
     fn events(&mut self, page: &EventPage) -> Vec<Event> {
         self.after = page.next;
         let mut encoded = Vec::new();

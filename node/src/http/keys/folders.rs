@@ -3,8 +3,9 @@
 //! With the keys `a/x`, `a/y` and `b`, the top level has the directory `a/` with two keys, and the key `b`. The API
 //! calls such a directory a `folder`.
 //!
-//! The node counts the names in the pages of the ordinary list. So no write pays for an index of directories, no single
-//! query delays the replica, and a client counts exactly the keys that it may list.
+//! The node builds the level by reading the ordinary list of keys page by page, and counting the keys of each
+//! directory. So no write pays for an index of directories, no single query delays the replica, and a client counts
+//! exactly the keys that it may list.
 
 use std::time::{Duration, Instant};
 
@@ -83,6 +84,7 @@ impl KeyWalk {
         end.filter(|end| end.len() <= MAX_PATH).unwrap_or_else(|| self.after.clone())
     }
 
+    /// Counts a key in its directory, or adds it as an entry if it is directly at this level.
     fn add(&mut self, key: &str, value: &Value) {
         let entry = |name: &str, key| LevelEntry { name: name.to_owned(), keys: 1, is_lower_bound: false, key };
         match (self.folder_of(key), self.entries.last_mut()) {

@@ -80,6 +80,7 @@ async fn import(
     Ok(TreeImported { schema: Schema, revision: revision.0 })
 }
 
+/// Returns the tree with the caller's permissions. With `is_admin`, the access lists of the keys do not apply.
 fn tree(state: &HttpState, headers: &HeaderMap, is_admin: bool) -> Tree {
     let tree = state.client(headers).tree();
     if is_admin { tree.admin() } else { tree }
@@ -105,6 +106,8 @@ fn document(key: &str, PathView { value, stat, access, children, next, .. }: Pat
     TreePath { schema: Schema, path, created, revision, child_count: stat.children, session, children, next }
 }
 
+/// Converts a step from its JSON form. The order of the arms matters: each `_ if` arm refuses fields that only the
+/// operations above it accept.
 fn step(step: TreeTransactionStep) -> Result<TreeStep, Diagnostic> {
     if (step.set_access.is_some() && step.access.is_none()) || (step.create.is_some() && step.version.is_some()) {
         return Err(malformed("`set_access` needs `access`, and `create` must not have a `version`".into()));
@@ -165,6 +168,7 @@ fn access(rules: Option<Vec<String>>) -> Result<AccessList, Diagnostic> {
     })
 }
 
+/// Returns the lifetime of a key, which is one of ZooKeeper's modes: persistent, ephemeral, container or TTL.
 fn life(session: Option<&str>, is_container: bool, idle_ms: Option<u64>) -> Result<Life, Diagnostic> {
     match (session, is_container, idle_ms) {
         (None, false, None) => Ok(Life::Lasting),

@@ -11,9 +11,10 @@
 //!   gets an error and is closed immediately.
 //! * Connections take only a part of the node's file descriptors ([`open_files::for_http`]). The others are for links,
 //!   disk and commands.
-//! * At least a quarter of the connections is not used by streams.
-//! * A new or idle connection is closed if the complete head of a request does not arrive within
-//!   [`ConnectionLimits::head`]. Responses have no such limit. Each route limits its streams and long waits.
+//! * At least a quarter of the connections is not used by streams, the responses with server-sent events.
+//! * A new or idle connection is closed if the complete head of a request (its first line and its headers) does not
+//!   arrive within [`ConnectionLimits::head`]. Responses have no such limit. Each route limits its streams and long
+//!   waits.
 //! * A *newcomer*, a connection whose client has not shown a valid token yet, has a shorter time limit with HTTPS, and
 //!   each address may have only some of them: see `newcomers`.
 //! * With HTTPS, a new connection first does its handshake, in its own task: see `handshakes`.
@@ -100,45 +101,46 @@ pub(crate) async fn serve(
     listener: std::net::TcpListener,
     https: Option<Arc<HttpsServer>>,
     app: App,
-    bounds: ConnectionLimits,
+    limits: ConnectionLimits,
     stop: CancellationToken,
 ) {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return tracing::error!(%error, "cannot serve HTTP"),
     };
-    let short = reserved_app(app.clone(), bounds);
-    let (semaphore, reserve) = (Arc::new(Semaphore::new(bounds.connections)), Arc::new(Semaphore::new(bounds.reserve)));
+    let reserve_app = reserved_app(app.clone(), limits);
+    let (unrestricted, reserve) =
+        (Arc::new(Semaphore::new(limits.connections)), Arc::new(Semaphore::new(limits.reserve)));
     // Without encryption, all clients are on this machine, or the operator trusts the network.
-    let most_newcomers = if https.is_some() { (bounds.connections / 4).max(1) } else { usize::MAX };
+    let newcomers_max = if https.is_some() { (limits.connections / 4).max(1) } else { usize::MAX };
     let newcomers = Newcomers::default();
     let mut warnings = ThrottledWarning::default();
-    let handshakes = https.map(|https| Arc::new(TlsHandshakes::new(https, bounds.connections)));
-    let mut served = OpenConnections { connections: JoinSet::new(), handshakes, stop: stop.clone() };
+    let handshakes = https.map(|https| Arc::new(TlsHandshakes::new(https, limits.connections)));
+    let mut open_connections = OpenConnections { connections: JoinSet::new(), handshakes, stop: stop.clone() };
     loop {
         tokio::select! {
             () = stop.cancelled() => break,
-            Some(_) = served.connections.join_next() => {}
+            Some(_) = open_connections.connections.join_next() => {}
             accepted = listener.accept() => match accepted {
                 Ok((stream, from)) => {
                     // `count` is the number of newcomers from this address. Beyond their limit, they use the reserve.
                     let (connection, count) = newcomers.add(from);
-                    if count > most_newcomers {
+                    if count > newcomers_max {
                         warnings.log(&format!("{count} HTTPS connections from {} have sent no valid token", from.ip()));
-                    } else if let Ok(capacity) = semaphore.clone().try_acquire_owned() {
-                        let permit = ConnectionPermit { _capacity: capacity, head: bounds.head, is_short: false };
-                        served.add(stream, connection, &app, permit);
+                    } else if let Ok(capacity) = unrestricted.clone().try_acquire_owned() {
+                        let permit = ConnectionPermit { _capacity: capacity, head: limits.head, is_short: false };
+                        open_connections.add(stream, connection, &app, permit);
                         continue;
                     } else {
-                        warnings.log(&format!("{}; {}", bounds.in_words(), bounds.cause()));
+                        warnings.log(&format!("{}; {}", limits.in_words(), limits.cause()));
                     }
                     if let Ok(capacity) = reserve.clone().try_acquire_owned() {
-                        let head = bounds.head.min(SHORT_MAX);
+                        let head = limits.head.min(SHORT_MAX);
                         let permit = ConnectionPermit { _capacity: capacity, head, is_short: true };
-                        served.add(stream, connection, &short, permit);
-                    } else if served.handshakes.is_none() {
+                        open_connections.add(stream, connection, &reserve_app, permit);
+                    } else if open_connections.handshakes.is_none() {
                         // The request itself is not read. Most clients still read this response.
-                        let _ = stream.try_write(problem::unread(&busy(&bounds)).as_bytes());
+                        let _ = stream.try_write(problem::unread(&busy(&limits)).as_bytes());
                     }
                 }
                 Err(error) => {
@@ -158,12 +160,12 @@ pub(crate) async fn serve(
     if let Ok(listener) = listener.into_std() {
         while let Ok((stream, from)) = listener.accept() {
             let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));
-            let (Ok(stream), Ok(capacity)) = (stream, semaphore.clone().try_acquire_owned()) else { break };
-            let permit = ConnectionPermit { _capacity: capacity, head: bounds.head, is_short: false };
-            served.add(stream, newcomers.add(from).0, &app, permit);
+            let (Ok(stream), Ok(capacity)) = (stream, unrestricted.clone().try_acquire_owned()) else { break };
+            let permit = ConnectionPermit { _capacity: capacity, head: limits.head, is_short: false };
+            open_connections.add(stream, newcomers.add(from).0, &app, permit);
         }
     }
-    finish(served.connections).await;
+    finish(open_connections.connections).await;
 }
 
 /// The open connections of a listener. If this is dropped, they are closed.
@@ -253,7 +255,8 @@ where
     }
 }
 
-/// Closes an idle connection. A client that is just sending a request learns that it was not executed.
+/// Closes an idle connection of a stopping node, after writing a refusal to it. A client that is just sending a request
+/// reads the refusal as its response, and so learns that the request was not executed.
 async fn refuse_late_request(mut stream: impl AsyncWrite + Unpin) {
     let refusal = Diagnostic::new(Code::Busy, "this node is stopping").hint("use another node, or try again later");
     if stream.write_all(problem::unread(&refusal).as_bytes()).await.is_ok() {
@@ -270,30 +273,30 @@ fn close_if_stopping(mut response: Response, stop: &CancellationToken) -> Respon
 }
 
 /// Returns the request handler for reserved connections.
-fn reserved_app(app: App, bounds: ConnectionLimits) -> App {
+fn reserved_app(app: App, limits: ConnectionLimits) -> App {
     App::new(move |request| {
         let app = app.clone();
-        reconnecting(Box::new(request), move |request: Box<Request>| serve_reserved(bounds, *request, app))
+        reconnecting(Box::new(request), move |request: Box<Request>| serve_reserved(limits, *request, app))
     })
 }
 
 /// Handles a request on a reserved connection. Refuses it if it would wait.
-async fn serve_reserved(bounds: ConnectionLimits, request: Request, app: App) -> Response {
+async fn serve_reserved(limits: ConnectionLimits, request: Request, app: App) -> Response {
     let is_read = request.method().is_safe();
     let parts = request.uri().query().unwrap_or_default().split('&');
     let mut names = parts.map(|part| part.split_once('=').map_or(part, |(name, _)| name));
     if names.any(|name| name == "wait" || name == "watch") {
-        return busy(&bounds).into_response();
+        return busy(&limits).into_response();
     }
     match tokio::time::timeout(SHORT_MAX, app.answer(request)).await {
         Ok(response) => response,
-        Err(_) => busy(&bounds).maybe_applied(!is_read).into_response(),
+        Err(_) => busy(&limits).maybe_applied(!is_read).into_response(),
     }
 }
 
-fn busy(bounds: &ConnectionLimits) -> Diagnostic {
-    Diagnostic::new(Code::Busy, format!("{}: no more requests can wait at this node", bounds.in_words()))
-        .hint(format!("use another node, or try again later; {}", bounds.cause()))
+fn busy(limits: &ConnectionLimits) -> Diagnostic {
+    Diagnostic::new(Code::Busy, format!("{}: no more requests can wait at this node", limits.in_words()))
+        .hint(format!("use another node, or try again later; {}", limits.cause()))
 }
 
 /// Logs a warning at most once per [`WARNING_INTERVAL`].
@@ -423,10 +426,10 @@ mod tests {
         let app = Router::new().route("/", get(body.clone()));
         let (mut client, server) = tokio::io::duplex(1024);
         client.write_all(b"GET / HTTP/1.1\r\nhost: localhost\r\n\r\n").await.unwrap();
-        let (kept, stop) =
+        let (permit, stop) =
             (ConnectionPermit::new(Arc::new(Semaphore::new(1)).try_acquire_owned().unwrap()), CancellationToken::new());
         stop.cancel();
-        let mut serving = Box::pin(serve_stream(server, app.into(), kept, stop));
+        let mut serving = Box::pin(serve_stream(server, app.into(), permit, stop));
         // The first poll fills the pipe and starts the wait for a last request. The second finds that wait expired.
         assert!(serving.as_mut().now_or_never().is_none());
         tokio::time::sleep(2 * LAST_REQUEST_WAIT).await;
@@ -500,10 +503,10 @@ mod tests {
         }
         let mut halting = TcpStream::connect(address).await.unwrap();
         halting.write_all(b"GET / HTTP/1.1\r\nhost: loc").await.unwrap();
-        let mut permit = TcpStream::connect(address).await.unwrap();
-        ask(&mut permit, "/").await;
-        until(&mut permit, "here").await;
-        silent.extend([halting, permit]);
+        let mut idle = TcpStream::connect(address).await.unwrap();
+        ask(&mut idle, "/").await;
+        until(&mut idle, "here").await;
+        silent.extend([halting, idle]);
         for mut stream in silent {
             let said = rest(&mut stream).await;
             assert!(!said.contains("200 OK"), "{said}");

@@ -38,6 +38,7 @@ pub struct Builder {
     pub(super) nodes: usize,
     pub(super) profile: Profile,
     pub(super) common: NodeSettings,
+    /// The functions that adjust the settings of single nodes, each with the number of its node.
     pub(super) changes: Vec<(usize, SettingsChange)>,
     pub(super) fails_on_panic: bool,
 }

@@ -1,7 +1,9 @@
 //! The shares of submitters and of their tenants: the fraction of the cluster that their attempts hold (M7 in
 //! `docs/internals/rules.md`).
 //!
-//! The share of a submitter includes all its tenants, so that more jobs get it no more slots.
+//! The master uses the shares to divide the cluster fairly: at equal priority, the submitter and the tenant with the
+//! smallest share go first. The share of a submitter includes all its tenants, so a submitter gets no more slots by
+//! spreading its tasks over more tenants or jobs.
 //!
 //! A tenant has one share for each kind: its largest fraction of the slots, or of any one resource, of the workers that
 //! offer the kind. For example, a tenant that holds 2 of 16 slots and 3 of 4 GPUs has a share of 3/4. Counting attempts
@@ -26,7 +28,7 @@ pub(in crate::master) struct TenantSums {
     /// The sums by kind, and then by submitter.
     held: BTreeMap<String, BTreeMap<String, SubmitterSums>>,
     /// The number of entries for each set of requirements with resources.
-    sized: BTreeMap<Requirements, usize>,
+    counts_with_resources: BTreeMap<Requirements, usize>,
 }
 
 /// The sums of one submitter for one kind.
@@ -65,7 +67,7 @@ pub(in crate::master) struct FairShares<'a> {
     placed: TenantSums,
 }
 
-/// A fraction with 64 binary places.
+/// A fraction in fixed-point form, with 64 binary places: `1 << 64` is the whole.
 pub(super) type ShareFraction = u128;
 
 impl<'a> FairShares<'a> {
@@ -88,16 +90,18 @@ impl<'a> FairShares<'a> {
     /// their tenants.
     pub(in crate::master) fn has_enough(&self, requirements: &Requirements, rival: &Requirements) -> bool {
         let level = if requirements.submitter == rival.submitter { ShareLevel::Tenant } else { ShareLevel::Submitter };
-        let after_start = |requirements: &Requirements| {
+        let share_after_start = |requirements: &Requirements| {
             let mut held = self.held(level, requirements);
             held.add(1, &requirements.resources);
             self.fraction(&held, requirements)
         };
-        let runs = self.sums().any(|sums| sums.sized.contains_key(requirements));
-        (runs && self.of(level, requirements) > 0 && after_start(requirements) > after_start(rival))
+        let is_running = self.sums().any(|sums| sums.counts_with_resources.contains_key(requirements));
+        (is_running && self.of(level, requirements) > 0 && share_after_start(requirements) > share_after_start(rival))
             || is_on(Bug::YieldsToAllTenants)
     }
 
+    /// Returns the amounts that the submitter or the tenant holds for this kind, or nothing if it has started no
+    /// attempt within `SHARE_LAPSES`.
     fn held(&self, level: ShareLevel, requirements: &Requirements) -> Amounts {
         let (mut all, mut is_recent) = (Amounts::default(), false);
         for ShareUsage { held, last_start } in self.sums().filter_map(|sums| sums.usage(level, requirements)) {
@@ -107,6 +111,7 @@ impl<'a> FairShares<'a> {
         if is_recent && !is_on(Bug::IgnoresShares) { all } else { Amounts::default() }
     }
 
+    /// Returns the largest fraction that `held` is of the slots, or of any one resource, that are offered for the kind.
     fn fraction(&self, held: &Amounts, requirements: &Requirements) -> ShareFraction {
         let Some(offered) = self.cluster.workers.offers().offered(&requirements.kind) else { return 0 };
         let resources = held.resources.iter().map(|(name, amount)| (amount, offered.resources.get(name)));
@@ -114,6 +119,7 @@ impl<'a> FairShares<'a> {
         all.filter_map(|(part, whole)| (ShareFraction::from(part) << 64).checked_div(whole.into())).max().unwrap_or(0)
     }
 
+    /// Returns the sums of the workers' ledgers, followed by the sums of this placement's grants.
     fn sums(&self) -> impl Iterator<Item = &TenantSums> {
         self.cluster.workers.tenant_sums().into_iter().chain([&self.placed])
     }
@@ -147,7 +153,7 @@ impl TenantSums {
             });
         });
         if !requirements.resources.is_empty() {
-            match (self.sized.entry(requirements), since) {
+            match (self.counts_with_resources.entry(requirements), since) {
                 (Entry::Occupied(count), None) if *count.get() == 1 => _ = count.remove(),
                 (count, None) => _ = count.and_modify(|count| *count -= 1),
                 (count, Some(_)) => *count.or_default() += 1,

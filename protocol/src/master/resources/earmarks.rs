@@ -71,6 +71,7 @@ pub(in crate::master) struct WaitingTask {
 }
 
 impl Earmarks {
+    /// Adds an earmark for a task at a worker. `kept` are the resources that it reserves from the start.
     pub(in crate::master) fn insert(&mut self, node: NodeId, task: WaitingTask, kept: Resources, now: ClusterTime) {
         let Earmarker { task, nodes, .. } =
             self.by_task.entry(task.id).or_insert(Earmarker { task, since: now, nodes: Vec::new() });
@@ -233,27 +234,29 @@ impl Master {
         let may_start = |task: &WaitingTask| {
             (cluster.live_tasks.may_earmark(task) || is_claimant(task)) && jobs.has(task.requirements.job)
         };
-        let (mut ended, mut useless) = (Vec::new(), Vec::new());
+        // A task that may not start loses all its earmarks. Any other task loses those at which it cannot collect its
+        // resources.
+        let (mut cannot_start, mut unusable) = (Vec::new(), Vec::new());
         for Earmarker { task, nodes, .. } in cluster.workers.earmarks().by_task.values() {
             if may_start(task) {
-                useless.extend(
+                unusable.extend(
                     nodes
                         .iter()
                         .filter(|&&node| !cluster.can_collect(node, &task.requirements))
                         .map(|&node| (node, task.id)),
                 );
             } else {
-                ended.push(task.id);
+                cannot_start.push(task.id);
             }
         }
         let mut new = cluster.earmarks_without_permits();
         new.retain(|(_, task)| may_start(task));
         // An earmark or a period may have ended.
         self.needs_placement |= !self.workers.earmarks().by_task.is_empty();
-        for task in ended {
+        for task in cannot_start {
             self.workers.end_earmarks(task);
         }
-        useless.into_iter().for_each(|(node, task)| self.workers.end_earmark(node, task));
+        unusable.into_iter().for_each(|(node, task)| self.workers.end_earmark(node, task));
         new.into_iter().for_each(|(node, task)| self.workers.earmark(node, task, Resources::default()));
     }
 }

@@ -1,8 +1,9 @@
-//! The work for the [task history](crate::task_history), which the caller of the replica stores and searches.
+//! The replica's side of the [task history](crate::task_history): the finished tasks and the searches that it passes
+//! on.
 //!
-//! The history is in files, and the replica performs no I/O. So when a task ends or a client searches, the replica only
-//! queues an item of [`TaskNews`], which the caller passes to the history's thread. Each end of a task has a serial
-//! number, so that gaps can be detected.
+//! The history is in files, and the replica performs no I/O. So when a task finishes or a client searches, the replica
+//! only queues an item of [`TaskNews`], which its driver passes to the history's thread. An *end* (in the code also
+//! `ending`) is the summary of one finished task. Each end has a serial number, so that gaps can be detected.
 //!
 //! # Invariants
 //!
@@ -81,7 +82,8 @@ impl Replica {
         }
     }
 
-    /// Records that the state has come from a snapshot.
+    /// Tells the history that the ends up to the state's current position will not be reported, because the state has
+    /// come from a snapshot or from before a restart.
     pub(in crate::replica) fn skip_endings(&mut self, cause: GapCause) {
         let mark = self.state.history_mark();
         if let Some(news) = self.task_news.as_mut().filter(|_| mark.serial > 0) {
@@ -89,6 +91,7 @@ impl Replica {
         }
     }
 
+    /// Queues a search. If this node keeps no history, responds immediately that the history is off.
     pub(in crate::replica) fn ask_history(
         &mut self,
         waiter: WaitingRequest,

@@ -1,6 +1,10 @@
 //! Records with numbered fields, which can get new fields although the binary encoding has no field names. The idea is
 //! the same as in Protocol Buffers.
 //!
+//! Suppose that a release adds an option to tasks. As an ordinary field of the struct, it would change the encoding of
+//! every task, so stored data and the messages of older nodes could not be read. As a numbered field, it only adds an
+//! item to a list in those tasks that use the option.
+//!
 //! Such a record is encoded as its required fields, followed by a list of `(number, bytes)` for the others.
 //!
 //! # Invariants
@@ -142,7 +146,7 @@ pub(crate) fn set_exactly<T: Serialize + DeserializeOwned + Default + PartialEq>
     is_exact
 }
 
-/// Returns the part of one field in [`Fields::size`].
+/// Returns the number of bytes that one field contributes to [`Fields::size`].
 pub(crate) fn field_size<T: Serialize + Default + PartialEq>(value: &T) -> usize {
     if *value == T::default() { 0 } else { FIELD_BYTES + wire::encoded_len(value) }
 }

@@ -30,8 +30,9 @@ impl Tasks {
     }
 
     /// Returns the hash by which a restored cluster is compared with its backup. It leaves out the parts that a restore
-    /// may change: the date, the marks on steps that the lost cluster may have run, and the links from tasks to their
-    /// replays (`lineages`). Before version 4 the date stays in, because those backups include it in their hash.
+    /// may change: the offset between cluster time and the date, the marks on steps that the lost cluster may have run,
+    /// and the links from tasks to their replays (`lineages`). Before version 4 the offset stays in, because those
+    /// backups include it in their hash.
     pub(crate) fn lasting_digest(&self) -> u64 {
         let date = if self.version < Version::V4 { 0 } else { self.plans.date_digest() };
         self.digest()

@@ -3,6 +3,9 @@
 //! To build a page, the reader loads the first archived tasks of the range into a copy of the state, and runs the
 //! ordinary search on that copy. If it has loaded only the tasks up to t500, for example, it ends the list at t500,
 //! even if later tasks are in memory. So no page skips an archived task.
+//!
+//! The archive's index stores *runs* of consecutive ids that have the same stage and are in the same bundle, so a
+//! search can skip a whole run without reading its file.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -56,6 +59,8 @@ impl ArchiveListing {
             && catalog.index.runs(id_range(self.range, end)).next().is_some()
     }
 
+    /// Runs the query. For a query without a cursor, it reads on until it has found a task or has reached the end of
+    /// the range, because the client would take an empty page for the end.
     pub(super) fn answer(mut self, reader: &mut ArchiveReader<'_>) -> Result<Answer, Unavailable> {
         loop {
             match (self.page(reader)?, self.lacks_cursor) {
@@ -75,18 +80,19 @@ impl ArchiveListing {
         let Self { search, range, limit, .. } = self;
         let Some(parent) = search.parent else {
             let catalog = reader.state.catalog().clone();
-            let runs = catalog.index.runs(id_range(*range, None)).filter(|run| self.may_meet(&catalog, run));
-            let end = self.load(reader, runs.flat_map(Run::ids))?;
-            return Ok(self.truncate_after(reader.state.tasks.find(search, *range, *limit), end));
+            let runs = catalog.index.runs(id_range(*range, None)).filter(|run| self.may_match_run(&catalog, run));
+            let last_visited = self.load(reader, runs.flat_map(Run::ids))?;
+            return Ok(self.truncate_after(reader.state.tasks.find(search, *range, *limit), last_visited));
         };
         reader.load(parent, |_| true)?;
         reader.renew_budget();
         let wanted = id_range(*range, None);
         let children: Vec<TaskId> = reader.children.iter().copied().filter(|child| wanted.contains(child)).collect();
-        let end = self.load(reader, children.iter().copied())?;
+        let last_visited = self.load(reader, children.iter().copied())?;
         let records = children.iter().filter_map(|&child| Some((child, reader.state.tasks.records.get(&child)?)));
-        let found = search.filter.search(records.filter(|(_, stored)| self.meets(&stored.record())), *range, *limit);
-        Ok(self.truncate_after(found, end))
+        let found =
+            search.filter.search(records.filter(|(_, stored)| self.matches_record(&stored.record())), *range, *limit);
+        Ok(self.truncate_after(found, last_visited))
     }
 
     /// Loads the first of these tasks that match the search. Returns the last task that it has visited, if there are
@@ -101,7 +107,7 @@ impl ArchiveListing {
             if found >= page_len(self.limit) || reader.has_read_enough() {
                 return Ok(last);
             }
-            match reader.load(task, |record| self.meets(record)) {
+            match reader.load(task, |record| self.matches_record(record)) {
                 Ok(is_loaded) => found += usize::from(is_loaded),
                 // If a file is missing, this page ends before it. Only a page without any progress fails.
                 Err(unavailable) => return last.map(Some).ok_or(unavailable),
@@ -121,17 +127,20 @@ impl ArchiveListing {
     }
 
     /// Returns false if no task of this run of ids can match the search, so that its file need not be read.
-    fn may_meet(&self, catalog: &Catalog, Run { place, .. }: &Run) -> bool {
+    fn may_match_run(&self, catalog: &Catalog, Run { place, .. }: &Run) -> bool {
         let stages = &self.search.filter.stages;
-        // The failed child of an old workflow needs no attention, so it is not listed. It can be found through its
-        // parent, or by a search for an idempotency key or for the tasks that another task has caused.
+        // A bundle is *guaranteed* until the retention periods of all its tasks have passed. After that, a dead task in
+        // it, such as the failed child of an old workflow, needs no attention and is not listed. It can still be found
+        // through its parent, or by a search for an idempotency key or for the tasks that another task has caused
+        // (`follows_work`).
         let is_listed =
             |bundle: &super::Bundle| bundle.is_guaranteed || !place.stage.is_dead() || self.search.follows_work();
         (stages.is_empty() || stages.contains(&place.stage))
             && catalog.bundle(place.bundle).is_some_and(|bundle| is_listed(bundle) && bundle.may_meet(&self.search))
     }
 
-    fn meets(&self, record: &Record) -> bool {
+    /// Returns true if a task's record matches the search.
+    fn matches_record(&self, record: &Record) -> bool {
         let TaskSearch { filter, prefix, schedule, roots, .. } = &self.search;
         filter.accepts(record.submitted(), &record.spec().kind)
             && (filter.stages.is_empty() || filter.stages.contains(&record.state().stage()))

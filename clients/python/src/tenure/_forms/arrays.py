@@ -2,7 +2,8 @@
 
 Nothing is compressed, so a decoded array is no larger than its text. Only decoding imports numpy.
 
-A *form* is the encoding of a value: a tag that names its type, and its parts.
+A *form* is the encoding of a value: a tag that names its type, and its parts. A *cell* is an item of an array of
+objects.
 """
 
 from __future__ import annotations
@@ -84,7 +85,7 @@ def _is_portable(dtype: Any) -> bool:
     return sum(field.itemsize for field in fields) == dtype.itemsize and all(_is_portable(it.base) for it in fields)
 
 
-def _array(parts: dict[str, Any]) -> Any:
+def _decode_array(parts: dict[str, Any]) -> Any:
     import numpy
     from numpy.lib.format import descr_to_dtype
 
@@ -109,9 +110,12 @@ def _extent(shape: list[Any]) -> int:
     return int(math.prod(length or 1 for length in shape))
 
 
-DECODERS: dict[str, Callable[[Any], Any]] = {"tenure:array": _array, "tenure:array-item": lambda array: array[()]}
+DECODERS: dict[str, Callable[[Any], Any]] = {
+    "tenure:array": _decode_array,
+    "tenure:array-item": lambda array: array[()],
+}
 
-#: The functions that return the tag and the parts of other scalars, or ``None``.
+#: The functions that return the tag and the parts of other scalars, or ``None``. ``frames.py`` adds one for pandas.
 CELL_FORMS: list[Callable[[Any], tuple[str, Any] | None]] = []
 
 #: The size of the largest input or result, in bytes.

@@ -46,7 +46,7 @@ class Claims(TypedDict, total=False):
     unchecked: Unchecked
     #: The attributes that are no fields, as ``Class.attribute``.
     attributes: list[str]
-    #: The classes that no other class with their name may replace.
+    #: The classes whose names are ambiguous in this call. The receiver must not substitute a class of the same name.
     namesakes: list[str]
     enums: dict[str, EnumClaim]
     tuples: dict[str, TupleClaim]
@@ -60,9 +60,11 @@ def has_matched(claims: Claims | None, subject: str, annotation: str) -> bool:
     if claims is None:
         return False
     unchecked = claims.get("unchecked", {})
+    # If the caller could not resolve its annotation, it has checked nothing. A different text still shows that the two
+    # annotations differ.
     return subject not in unchecked or unchecked[subject] not in (None, annotation)
 
 
 def text_of(annotation: object) -> str:
-    """Return an annotation if it is a string, or else ``""``: no other one looks the same in all processes."""
+    """Return an annotation if it is a string, or else ``""``. Only a string is the same in all processes."""
     return annotation if isinstance(annotation, str) else ""

@@ -84,7 +84,7 @@ def _text_or_bytes(output: bytes) -> str | bytes:
 
 
 def millis(span: float | timedelta) -> int:
-    """Return a duration, which may be given in seconds, in milliseconds. Only zero becomes zero."""
+    """Return a duration, which may be given in seconds, in milliseconds. A positive one is at least 1 ms."""
     seconds = span.total_seconds() if isinstance(span, timedelta) else span
     if seconds < 0:
         raise ValueError(f"a duration cannot be negative: {span}")
@@ -92,7 +92,10 @@ def millis(span: float | timedelta) -> int:
 
 
 def moment(name: str, when: datetime | timedelta | float | None) -> dict[str, Any]:
-    """Return the field for a date, or for a time from now. A date without a time zone is in local time."""
+    """Return the field ``NAME_at`` for a date, or ``NAME_in_ms`` for a duration from now.
+
+    A date without a time zone is in local time.
+    """
     if when is None:
         return {}
     if isinstance(when, datetime):

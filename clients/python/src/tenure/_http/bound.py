@@ -1,4 +1,9 @@
-"""Requests on behalf of a session, which only the cluster that has opened the session may serve."""
+"""Requests on behalf of a session, which only the cluster that has opened the session may serve.
+
+Suppose that a client holds the session ``s42``, and the cluster is replaced by a new one at the same addresses. The new
+cluster may give ``s42`` to another client, whose session the first client must not use. So each request names the
+cluster, and any other cluster refuses it.
+"""
 
 from __future__ import annotations
 

@@ -19,7 +19,7 @@ class Unreached(Exception):
         super().__init__(why)
         #: True if the request may have arrived.
         self.sent = sent
-        #: The remedy, if a server responds that this client does not accept as a node.
+        #: The remedy, if the response came from a server that is not a node.
         self.hint = hint
         #: The time in seconds in which the transfer made progress. It does not count towards the timeout.
         self.gained = gained
@@ -31,7 +31,7 @@ class NotANode(Unreached):
 
 def is_from_node(path: str, response: Response) -> bool:
     """Return true if a response comes from a node, in the encoding in which the node has sent it."""
-    if _coding(response) or 300 <= response.status < 400:
+    if _content_encoding(response) or 300 <= response.status < 400:
         return False
     if response.status >= 400:
         return b'"about:blank#' in response.body
@@ -61,12 +61,12 @@ def _description(response: Response) -> str:
     if 300 <= response.status < 400 and "location" in response.headers:
         # The query of a login page may hold secrets.
         return f"{words}, with a redirect to {_quoted(response.headers['location'].partition('?')[0])}"
-    if coding := _coding(response):
+    if coding := _content_encoding(response):
         return f"{words}, compressed with {_quoted(coding)} in spite of `Accept-Encoding: identity`"
     return f"{words}, with the proxy's own content" if response.status < 300 else words
 
 
-def _coding(response: Response) -> str:
+def _content_encoding(response: Response) -> str:
     coding = response.headers.get("content-encoding", "").lower()
     return "" if coding == "identity" else coding
 
@@ -75,7 +75,7 @@ def _quoted(text: str) -> str:
     return printable(masked(text)[:200])
 
 
-#: The refusals of a request for its size. They say nothing about the address.
+#: The statuses that refuse a request for its size. They do not mean that the address is wrong.
 TOO_LARGE = (413, 414, 431)
 
 REMEDY = "use the HTTP address of a node, or of a proxy that passes requests on; write https://HOST:PORT for HTTPS"

@@ -1,7 +1,8 @@
 """The event loop in which a worker runs ``async`` functions.
 
-The child of a ``fork`` has a copy of the loop, with the functions of all other attempts. So the child ends when the
-code that has forked returns to the loop or to its pool of threads.
+Suppose that a task function calls ``os.fork``. The child process has a copy of the loop, with the functions of all
+other attempts, and must not run them a second time. So the child exits when the code that has forked returns to the
+loop or to its pool of threads. ``ending_children`` does that: it ends a forked child that leaves its block.
 """
 
 from __future__ import annotations
@@ -60,6 +61,7 @@ async def _await_other_tasks() -> None:
 
 
 def _create_task(loop: asyncio.AbstractEventLoop, coroutine: Any, **options: Any) -> asyncio.Task[Any]:
+    """Create an asyncio task that is guarded against forks, and add it to the work of the calling attempt."""
     task = asyncio.Task(_ForkGuard(coroutine) if asyncio.iscoroutine(coroutine) else coroutine, loop=loop, **options)
     if attempt := running():
         Work.of(attempt).add(task)
@@ -104,7 +106,7 @@ class _ForkGuard(Coroutine[Any, Any, Any]):
 
 
 class _Pool(ThreadPoolExecutor):
-    """The threads of ``asyncio.to_thread``. A child of such a thread takes no further calls."""
+    """The threads of ``asyncio.to_thread``. A process that such a thread forks exits when its call returns."""
 
     def submit(self, fn: Callable[..., Any], /, *args: Any, **kwargs: Any) -> Future[Any]:
         def call() -> Any:

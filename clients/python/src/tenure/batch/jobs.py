@@ -60,7 +60,9 @@ class Job:
         self._total: int | None = None
         #: The request fields with which this handle has named the jobs to wait for.
         self._dependencies: dict[str, Any] = {}
+        #: The number of tasks that this handle has added.
         self._added = 0
+        #: True if the job still accepted tasks at the last response.
         self._is_open = False
 
     def __repr__(self) -> str:
@@ -92,10 +94,10 @@ class Job:
         check_options(options, AddOptions)
         nodes = self._http.place.nodes
         settings, dependencies = uploads.describe_settings(options, nodes), uploads.describe_dependencies(options)
-        shared = given({**options, "on_failure": None, "after": None, "after_any": None})
-        signature, closes = uploads.signature_of(shared), options.get("close", False)
+        task_options = given({**options, "on_failure": None, "after": None, "after_any": None})
+        signature, closes = uploads.signature_of(task_options), options.get("close", False)
         calls = map(self._note_function, uploads.calls_of(kind, inputs))
-        tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, shared) for call in calls)
+        tasks: Iterator[NewTask] = (uploads.describe_member(call, nodes, task_options) for call in calls)
         if "on_failure" in settings["set"]:  # It replaces the hook of the decorator.
             tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
         with self._adding:
@@ -160,7 +162,7 @@ class Job:
 
     def status(self) -> JobStatus:
         """Return the progress and the settings."""
-        return self._note_status(self._http.send("GET", self._target()).json())
+        return self._note_status(self._http.send("GET", self._job_url()).json())
 
     def wait(self, timeout: float | None = None) -> JobStatus:
         """Wait until the job has finished, with or without failures.
@@ -192,7 +194,7 @@ class Job:
         """Yield all tasks in order, or with ``failed=True`` only the failed and lost tasks. Does not wait for them."""
         first = 1
         while first:
-            page = self._http.send("GET", self._page(first, brief=True, failed=failed)).json()
+            page = self._http.send("GET", self._page_url(first, brief=True, failed=failed)).json()
             self._note_status(page["job"])
             yield from (record(JobTask, view, state=state_of(view)) for view in page["tasks"])
             first = page.get("next")
@@ -234,7 +236,7 @@ class Job:
 
         The next :meth:`add` creates a new job.
         """
-        existed = self._http.delete(self._target())
+        existed = self._http.delete(self._job_url())
         with self._adding:
             self._reset()
         return existed
@@ -245,12 +247,14 @@ class Job:
         return call
 
     def _open(self, signature: str, fields: Mapping[str, Any], sample: list[NewTask], total: int | None) -> JobStatus:
+        """Create or resume the job. ``sample`` has its first tasks, and ``total`` the number of all tasks, if known."""
         new = {"signature": signature, "description": sample[0]["kind"] if sample else "", **fields}
         status = self._write("PUT", self._path, new if total is None else {**new, **uploads.announced(sample, total)})
         self._signature, self._total = signature, total
         return status
 
     def _upload(self, first: int, tasks: Iterable[NewTask]) -> range:
+        """Add tasks in several requests, numbered from ``first``, and return their numbers."""
         end = first
         for part in uploads.parts_of(tasks):
             try:
@@ -281,7 +285,9 @@ class Job:
 
         end = end_of(timeout)
         self._prepare_wait()
-        status = self._note_status((yield from poll(self._http, self._target(), has_ended, end, soon=wait.is_reported)))
+        status = self._note_status(
+            (yield from poll(self._http, self._job_url(), has_ended, end, soon=wait.is_reported))
+        )
         if not status.has_ended:
             state = "paused" if status.is_paused else status.state
             raise TimeoutError(f"job `{self.name}` is still {state}: {status.done} of {status.total} are done")
@@ -294,11 +300,13 @@ class Job:
 
         first, end = 1, end_of(timeout)
         absences = Absences(end)
-        given = {} if (function := function_of(of)) is None else {function.kind: function}
-        functions = ChainMap(given, self._functions)
+        explicit = {} if (function := function_of(of)) is None else {function.kind: function}
+        functions = ChainMap(explicit, self._functions)
         self._prepare_wait()
         while first:
-            page = yield from poll(self._http, self._page(first, ended=True), can_continue, end, soon=wait.is_reported)
+            page = yield from poll(
+                self._http, self._page_url(first, ended=True), can_continue, end, soon=wait.is_reported
+            )
             if not _has_news(page):
                 raise TimeoutError(f"task {first} of the job `{self.name}` has not ended")
             for view in page["tasks"]:
@@ -320,10 +328,10 @@ class Job:
         if self._signature and self._is_open:
             raise RuntimeError(f"the job `{self.name}` cannot end while it is open; call close() first")
 
-    def _target(self) -> str:
+    def _job_url(self) -> str:
         return with_query(self._path, {"id": self._id})
 
-    def _page(self, first: int, **flags: bool) -> str:
+    def _page_url(self, first: int, **flags: bool) -> str:
         return with_query(f"{self._path}/tasks", {"id": self._id, "from": first, "limit": PAGE, **flags})
 
     def _post(self, verb: str, body: Mapping[str, Any]) -> JobStatus:
@@ -343,6 +351,7 @@ def _awaited_task(job: Mapping[str, Any]) -> str:
 
 
 def _has_news(page: Mapping[str, Any]) -> bool:
+    """Return true if a page has finished tasks, or if no more will follow."""
     return bool(page["tasks"]) or not page.get("next")
 
 

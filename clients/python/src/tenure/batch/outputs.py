@@ -19,7 +19,11 @@ from ..tasks import TaskFunction
 
 
 class Absences:
-    """Tracks unreachable nodes, so that a reader of many files waits only once for each, and not beyond ``end``."""
+    """Tracks since when the nodes with output files have been unreachable.
+
+    A reader waits for such a node, because it may be restarting. The wait counts from the first failure, so a reader of
+    many files waits only once for each node. No wait goes beyond the monotonic time ``end``.
+    """
 
     def __init__(self, end: float = math.inf) -> None:
         self._end = end

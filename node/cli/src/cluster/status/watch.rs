@@ -28,28 +28,28 @@ pub(super) async fn run(frame: &CommandFrame) -> Result<Exit, Diagnostic> {
 
 async fn follow(frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
     let (output, mut cluster) = (&frame.output, frame.cluster()?);
-    let is_in_place = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
-    let (mut drawn_lines, mut last, mut pause) = (0, None, PAUSE);
+    let redraws = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
+    let (mut drawn_lines, mut last_line, mut pause) = (0, None, PAUSE);
     loop {
         let document = cluster.fetch(status::STATUS.document().at(())).await?;
         // The addresses have worked once, so from here on a refused connection is retried: the node may be restarting.
         cluster = cluster.patient();
         let status: &Status = &document;
-        if is_in_place {
-            let (found, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
+        if redraws {
+            let (known_problems, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
             pause = fleet::pause(PAUSE, members.len());
-            drawn_lines = replace(drawn_lines, &all_lines(status, &members, &found, output))
+            drawn_lines = replace(drawn_lines, &all_lines(status, &members, &known_problems, output))
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
         } else {
             let is_name = output.format() == Format::Name;
             let line = if is_name { or_dash(status.master.as_ref()) } else { in_a_line(status) };
-            if last.as_ref() != Some(&line) {
+            if last_line.as_ref() != Some(&line) {
                 if output.is_json() {
                     output.json_line(&document)
                 } else {
                     output.line(&line)
                 }
-                last = Some(line);
+                last_line = Some(line);
             }
         }
         tokio::time::sleep(pause).await;
@@ -57,8 +57,13 @@ async fn follow(frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
 }
 
 /// Returns the status with the reason why there is no master, which `tenure status` prints as an error.
-fn all_lines(status: &Status, members: &[Member], found: &Document<ClusterProblems>, output: &Output) -> Vec<String> {
-    let mut lines = lines(status, members, Some(found), output);
+fn all_lines(
+    status: &Status,
+    members: &[Member],
+    known_problems: &Document<ClusterProblems>,
+    output: &Output,
+) -> Vec<String> {
+    let mut lines = lines(status, members, Some(known_problems), output);
     if let Some(wait) = &status.waits_for {
         lines.push(String::new());
         lines.push(wait.why.clone());

@@ -1,9 +1,10 @@
 //! The *print backlog* of `tenure map`: the lines that were submitted, but are not printed yet.
 //!
-//! Outputs are printed in the order of the input. If line 1 is slow, it is still *in flight* while the results of lines
-//! 2 and 3 wait here. The backlog decides when the next line may be submitted.
+//! `map` runs a command for each line of its input, and prints the outputs in the order of the input. If line 1 is
+//! slow, it is still *in flight* while the results of lines 2 and 3 wait here. The backlog decides when the next line
+//! may be submitted.
 //!
-//! The cluster cannot evict the outputs of the lines in flight, so a run also adapts its pace to the quota.
+//! The cluster cannot evict the outputs of the lines in flight, so `map` also adapts its pace to the quota.
 //!
 //! # Invariants
 //!
@@ -75,11 +76,10 @@ impl PrintBacklog {
         let mut has_turn = false;
         self.lines.send_modify(|lines| {
             lines.resubmitting.insert(number);
-            let (earlier, active) =
+            let (earlier, with_task) =
                 (lines.in_flight.range(..number).count(), lines.in_flight.len() - lines.resubmitting.len());
-            // `active` lines have a task. The first unfinished line ignores the limits on bytes, because all other
-            // lines wait for it.
-            has_turn = active < self.window && (earlier == 0 || self.allows(lines, earlier));
+            // The first unfinished line ignores the limits on bytes, because all other lines wait for it.
+            has_turn = with_task < self.window && (earlier == 0 || self.allows(lines, earlier));
             if has_turn {
                 lines.resubmitting.remove(&number);
             }
@@ -132,14 +132,14 @@ impl PrintBacklog {
     /// Returns true if a line may run while `others` lines are in flight. The expected outputs must fit into half of
     /// the quota, but one line is always allowed, and never more than the window.
     fn allows(&self, lines: &BacklogLines, others: usize) -> bool {
-        let fitting = (self.quota / 2).saturating_sub(lines.bytes_with_files) / lines.expected_bytes.max(1);
-        others < fitting.clamp(1, self.window) && lines.bytes <= BYTES_MAX
+        let affordable_lines = (self.quota / 2).saturating_sub(lines.bytes_with_files) / lines.expected_bytes.max(1);
+        others < affordable_lines.clamp(1, self.window) && lines.bytes <= BYTES_MAX
     }
 }
 
 impl BacklogLines {
     fn has_next(&self) -> bool {
-        self.results.keys().next().is_some_and(|ended| self.in_flight.first().is_none_or(|open| ended < open))
+        self.results.keys().next().is_some_and(|ended| self.in_flight.first().is_none_or(|in_flight| ended < in_flight))
     }
 }
 

@@ -1,4 +1,6 @@
-//! The progress of the first line that has not ended, or the reason why that line cannot start.
+//! The progress that `tenure map` and `tenure job` show while they wait. They follow the oldest *open* task, that is,
+//! the oldest one that has not ended, and show the progress that its command reports, or the reason why it cannot
+//! start.
 
 use std::cell::RefCell;
 use std::time::Duration;
@@ -15,17 +17,17 @@ use crate::shell::output::Output;
 /// Keeps `shown` up to date with the progress that the command reports. Never returns.
 pub(super) async fn follow(cluster: Cluster, open: &OpenTasks, shown: &RefCell<Option<String>>, output: &Output) {
     let cluster = cluster.timeout(TIMEOUT);
-    let mut noted = None;
+    let mut printed_reason = None;
     loop {
         tokio::time::sleep(INTERVAL).await;
         let task = oldest_open_task(&cluster, open).await;
         *shown.borrow_mut() = task.as_ref().and_then(|task| Some(format!("{}: {}", task.id, task.progress.as_ref()?)));
         if let Some(task) = task
             && let Some(why) = why_blocked(&cluster, &task).await
-            && noted.as_ref() != Some(&why)
+            && printed_reason.as_ref() != Some(&why)
         {
             output.note(format!("{} waits: {why}", task.id));
-            noted = Some(why);
+            printed_reason = Some(why);
         }
     }
 }
@@ -54,8 +56,9 @@ async fn oldest_open_task(cluster: &Cluster, open: &OpenTasks) -> Option<Task> {
     cluster.fetch(task::GET.at(&open.oldest()?)).await.ok()
 }
 
-/// Returns the reason why a task cannot start until an operator acts. The run keeps waiting, because the only node with
-/// a label may be restarting. A node of the first release gives no reasons.
+/// Returns the reason why a task cannot start until an operator acts. The caller only prints it and keeps waiting,
+/// because the cause may be temporary: for example, the only node with a label may be restarting. A node of the first
+/// release gives no reasons.
 async fn why_blocked(cluster: &Cluster, task: &Task) -> Option<String> {
     if task.state != TaskState::Pending || task.waits_for.is_some() {
         return None;
@@ -64,8 +67,13 @@ async fn why_blocked(cluster: &Cluster, task: &Task) -> Option<String> {
         return Some(pause.why.clone());
     }
     let explained = cluster.fetch(task::EXPLAIN.at(&task.id)).await.ok()?;
-    let lasting = [ReasonCode::NoLabel, ReasonCode::NoHandler, ReasonCode::Paused, ReasonCode::Drained];
-    explained.explanation.reasons.into_iter().find(|reason| lasting.contains(&reason.code)).map(|reason| reason.text)
+    let needs_operator = [ReasonCode::NoLabel, ReasonCode::NoHandler, ReasonCode::Paused, ReasonCode::Drained];
+    explained
+        .explanation
+        .reasons
+        .into_iter()
+        .find(|reason| needs_operator.contains(&reason.code))
+        .map(|reason| reason.text)
 }
 
 /// Pause between two requests for the progress.

@@ -1,7 +1,7 @@
 //! The part of an output that has already been printed or saved.
 //!
-//! Suppose that half of an output was printed when its node was lost. The line runs again, and printing continues after
-//! that half, provided that the new output begins with the same bytes.
+//! Suppose that `tenure map` has printed half of a command's output when the node with that output is lost. The command
+//! runs again, and printing continues after that half, provided that the new output begins with the same bytes.
 
 use sha2::{Digest as _, Sha256};
 
@@ -15,13 +15,14 @@ pub(crate) struct CopiedPrefix {
 }
 
 impl CopiedPrefix {
-    /// Adds the next piece, and returns the part of it that follows `known`. Returns `None` if the stream has turned out
-    /// to begin with other bytes than `known`.
-    pub(super) fn add_beyond<'a>(&mut self, known: &Self, piece: &'a [u8]) -> Option<&'a [u8]> {
-        let (repeated, new) = piece.split_at(known.bytes.saturating_sub(self.bytes).min(piece.len() as u64) as usize);
+    /// Adds the next piece of the new output, and returns the part of it that was not printed before. `printed` is the
+    /// prefix that was copied from the earlier output. Returns `None` if the new output turns out to begin with other
+    /// bytes.
+    pub(super) fn add_beyond<'a>(&mut self, printed: &Self, piece: &'a [u8]) -> Option<&'a [u8]> {
+        let (repeated, new) = piece.split_at(printed.bytes.saturating_sub(self.bytes).min(piece.len() as u64) as usize);
         self.add(repeated);
-        let has_caught_up = !repeated.is_empty() && self.bytes == known.bytes;
-        if has_caught_up && self.hash.clone().finalize() != known.hash.clone().finalize() {
+        let has_caught_up = !repeated.is_empty() && self.bytes == printed.bytes;
+        if has_caught_up && self.hash.clone().finalize() != printed.hash.clone().finalize() {
             return None;
         }
         self.add(new);

@@ -1,12 +1,14 @@
 //! The files that a command returns: they are unpacked into the current directory.
 //!
-//! An archive is first unpacked into a temporary *staging* directory, from which its files are moved to their places.
+//! The files arrive as one tar archive. It is first unpacked into a temporary *staging* directory, from which its files
+//! are moved to their places.
 //!
 //! # Invariants
 //!
 //! * No file is replaced before the whole archive has arrived and its hash was checked.
 //! * The files are durable when the fetch returns, so the cluster may then give up its copies.
-//! * A fetch that is dropped, as after Ctrl-C, has either written all its files or none, and leaves no draft.
+//! * A fetch that is dropped, as after Ctrl-C, has either written all its files or none, and leaves no staging
+//!   directory.
 
 use std::fs::File;
 use std::io::{self, Read, Seek as _, Write as _};
@@ -23,7 +25,7 @@ use tokio::task::spawn_blocking;
 use super::destination::{Destination, FileOrigin};
 use super::{CommandOutput, OutputError, OutputFetcher, Sink};
 
-/// The link between a fetch and the thread that unpacks its archive.
+/// The state that a fetch shares with the thread that unpacks its archive.
 #[derive(Default)]
 struct Unpacking {
     is_stopped: AtomicBool,
@@ -57,8 +59,9 @@ impl OutputFetcher {
             ))
         };
         let origin = FileOrigin { line, archive: format!("{}/{:.16}", command.task, file.sha256) };
-        let (destination, asked) = (self.destination.clone(), origin.clone());
-        if spawn_blocking(move || destination.lock().has(&asked)).await.unwrap_or(false) {
+        // Skip the download if this archive has already been written, for example by an earlier run for the same job.
+        let (destination, origin_copy) = (self.destination.clone(), origin.clone());
+        if spawn_blocking(move || destination.lock().has(&origin_copy)).await.unwrap_or(false) {
             return Ok(());
         }
         let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;

@@ -83,12 +83,13 @@ impl FileOptions {
         let returned = returned.collect::<Result<_, _>>()?;
         let (sent, packed) =
             Packed::read(self.send.iter().map(|path| UnreadPath::new(path)).collect::<Result<_, _>>()?)?;
-        let are_named = self.check(cluster).await?;
+        let has_send_names = self.check(cluster).await?;
         Uploader::new(cluster.clone(), owner, packed, output).ensure(&Vec::from_iter(&sent)).await?;
-        Ok(CommandFiles::new(&sent, are_named, returned))
+        Ok(CommandFiles::new(&sent, has_send_names, returned))
     }
 
-    /// Sends the files of a job's retry, each of which replaces its name as a whole. Returns their hashes.
+    /// Sends the files for the retry of a job, and returns their hashes. Each path replaces the earlier upload with the
+    /// same name as a whole, so a file that was deleted from a directory does not come back.
     pub(crate) async fn upload_replacements(
         &self,
         mut sources: Vec<UnreadPath>,
@@ -108,8 +109,8 @@ impl FileOptions {
 }
 
 impl CommandFiles {
-    pub(crate) fn new(sent: &[SentPath], are_named: bool, returned: Vec<Word>) -> Self {
-        let send_names = if are_named { sent.iter().map(SentPath::sent_name).collect() } else { Vec::new() };
+    pub(crate) fn new(sent: &[SentPath], has_send_names: bool, returned: Vec<Word>) -> Self {
+        let send_names = if has_send_names { sent.iter().map(SentPath::sent_name).collect() } else { Vec::new() };
         Self { send: sent.iter().map(SentPath::hash).collect(), send_names, returned }
     }
 
@@ -133,8 +134,9 @@ impl CommandFiles {
     }
 }
 
-/// Returns the input of a command that sends these files as if they had no names and no times. The signature of a job
-/// covers this form, so a job can be resumed after a `touch`, and by another release.
+/// Returns the input of a command without `send_names`, and with hashes of the sent files that ignore their
+/// modification times. A job's *signature*, which decides whether a later run may resume the job, covers this form. So
+/// a job can be resumed after a `touch`, and by another release.
 pub(crate) fn without_times(input: &[u8], sent: &[SentPath]) -> Vec<u8> {
     let mut command: serde_json::Map<String, Value> =
         serde_json::from_slice(input).expect("this program has written it");

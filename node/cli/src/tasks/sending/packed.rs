@@ -1,5 +1,8 @@
-//! A temporary file with the archives of the sent paths, so that each path is read only once. Later writes to these
-//! paths, such as results and returned files, then cannot disturb their upload.
+//! A temporary file with the tar archives of the paths that the user has given with `--send`.
+//!
+//! The client needs an archive twice: first for its hash, and then for the upload. Keeping the archive in this file
+//! means that each path is read only once. Later writes to these paths, such as results and returned files, then cannot
+//! disturb their upload.
 //!
 //! If an archive cannot be written to the file, it is packed again when it is uploaded, like the files that only a
 //! single line of `map` sends.
@@ -19,6 +22,7 @@ use super::sent_path::{SentPath, UnreadPath};
 pub(crate) struct Packed {
     file: Option<Arc<File>>,
     offsets: HashMap<UploadHash, u64>,
+    /// The total length of the archives, which is the offset of the next one.
     end: u64,
 }
 
@@ -47,6 +51,7 @@ impl Packed {
         let file = self.file.as_deref().and_then(|mut file| file.seek(end).is_ok().then_some(file));
         let mut out = BestEffortWriter(file.map(|file| BufWriter::with_capacity(WRITE_BYTES, file)));
         let path = source.pack(&listing, &mut out)?;
+        // The writer still has its file only if every write has succeeded.
         if out.0.is_some() {
             self.offsets.insert(path.sha256, self.end);
             self.end += path.bytes;

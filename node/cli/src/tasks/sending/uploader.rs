@@ -1,4 +1,4 @@
-//! Uploads archives to the cluster.
+//! Uploads the tar archives of the paths that the user has given with `--send`.
 //!
 //! The client first *announces* the hashes of its archives. The cluster responds with the hashes that it lacks, and
 //! keeps each announced archive for a *lease*, during which the client can submit the tasks that need it.
@@ -50,7 +50,7 @@ pub(crate) struct Uploader {
     has_warned: Cell<bool>,
 }
 
-/// A writer that passes parts to the sending task, and waits while that is behind.
+/// A writer that passes parts to the async task that sends them. It blocks until that task has taken the previous part.
 struct PartWriter(mpsc::Sender<Result<Bytes, Diagnostic>>);
 
 impl Uploader {
@@ -76,10 +76,10 @@ impl Uploader {
         // A long transfer, or a sleep of this machine, makes the first announcement too old.
         for _ in 0..=RESTARTS_MAX {
             self.announced.borrow_mut().retain(|_, time| !is_older(*time, RENEW_INTERVAL));
-            let mut due = paths.clone();
-            due.retain(|path| !self.announced.borrow().contains_key(&path.sha256));
+            let mut unannounced = paths.clone();
+            unannounced.retain(|path| !self.announced.borrow().contains_key(&path.sha256));
             let began = SystemTime::now();
-            let missing = self.announce(&due).await?;
+            let missing = self.announce(&unannounced).await?;
             self.bytes_due.set(self.bytes_due.get() + missing.iter().map(|path| path.bytes).sum::<u64>());
             let transfers = stream::iter(missing).map(|path| self.send(path)).buffer_unordered(TRANSFERS_MAX);
             tokio::select! {
@@ -87,7 +87,7 @@ impl Uploader {
                 sent = transfers.try_collect::<()>() => sent?,
                 never = self.renew_regularly(&paths) => match never {},
             }
-            self.announced.borrow_mut().extend(due.iter().map(|path| (path.sha256, began)));
+            self.announced.borrow_mut().extend(unannounced.iter().map(|path| (path.sha256, began)));
             if !is_older(began, RENEW_INTERVAL) {
                 break;
             }
@@ -119,7 +119,7 @@ impl Uploader {
     /// Transfers an archive. Begins again after a failover or a long pause, and at another node if one has no disk
     /// space.
     async fn send(&self, path: &SentPath) -> Result<(), Diagnostic> {
-        let (mut cluster, mut restarts, mut refusals) = (self.cluster(), 0, 0);
+        let (mut cluster, mut restarts, mut full_nodes) = (self.cluster(), 0, 0);
         let progress = loop {
             let (began, mut offset) = (SystemTime::now(), 0);
             let error = match self.transfer(&cluster, path, &mut offset).await {
@@ -128,11 +128,15 @@ impl Uploader {
                 Err(error) => error,
             };
             self.bytes_sent.set(self.bytes_sent.get() - offset);
-            let is_paused = error.code.is_retryable() && is_older(began, Upload::LEASE);
-            if error.code == Code::DataFolder && refusals < cluster.nodes().len() {
-                cluster = cluster.beginning_at(refusals);
-                refusals += 1;
-            } else if (is_paused || matches!(error.code, Code::Conflict | Code::NotFound)) && restarts < RESTARTS_MAX {
+            let has_outlasted_lease = error.code.is_retryable() && is_older(began, Upload::LEASE);
+            // `DataFolder` means that the node lacks disk space. `Conflict` means that a part has reached a node that
+            // lacks the earlier parts. After `NotFound` or a long pause, the archive must be announced again.
+            if error.code == Code::DataFolder && full_nodes < cluster.nodes().len() {
+                cluster = cluster.beginning_at(full_nodes);
+                full_nodes += 1;
+            } else if (has_outlasted_lease || matches!(error.code, Code::Conflict | Code::NotFound))
+                && restarts < RESTARTS_MAX
+            {
                 restarts += 1;
                 if error.code != Code::Conflict {
                     self.announce(&[path]).await?;
@@ -195,6 +199,7 @@ impl Uploader {
     }
 }
 
+/// Sends one part of an archive. `transfer` is the random number that all parts of one transfer share.
 async fn put(
     cluster: &Cluster,
     path: &SentPath,

@@ -28,7 +28,8 @@ pub(crate) enum LogSubject {
 }
 
 impl LogSubject {
-    /// Returns the task. A note names a member that the user has not chosen, or whose number differs from its line.
+    /// Returns the task whose log is to be shown. Prints a note if this function has chosen the member, or if the
+    /// member's number differs from its line.
     pub(super) async fn task(&self, cluster: &Cluster, output: &Output) -> Result<TaskId, Diagnostic> {
         let id = match self {
             Self::Task(name) => return name.id(cluster).await,
@@ -48,7 +49,8 @@ impl LogSubject {
     }
 }
 
-/// Returns the id of a member. Names its line if a number could have meant another member.
+/// Returns the id of a member. If its number differs from the number of its input line, prints a note with that line,
+/// because the user may have confused the two.
 fn note_line(task: Task, output: &Output) -> String {
     if task.line > task.number {
         output.note(format!("{} is the task for line {} of the job's input", task.id, number_of(&task)));

@@ -1,4 +1,5 @@
-//! An ensemble of ZooKeeper itself: three JVMs with the settings of its sample configuration.
+//! An ensemble of the real ZooKeeper, with which the benchmark compares Tenure's gateway. It consists of three JVMs
+//! with the settings of ZooKeeper's sample configuration.
 
 use std::fs::{self, File};
 use std::io;

@@ -21,7 +21,7 @@ use tokio::sync::oneshot::{self, error::TryRecvError};
 
 use super::envelope;
 
-/// A channel that closes when the actor has handled all that was in its mailbox, or has ended.
+/// A channel that closes when the actor has handled every message that was ahead of the marker, or has ended.
 pub(in crate::actors) type Marker = oneshot::Receiver<Vec<u8>>;
 
 /// Puts a marker into the mailbox of an actor. See [`mark`].
@@ -46,6 +46,7 @@ struct DeliveryProgress {
     before: MarkerState,
     /// The marker behind the message.
     after: MarkerState,
+    /// True if a handler has begun after the first marker was dropped, so the actor may have seen the message.
     is_taken: bool,
     outcome: Option<MessageOutcome>,
     /// The waker of the task that waits for the outcome.
@@ -124,7 +125,8 @@ impl MessageInFlight {
         Poll::Pending
     }
 
-    /// Notes that a handler begins.
+    /// Notes that the actor begins to handle a message, which may be ours or any other. `GuardedActor` reports each
+    /// one.
     pub(super) fn on_handler(&self) {
         let progress = &mut *self.0.lock();
         progress.is_taken |= progress.outcome.is_none() && progress.before.is_dropped();

@@ -1,7 +1,7 @@
 //! A program that runs the attempts of an external worker, for `tenure worker exec`.
 //!
-//! It runs like the command of an `exec` task. But its input is the payload of the task, and its output is what it
-//! writes to stdout.
+//! The worker starts the program once for each attempt, in the same way as the command of an `exec` task. But the
+//! program gets the task's input on stdin, and what it writes to stdout is the task's result.
 
 use std::ffi::OsString;
 use std::io;
@@ -36,7 +36,7 @@ pub struct Program {
     nodes: String,
 }
 
-/// The reports of one attempt while its program runs.
+/// The reports of one attempt while its program runs: its progress, the tasks that it waits for, and what it prints.
 #[doc(hidden)]
 pub struct ProgramReports {
     files: ReportFiles,

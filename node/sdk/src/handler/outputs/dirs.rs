@@ -1,4 +1,8 @@
-//! The directories with the outputs and failed logs of a node. The names of the files are their only index.
+//! The directories in which a node keeps the stored outputs of commands, and the ends of the logs of failed attempts.
+//! The names of the files are their only index.
+//!
+//! There is one directory for each `OutputDir`: the node's own outputs, its copies for other nodes, spare files, and
+//! the logs of failed attempts.
 
 use std::fs::{self, DirEntry, File};
 use std::io;
@@ -75,7 +79,7 @@ impl OutputDirs {
         OutputDir::all_for(id).iter().find_map(|&dir| LocalFile::at(self.path(dir, id).ok()?, dir, id))
     }
 
-    /// Opens a file for reading, in any directory.
+    /// Opens a file for reading, in whichever directory has it.
     pub(super) fn open(&self, id: FileId) -> io::Result<(OutputDir, File)> {
         for &dir in OutputDir::all_for(id) {
             match File::open(self.path(dir, id)?) {

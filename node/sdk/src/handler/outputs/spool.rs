@@ -1,6 +1,10 @@
-//! The writer of one stored output.
+//! The spool: the writer that stores one output of a command, such as its stdout, in a file on the node.
 //!
-//! It writes on another thread, so that a slow disk never delays a signal to the command.
+//! Suppose that a command prints more than fits into its result. The stream then goes through a spool, and the result
+//! names the file by its node, length and hash.
+//!
+//! The spool writes on another thread, so that a slow disk never delays a signal to the command. That thread owns the
+//! `PartialFile` during a write, and returns it afterwards.
 
 use std::fs::File;
 use std::io::{self, BufWriter, Write as _};
@@ -52,13 +56,13 @@ impl OutputSpool {
         self,
         write: impl FnOnce(&mut dyn io::Write) -> io::Result<()> + Send + 'static,
     ) -> Result<OutputFile, TaskError> {
-        let Self::Idle(mut draft) = self else { unreachable!("a new spool is idle") };
+        let Self::Idle(mut partial) = self else { unreachable!("a new spool is idle") };
         let filling = spawn_blocking(move || {
-            let mut buffer = BufWriter::with_capacity(FILL_BYTES, &mut *draft);
+            let mut buffer = BufWriter::with_capacity(FILL_BYTES, &mut *partial);
             let written = write(&mut buffer).and_then(|()| buffer.flush());
             // Unlike a plain drop, this does not try to write the buffered bytes again after an error.
             drop(buffer.into_parts());
-            written.map_err(|error| draft.discard(&error)).map(|()| draft)
+            written.map_err(|error| partial.discard(&error)).map(|()| partial)
         });
         Self::Writing(filling).finish(Vec::new()).await
     }
@@ -80,7 +84,7 @@ impl OutputSpool {
     pub(crate) async fn finish(mut self, rest: Vec<u8>) -> Result<OutputFile, TaskError> {
         self.settle().await;
         let PartialFile { node, attempt, bytes, hash, .. } = *match self.start_write(rest, true) {
-            Self::Idle(draft) => draft,
+            Self::Idle(partial) => partial,
             Self::Writing(write) => write.await??,
             Self::Failed(error) => return Err(error),
         };
@@ -89,10 +93,10 @@ impl OutputSpool {
 
     fn start_write(self, bytes: Vec<u8>, is_last: bool) -> Self {
         assert!(!matches!(self, Self::Writing(_)), "one write is in progress at a time");
-        let Self::Idle(mut draft) = self else { return self };
-        Self::Writing(spawn_blocking(move || match draft.append(&bytes, is_last) {
-            Ok(()) => Ok(draft),
-            Err(error) => Err(draft.discard(&error)),
+        let Self::Idle(mut partial) = self else { return self };
+        Self::Writing(spawn_blocking(move || match partial.append(&bytes, is_last) {
+            Ok(()) => Ok(partial),
+            Err(error) => Err(partial.discard(&error)),
         }))
     }
 }
@@ -103,7 +107,7 @@ impl PartialFile {
     }
 
     fn append(&mut self, bytes: &[u8], is_last: bool) -> io::Result<()> {
-        let (id, before) = (self.id(), self.bytes);
+        let (id, old_len) = (self.id(), self.bytes);
         self.bytes += bytes.len() as u64;
         if self.bytes > FILE_MAX {
             return Err(io::ErrorKind::FileTooLarge.into());
@@ -118,7 +122,8 @@ impl PartialFile {
         if is_last {
             // This also fails if the file was removed meanwhile.
             self.store.sync(&[id])?;
-        } else if before / SYNC_EVERY < self.bytes / SYNC_EVERY {
+        } else if old_len / SYNC_EVERY < self.bytes / SYNC_EVERY {
+            // The length has just passed a multiple of `SYNC_EVERY`.
             file.sync_data()?;
             platform::system().drop_cache(file);
         }
@@ -171,8 +176,8 @@ mod tests {
         let attempt = Attempt { task: TaskId(7), number: 1 };
         let mut spool = OutputSpool::new(store.clone(), NodeId(1), attempt, OutputStream::Stdout).write(vec![0]);
         spool.settle().await;
-        let OutputSpool::Idle(draft) = &mut spool else { panic!("the write has failed") };
-        draft.bytes = FILE_MAX;
+        let OutputSpool::Idle(partial) = &mut spool else { panic!("the write has failed") };
+        partial.bytes = FILE_MAX;
         assert_eq!(store.list().count(), 1);
         let error = spool.finish(vec![0]).await.unwrap_err();
         assert!(!error.is_retryable() && error.message().contains("limit of 4 GiB"), "{error:?}");

@@ -1,5 +1,5 @@
-//! The index of logs: the length and the owner of each recent log, which are still known after the log was removed or
-//! the node has restarted.
+//! The index of task logs: the length and the owner of each recent log, which are still known after the log was removed
+//! or the node has restarted.
 //!
 //! With the index, a reader can distinguish a removed log from an attempt that has printed nothing. The index is a
 //! sparse file with a fixed number of slots, so it needs no cleaning: a later task overwrites the entry of an earlier
@@ -22,7 +22,7 @@ use super::shares::{LEVELS, LogOwner};
 /// The entries of a node.
 pub(super) enum LogIndex {
     File(PathBuf),
-    /// The used slots of a node that keeps no data.
+    /// The used slots, on a node without a data directory.
     Memory(BTreeMap<u64, [u8; SLOT]>),
 }
 

@@ -1,10 +1,10 @@
-//! The stored output of the attempts of a node, within its limits.
+//! The table of task logs: the output that the attempts on a node have printed, stored within the node's limits.
 //!
-//! A log is a sequence of pieces. A piece is a file, or a buffer on a node that keeps no data. If a limit is exceeded,
-//! a piece is removed as a whole: the [shares](super::shares) choose an owner, which is a group of task types or a
-//! tenant. That owner loses the oldest piece of an attempt that has ended. If all its attempts are running, it loses
-//! the first piece of its largest log. When disk space is short, [`spare`] may also delete files without telling the
-//! table.
+//! A log is a sequence of pieces. A piece is a file, or a buffer in memory on a node without a data directory. If a
+//! limit is exceeded, a piece is removed as a whole: the [shares](super::shares) choose an owner, which is a group of
+//! task types or a tenant. That owner loses the oldest piece of an attempt that has ended. If all its attempts are
+//! running, it loses the first piece of its largest log. When disk space is short, [`spare`] may also delete files
+//! without telling the table.
 //!
 //! # Invariants
 //!
@@ -59,7 +59,7 @@ impl LogLimits {
 
     /// Returns the length at which a piece is full. Removing one piece then costs about an eighth of the allowed
     /// output.
-    fn piece(self) -> u64 {
+    fn piece_len(self) -> u64 {
         (self.attempt.min(self.node) / 8).max(1)
     }
 }
@@ -87,17 +87,19 @@ pub(super) struct LogTable {
     all: LogShare<TaskLogId>,
     index: LogIndex,
     is_running: Box<dyn Fn(Attempt) -> bool + Send>,
-    next_age: u64,
+    next_serial: u64,
     /// The file that was written last.
     open: Option<(TaskLogId, File)>,
 }
 
 /// A part of a log.
 struct LogPiece {
+    /// The position of the piece's first byte in its log.
     start: u64,
     len: u64,
-    /// The position of the piece in the order of creation. It also identifies the piece.
-    age: u64,
+    /// The number of the piece in the order of creation, so an older piece has a lower number. It also identifies the
+    /// piece.
+    serial: u64,
     owner: LogOwner,
     written: SystemTime,
     /// The content, if it is kept in memory.
@@ -126,7 +128,7 @@ impl LogTable {
         found.sort();
         let (pieces, all, index) = (BTreeMap::new(), LogShare::new(), LogIndex::new(directory.as_deref()));
         let is_running = Box::new(is_running);
-        let mut table = Self { directory, limits, pieces, all, index, is_running, next_age: 0, open: None };
+        let mut table = Self { directory, limits, pieces, all, index, is_running, next_serial: 0, open: None };
         for (written, log, start, len) in found {
             let owner = table.index.get(log.attempt).map(|entry| entry.owner).unwrap_or_default();
             table.push(log, owner, start, len, written);
@@ -142,8 +144,9 @@ impl LogTable {
         self.make_room(bytes.len() as u64)?;
         let exists =
             |last: &LogPiece| self.directory.as_ref().is_none_or(|directory| path(directory, log, last.start).exists());
-        let fits = |last: &LogPiece| last.len < self.limits.piece() && last.start + last.len == at && exists(last);
-        if !self.pieces.get(&log).and_then(VecDeque::back).is_some_and(fits) {
+        let can_continue =
+            |last: &LogPiece| last.len < self.limits.piece_len() && last.start + last.len == at && exists(last);
+        if !self.pieces.get(&log).and_then(VecDeque::back).is_some_and(can_continue) {
             self.begin(log, owner, at)?;
         }
         let start = self.pieces.get(&log).and_then(VecDeque::back).map_or(at, |last| last.start);
@@ -157,8 +160,8 @@ impl LogTable {
             self.open = None;
             if last.len == 0 {
                 // Otherwise every output that finds a full disk would leave a file.
-                let age = last.age;
-                self.remove(age);
+                let serial = last.serial;
+                self.remove(serial);
             }
             return written;
         }
@@ -167,7 +170,7 @@ impl LogTable {
         }
         last.len += bytes.len() as u64;
         last.written = SystemTime::now();
-        self.all.add(last.owner, last.age, log, bytes.len() as u64);
+        self.all.add(last.owner, last.serial, log, bytes.len() as u64);
         // The index is updated only at the first write of a piece, and when a log is removed.
         if at == start {
             self.note_end(log, owner, at + bytes.len() as u64);
@@ -179,7 +182,8 @@ impl LogTable {
     /// Evicts older output if necessary, and returns an error unless the disk then has space for `adding` more bytes.
     fn make_room(&mut self, adding: u64) -> io::Result<()> {
         let Some(data) = self.directory.as_deref().and_then(Path::parent).map(Path::to_owned) else { return Ok(()) };
-        // Logs that have a disk of their own (`is_elsewhere`) need no space on the disk of the data directory.
+        // First evict by owner, then let `spare` evict logs whatever their owner. Logs that have a disk of their own
+        // (`is_elsewhere`) need no space on the disk of the data directory.
         let has_space = self.free_disk_space(&data, adding)
             || spare::make_room(&data, adding, Worth::Log)
             || Worth::Log.is_elsewhere(&data);
@@ -189,6 +193,7 @@ impl LogTable {
     /// Removes pieces until the disk of the data directory has space for `adding` more bytes. Returns true if it has.
     /// This precedes the removal by [`spare`], which knows no owners.
     pub(super) fn free_disk_space(&mut self, data: &Path, adding: u64) -> bool {
+        // Spare outputs are worth less than logs, so they are evicted before any piece.
         while !spare::make_room(data, adding, Worth::SpareOutput) {
             // The disk lacks either bytes or inodes. Each piece takes one inode.
             let excess =
@@ -212,8 +217,8 @@ impl LogTable {
 
     /// Removes the output of all attempts of a task.
     pub(super) fn remove_task(&mut self, task: TaskId) {
-        let ages = Vec::from_iter(self.pieces_of(task).map(|piece| piece.age));
-        ages.into_iter().for_each(|age| self.remove(age));
+        let serials = Vec::from_iter(self.pieces_of(task).map(|piece| piece.serial));
+        serials.into_iter().for_each(|serial| self.remove(serial));
     }
 
     fn pieces_of(&self, task: TaskId) -> impl Iterator<Item = &LogPiece> {
@@ -230,7 +235,7 @@ impl LogTable {
         }
     }
 
-    /// Returns the last output of a log that has no gap, if there is any. At most `max` bytes.
+    /// Returns the last `max` bytes of a log, or fewer if there is a gap in them. `None` if nothing is stored.
     pub(super) fn tail(&self, log: TaskLogId, max: usize) -> Option<LogExcerpt> {
         let pieces = self.pieces.get(&log)?;
         let mut offset = self.end(log);
@@ -293,10 +298,17 @@ impl LogTable {
     }
 
     fn push(&mut self, log: TaskLogId, owner: LogOwner, start: u64, len: u64, written: SystemTime) {
-        let age = self.next_age;
-        self.next_age += 1;
-        self.all.add(owner, age, log, len);
-        self.pieces.entry(log).or_default().push_back(LogPiece { start, len, age, owner, written, bytes: Vec::new() });
+        let serial = self.next_serial;
+        self.next_serial += 1;
+        self.all.add(owner, serial, log, len);
+        self.pieces.entry(log).or_default().push_back(LogPiece {
+            start,
+            len,
+            serial,
+            owner,
+            written,
+            bytes: Vec::new(),
+        });
     }
 
     fn note_end(&mut self, log: TaskLogId, owner: LogOwner, end: u64) {
@@ -313,9 +325,9 @@ impl LogTable {
     /// Removes pieces until the limits are kept. `log` has just grown.
     fn shrink(&mut self, log: TaskLogId) {
         while self.size(log) > self.limits.attempt
-            && let Some(age) = self.pieces.get(&log).and_then(VecDeque::front).map(|oldest| oldest.age)
+            && let Some(serial) = self.pieces.get(&log).and_then(VecDeque::front).map(|oldest| oldest.serial)
         {
-            self.remove(age);
+            self.remove(serial);
         }
         while self.all.bytes > self.limits.node && self.evict(ExceededLimit::Bytes) {}
         while self.all.pieces.len() > PIECES_MAX && self.evict(ExceededLimit::Pieces) {}
@@ -326,31 +338,31 @@ impl LogTable {
         let pieces = &self.all.share_to_evict_from(excess).pieces;
         let ended = pieces.iter().find(|(_, log)| !(self.is_running)(log.attempt));
         let longest = || pieces.iter().min_by_key(|(_, log)| Reverse(self.size(**log)));
-        let Some((&age, _)) = ended.or_else(longest) else { return false };
-        self.remove(age);
+        let Some((&serial, _)) = ended.or_else(longest) else { return false };
+        self.remove(serial);
         true
     }
 
-    fn remove(&mut self, age: u64) {
-        if let Some(path) = self.forget(age) {
+    fn remove(&mut self, serial: u64) {
+        if let Some(path) = self.forget(serial) {
             // A file that cannot be removed is found again after a restart.
             let _ = fs::remove_file(path);
         }
     }
 
     /// Takes a piece out of the table. Returns its file, if it has one.
-    fn forget(&mut self, age: u64) -> Option<PathBuf> {
-        let log = *self.all.pieces.get(&age)?;
+    fn forget(&mut self, serial: u64) -> Option<PathBuf> {
+        let log = *self.all.pieces.get(&serial)?;
         let pieces = self.pieces.get_mut(&log)?;
-        let piece = pieces.remove(pieces.iter().position(|piece| piece.age == age)?)?;
-        self.all.remove(piece.owner, age, piece.len);
+        let piece = pieces.remove(pieces.iter().position(|piece| piece.serial == serial)?)?;
+        self.all.remove(piece.owner, serial, piece.len);
         if pieces.is_empty() {
             self.pieces.remove(&log);
             if piece.len > 0 {
                 self.note_end(log, piece.owner, piece.start + piece.len);
             }
             // An open file would keep its space.
-            self.open.take_if(|(owner, _)| *owner == log);
+            self.open.take_if(|(open_log, _)| *open_log == log);
         }
         Some(path(self.directory.as_ref()?, log, piece.start))
     }
@@ -359,7 +371,7 @@ impl LogTable {
 /// Appends to the last piece of a log, whose file is at `path` and has `len` bytes.
 fn write(open: &mut Option<(TaskLogId, File)>, path: &Path, log: TaskLogId, len: u64, bytes: &[u8]) -> io::Result<()> {
     let file = match open {
-        Some((owner, file)) if *owner == log => file,
+        Some((open_log, file)) if *open_log == log => file,
         _ => {
             let file = OpenOptions::new().append(true).open(path)?;
             &mut open.insert((log, file)).1
@@ -377,8 +389,8 @@ fn files(directory: &Path) -> Vec<(SystemTime, TaskLogId, u64, u64)> {
     let entries = fs::read_dir(directory).into_iter().flatten().flatten();
     let known = entries.filter_map(|entry| {
         let (log, start) = parse_file_name(entry.file_name().to_str()?)?;
-        let about = entry.metadata().ok().filter(fs::Metadata::is_file)?;
-        Some((about.modified().ok()?, log, start, about.len()))
+        let metadata = entry.metadata().ok().filter(fs::Metadata::is_file)?;
+        Some((metadata.modified().ok()?, log, start, metadata.len()))
     });
     known.collect()
 }

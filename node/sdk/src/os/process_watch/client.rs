@@ -1,5 +1,8 @@
-//! The side of the watched process. It sends its sessions to every linked node on the same machine. The process may be
-//! a client, or a node with its own clients.
+//! The watched process's side of the process watch.
+//!
+//! Suppose that a process that holds a lock is killed. A node on the same machine learns that from the kernel, and can
+//! end the process's sessions without waiting for their time to live. For that, the process sends the ids of its
+//! sessions to every linked node on its machine. The process may be a client, or a node with its own clients.
 //!
 //! The address of a link does not show if the node runs on this machine, because a node may listen on any address. So
 //! the process tries to connect to the watch socket of each node. The name of the socket exists only in this
@@ -80,7 +83,7 @@ pub fn be_watched(node: NodeId, session: SessionId) -> io::Result<WatchedSession
 }
 
 impl WatchedSession {
-    /// Lets the session end only when the other process has ended, too.
+    /// Tells the node to end the session only when both this process and the process with this id have ended.
     ///
     /// # Errors
     ///
@@ -201,9 +204,9 @@ impl NodeSocket {
 
     /// Sends the differences between these sessions and the sessions that the node already watches.
     fn tell(&mut self, sessions: &BTreeSet<SessionId>) -> io::Result<()> {
-        let mine = sessions.difference(&self.watched_sessions).map(|&session| WatchMessage::Mine(session));
-        let not_mine = self.watched_sessions.difference(sessions).map(|&session| WatchMessage::NotMine(session));
-        let messages: Vec<u8> = not_mine.chain(mine).flat_map(WatchMessage::encode).collect();
+        let added = sessions.difference(&self.watched_sessions).map(|&session| WatchMessage::Mine(session));
+        let removed = self.watched_sessions.difference(sessions).map(|&session| WatchMessage::NotMine(session));
+        let messages: Vec<u8> = removed.chain(added).flat_map(WatchMessage::encode).collect();
         if !messages.is_empty() {
             self.stream.write_all(&messages)?;
             self.watched_sessions.clone_from(sessions);

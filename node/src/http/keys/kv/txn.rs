@@ -7,7 +7,8 @@
 //!  "or_else": [{"get": "a"}]}
 //! ```
 //!
-//! Values that are not text are sent as base64, with `"value_encoding": "base64"`.
+//! If all conditions in `when` hold, the steps in `then` run, and otherwise those in `or_else`. Values that are not
+//! text are sent as base64, with `"value_encoding": "base64"`.
 
 use std::time::Duration;
 
@@ -52,12 +53,14 @@ pub(super) async fn run(
     Ok(CustomResponse::new(answer).headers(revision_headers(done.revision)))
 }
 
+/// Converts a condition from its JSON form, in which the fields that are present determine its type.
 fn condition(when: TransactionCondition) -> Result<Condition, Diagnostic> {
     if let TransactionCondition { held: Some(right), fence: Some(fence), .. } = &when {
+        // A condition on a held primitive must have no other field.
         let alone = TransactionCondition { held: when.held.clone(), fence: when.fence, ..Default::default() };
         let is_alone = when == alone;
         let right = right.parse().map_err(malformed)?;
-        return if is_alone { Ok(Condition::Held { right, fence: Fence(*fence) }) } else { Err(no_condition()) };
+        return if is_alone { Ok(Condition::Held { right, fence: Fence(*fence) }) } else { Err(invalid_condition()) };
     }
     if when.held.is_some() || when.fence.is_some() {
         return Err(malformed("`held` and `fence` must be given together".into()));
@@ -71,11 +74,11 @@ fn condition(when: TransactionCondition) -> Result<Condition, Diagnostic> {
         (Some(key), None, None, true, false, None) => Ok(Condition::Key { key, expect: Expect::Absent }),
         (Some(key), None, None, false, true, None) => Ok(Condition::Key { key, expect: Expect::Present }),
         (Some(key), None, None, false, false, Some(value)) => Ok(Condition::Value { key, value }),
-        _ => Err(no_condition()),
+        _ => Err(invalid_condition()),
     }
 }
 
-fn no_condition() -> Diagnostic {
+fn invalid_condition() -> Diagnostic {
     malformed(
         "a condition must have `session`, or `held` and `fence`, or `key` and one of `revision`, `absent`, `present`, `value`"
             .into(),
@@ -102,6 +105,7 @@ fn step(step: TransactionStep) -> Result<KeyOperation, Diagnostic> {
     }
 }
 
+/// Converts the result of a step for the response. `None`, which is `null` in JSON, means that a `get` found no key.
 fn result(result: KeyResult) -> Option<StepResult> {
     let result = match result {
         KeyResult::Found(value) => {

@@ -1,4 +1,7 @@
 //! Checks for faults that leave the nodes running: slow disks and processes, and a network that works only in part.
+//!
+//! Each node observes its own symptoms, and publishes them in its gossip tags. This file turns the symptoms of all
+//! members into entries of `GET /v1/problems`.
 
 use std::collections::BTreeMap;
 
@@ -15,21 +18,22 @@ use crate::cluster::symptoms::{self, SlowDisk, Symptoms};
 
 pub(super) fn all(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
     let (members, foreigners) = (node.members(), node.foreigners());
+    // A *foreigner* is a member that belongs to another cluster of the same name.
     let is_present = |member: &&Member| {
         matches!(member.presence, Presence::Alive | Presence::Suspect) && !foreigners.contains_key(&member.node)
     };
     let symptoms =
         members.iter().filter(is_present).map(|member| (member.node, node.last_alarms(member.node).symptoms));
     let (voters, reach) = (node.known_voters(status, &members), node.reach());
-    let facts = ClusterSymptoms {
+    let cluster = ClusterSymptoms {
         members: &members,
         voters: &voters,
         silent_voters: voters.iter().copied().filter(|voter| !reach.answers(*voter, &members)).collect(),
         master: status.leader.filter(|_| status.master_fresh),
         symptoms: symptoms.filter(|(_, symptoms)| *symptoms != Symptoms::default()).collect(),
     };
-    let udp = facts.blocked_udp(&node.identity().name, &reach.without_gossip);
-    facts.problems().into_iter().chain(udp).for_each(|problem| report.add(problem));
+    let udp = cluster.blocked_udp(&node.identity().name, &reach.without_gossip);
+    cluster.problems().into_iter().chain(udp).for_each(|problem| report.add(problem));
 }
 
 /// The symptoms of a cluster, as one node knows them.
@@ -71,8 +75,8 @@ impl ClusterSymptoms<'_> {
                 let is_cut_off = self.master.is_some() && found.cut_off_from == self.master;
                 !self.silent_voters.contains(voter) && !is_cut_off && !found.disk.is_some_and(is_bad_enough)
             };
-            let others = self.voters.iter().filter(is_unaffected).count();
-            self.voters.contains(&node) && others <= self.voters.len() / 2
+            let unaffected = self.voters.iter().filter(is_unaffected).count();
+            self.voters.contains(&node) && unaffected <= self.voters.len() / 2
         };
         let has_stopped = disk == SlowDisk::Hangs && delays_writes(|disk| disk == SlowDisk::Hangs);
         let effect = if has_stopped {
@@ -92,9 +96,9 @@ impl ClusterSymptoms<'_> {
         let links: Vec<(NodeId, PacketLoss)> =
             self.symptoms.iter().filter_map(|(node, symptoms)| Some((*node, symptoms.loss?))).collect();
         let &(from, worst) = links.iter().max_by_key(|(_, loss)| loss.percent)?;
-        let is_shared = |node: &NodeId| links.iter().all(|(from, loss)| from == node || loss.node == *node);
-        let shared: Vec<NodeId> = [from, worst.node].into_iter().filter(is_shared).collect();
-        let subject = if let [node] = shared[..] { self.name(node) } else { String::new() };
+        let is_on_every_link = |node: &NodeId| links.iter().all(|(from, loss)| from == node || loss.node == *node);
+        let common_nodes: Vec<NodeId> = [from, worst.node].into_iter().filter(is_on_every_link).collect();
+        let subject = if let [node] = common_nodes[..] { self.name(node) } else { String::new() };
         let others = counted(links.len() - 1, "other node");
         let extent = match links.len() {
             1 => String::new(),
@@ -108,6 +112,7 @@ impl ClusterSymptoms<'_> {
         Some(warning(ProblemCode::PacketLoss, &subject, message, hint))
     }
 
+    /// Returns a problem if this node, whose name is `own`, reaches some `nodes` over their links but not by gossip.
     fn blocked_udp(&self, own: &str, nodes: &WithoutGossip) -> Option<ClusterProblem> {
         let (&first, addr) = nodes.first_key_value()?;
         let others =

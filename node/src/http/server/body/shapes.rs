@@ -1,9 +1,9 @@
-//! The limits on the lists and maps of each request. A test fails if a list in the OpenAPI description has no limit
-//! here.
+//! The limits on the lists and maps in the body of each request. A handler checks them with `body::counted` before it
+//! parses the body. A test fails if a list in the OpenAPI description has no limit here.
 //!
 //! Each constant names the JSON fields of a request that contain a list or a map. `Count::new` takes the greatest
 //! number of entries, their description for the error message, and the error code. `together` also limits the sum over
-//! all such lists of one request.
+//! all such lists of one request. `Plain` stands for a value that contains no list or map with a limit of its own.
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
 use api::types::{JobSetting, ScheduleSetting};

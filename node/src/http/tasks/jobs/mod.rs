@@ -143,10 +143,12 @@ impl NamedJob {
         }
     }
 
+    /// Awaits a call about the job, and adds the job's name to its error.
     async fn answer<T>(&self, call: impl Future<Output = Result<T, Error>>) -> HandlerResult<T> {
         self.state.answer(call).await.map_err(|why| naming("job", self.calls.name(), why))
     }
 
+    /// Converts the state's view of the job into the document of the response.
     async fn shown(&self, view: JobView) -> Job {
         answer::job(view, &self.state.calendar().await)
     }

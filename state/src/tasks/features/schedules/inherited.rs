@@ -38,9 +38,9 @@ impl ScheduleRecord {
         let start_ms = now.0.saturating_sub(time.0.saturating_sub(since.0));
         // `returned_from` is set if a clock that is far behind has moved the schedule back (see `returns`). The lost
         // cluster may have run these ticks, too.
-        let is_old = date.0 <= start_ms.saturating_add(TOLERANCE_MS) || self.tally.returned_from.is_some();
-        self.inherited = is_old.then_some(since);
-        is_old && self.runs_at_most_once()
+        let may_have_run = date.0 <= start_ms.saturating_add(TOLERANCE_MS) || self.tally.returned_from.is_some();
+        self.inherited = may_have_run.then_some(since);
+        may_have_run && self.runs_at_most_once()
     }
 
     /// Returns true if so many tasks of its kind are held that further ticks must wait, instead of submitting more.

@@ -25,6 +25,8 @@ impl State {
     pub(crate) fn review_due_runs(&mut self, all: &[DueDates], changes: &mut Vec<ClusterChange>) {
         let Some(now) = self.date() else { return };
         for due in all {
+            // Either the master's proposal is up to date and contains a tick, or a missed tick waits for the last run
+            // to finish (`Behind`).
             let has_due_tick = |record: &Arc<ScheduleRecord>| {
                 (record.expects(due, now) && !due.dates.is_empty())
                     || matches!(record.tally.hold, Some(TickBlocker::Behind(_)))

@@ -4,9 +4,10 @@
 //! should not run again. But the replay may run corrected code that submits different children, so it cannot simply
 //! restart the old ones, its **former children**.
 //!
-//! Instead, the replay borrows their job, and its attempt submits the step as a new one. A new child that has the
-//! number, the task type and the input of a former child inherits that child's result. If there is no result, it
-//! inherits everything that the replay of a root task would inherit.
+//! The children of a step are the members of a job that the parent owns. The replay borrows the job with the former
+//! children, and its attempt submits the step as a new one. A new child that has the number, the task type and the
+//! input of a former child inherits that child's result. If there is no result, it inherits everything that the replay
+//! of a root task would inherit, such as the stored steps.
 //!
 //! # Invariants
 //!
@@ -29,18 +30,25 @@ impl Tasks {
     /// Returns the children with which the replay of `dead` can continue this step, in case the replay does not keep
     /// the step's outcome.
     pub(super) fn children_to_continue(&self, dead: TaskId, step: &StepRecord) -> Option<Former> {
-        let own = || step.children.as_ref().map(|children| (children.job, dead));
-        let former = step.former_children.or_else(own).filter(|_| self.version >= Version::V11 && !step.has_undo);
+        let own_children = || step.children.as_ref().map(|children| (children.job, dead));
+        let former =
+            step.former_children.or_else(own_children).filter(|_| self.version >= Version::V11 && !step.has_undo);
         former.filter(|(job, _)| step.kind == StepKind::Children && self.jobs.owner(*job) == Some(dead))
     }
 
-    /// Returns the size of the results and the steps that the new children of a part take over, in bytes.
+    /// Returns the size of the results and the steps that the new children in `part` take over, in bytes. A step
+    /// submits its children in several parts, and children that an earlier request has already added do not count.
     pub(super) fn bytes_of_former(&self, step: &StepRecord, part: &NewChildren) -> usize {
         let Some((job, _)) = step.former_children else { return 0 };
-        let known = step.children.as_ref().and_then(|it| self.jobs.counts(it.job)).map_or(0, |counts| counts.total());
-        let fresh = (part.first..=u64::MAX).zip(&part.tasks).filter(|(number, _)| *number > known);
+        let added_count =
+            step.children.as_ref().and_then(|it| self.jobs.counts(it.job)).map_or(0, |counts| counts.total());
+        let fresh = (part.first..=u64::MAX).zip(&part.tasks).filter(|(number, _)| *number > added_count);
         let former = fresh.filter_map(|(number, task)| self.former_child(job, number, &task.definition.spec));
-        former.map(|old| self.result_of(old).map_or_else(|| self.workflows.bytes_of(old), |it| it.len())).sum()
+        former
+            .map(|former_task| {
+                self.result_of(former_task).map_or_else(|| self.workflows.bytes_of(former_task), |it| it.len())
+            })
+            .sum()
     }
 
     /// Returns the job with the former children from which the members of this job inherit.
@@ -58,19 +66,19 @@ impl Tasks {
         TaskDefinition { spec, plan, options }: TaskDefinition,
         step: &mut Step<'_>,
     ) -> (TaskId, Option<Bytes>) {
-        let Some(old) = former.and_then(|job| self.former_child(job, number, &spec)) else {
+        let Some(former_task) = former.and_then(|job| self.former_child(job, number, &spec)) else {
             return (self.record(&spec, Some(&plan), Some(&options.into()), step).task, None);
         };
-        if let Some(result) = self.result_of(old) {
+        if let Some(result) = self.result_of(former_task) {
             return (self.record(&spec, None, Some(&options.into()), step).task, Some(result));
         }
-        let inherited = self.inherit_steps(old, self.records.last_id().next(), options);
+        let inherited = self.inherit_steps(former_task, self.records.last_id().next(), options);
         // The replay of a root derives the keys of its steps from the first task of its lineage (`resumes`,
         // `key_round`). A child derives them from its `child_key` instead, so these options are cleared.
-        let child_key = self.key_to_inherit(old).map(Box::new).or_else(|| inherited.child_key.clone());
+        let child_key = self.key_to_inherit(former_task).map(Box::new).or_else(|| inherited.child_key.clone());
         let options = Options { resumes: None, key_round: 0, child_key, ..inherited };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
-        self.link(old, task);
+        self.link(former_task, task);
         (task, None)
     }
 
@@ -117,7 +125,7 @@ impl Tasks {
 
     /// Returns the former child with this number, if it has the same task type and input.
     fn former_child(&self, job: JobId, number: u64, spec: &TaskSpec) -> Option<TaskId> {
-        self.jobs.task_of((job, number)).filter(|old| self.records[old].record().has_work_of(spec))
+        self.jobs.task_of((job, number)).filter(|former_task| self.records[former_task].record().has_work_of(spec))
     }
 
     fn result_of(&self, task: TaskId) -> Option<Bytes> {

@@ -128,6 +128,7 @@ impl State {
     /// Returns the quota that the steps of a task may use. `Growth::NewTree` stands for the children of a task without
     /// a parent, which get only half of the margin.
     pub(super) fn allowance_for_steps<'a>(&self, task: TaskId, growth: Growth, pauses: &'a Pauses) -> Allowance<'a> {
+        // With the whole margin, tasks may take twice the quota. With half of it, they may take 1.5 times the quota.
         let quota = Quota(if growth == Growth::NewTree { self.quota.0 / 2 * 3 } else { self.quota.with_results() });
         let taken = self.tasks.bytes();
         let share = QuotaShares::of(quota, self.version, taken, 0).tasks;
@@ -144,7 +145,7 @@ impl State {
 }
 
 impl Tasks {
-    /// Records the undo task of a step whose code is about to run.
+    /// Records the undo task `by` for a step whose code is about to run.
     fn begin_undoable(
         &mut self,
         target: TargetStep<'_>,
@@ -176,8 +177,9 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let attempt = self.attempt_for_steps(target.task, fence)?;
         let mut stored = self.reach_step(target, StepKind::Run)?;
-        let is_retried = matches!(stored.record.outcome, Some(StepOutcome::Error(_))) && is_on(Bug::ForgetsStepErrors);
-        if stored.record.outcome.is_some() && !is_retried && !is_on(Bug::StoresStepsTwice) {
+        let may_overwrite =
+            matches!(stored.record.outcome, Some(StepOutcome::Error(_))) && is_on(Bug::ForgetsStepErrors);
+        if stored.record.outcome.is_some() && !may_overwrite && !is_on(Bug::StoresStepsTwice) {
             return Ok(());
         }
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
@@ -218,19 +220,22 @@ impl Tasks {
     /// Returns a copy of the step that an attempt has just reached, or a new step. A signal or skip that a client has
     /// sent earlier is discarded if the step with its name turns out to be of another kind.
     pub(super) fn reach_step(&self, target: TargetStep<'_>, kind: StepKind) -> Result<StoredStep, Refused> {
-        let early = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
-        let mut record = match early.map(|stored| &stored.record) {
+        let unreached = self.workflows.step(target.task, target.name).filter(|stored| stored.record.began.is_none());
+        let mut record = match unreached.map(|stored| &stored.record) {
             None => return self.workflows.open(target, kind),
-            Some(early) if early.kind == kind => early.clone(),
-            Some(early) => early.reopened_as(kind),
+            Some(unreached) if unreached.kind == kind => unreached.clone(),
+            Some(unreached) => unreached.reopened_as(kind),
         };
         if self.version >= Version::V9 {
+            // The step got its number when the client's request created it, which is too early. `reached_after` records
+            // where it belongs: after the steps that exist at this moment, and after other steps that were reached
+            // late.
             let last = self.workflows.steps_after(target.task, "").filter_map(|it| it.record.reached_after).max();
-            let turn = last.map_or(0, |(_, turn)| turn.saturating_add(1));
-            record.reached_after = Some((self.workflows.size(target.task).steps, turn));
+            let rank = last.map_or(0, |(_, rank)| rank.saturating_add(1));
+            record.reached_after = Some((self.workflows.size(target.task).steps, rank));
         }
         // A withdrawn wait keeps its timeout.
-        Ok(StoredStep { record, until: early.and_then(|stored| stored.until).filter(|_| kind == StepKind::Signal) })
+        Ok(StoredStep { record, until: unreached.and_then(|stored| stored.until).filter(|_| kind == StepKind::Signal) })
     }
 
     /// Returns the number of the attempt with this fencing token, if it may change steps.
@@ -259,12 +264,13 @@ impl Tasks {
     pub(super) fn note_step_change(&mut self, id: TaskId, is_progress: bool) {
         self.keep_key_of_schedule(id);
         let record = self.records[&id].record();
-        let resets = is_progress && (record.failures, record.deaths) != (0, 0) && !is_on(Bug::StepsKeepFailures);
-        if record.options.has_steps() && !resets {
+        let resets_retries =
+            is_progress && (record.failures, record.deaths) != (0, 0) && !is_on(Bug::StepsKeepFailures);
+        if record.options.has_steps() && !resets_retries {
             return;
         }
         self.records.edit(id, |record| {
-            if resets {
+            if resets_retries {
                 (record.failures, record.deaths) = (0, 0);
             }
             let is_attached = record.options().attached_to.is_some();
@@ -292,8 +298,8 @@ impl Workflows {
     /// Refuses a new or changed step that exceeds a limit or the quota.
     pub(super) fn admit_step(&self, target: TargetStep<'_>, record: &StepRecord) -> Result<(), Refused> {
         self.check_step(target.task, record)?;
-        let known = self.step(target.task, target.name).map_or(0, |stored| stored.record.size());
-        target.check_room(record.size().saturating_sub(known))
+        let old_size = self.step(target.task, target.name).map_or(0, |stored| stored.record.size());
+        target.check_room(record.size().saturating_sub(old_size))
     }
 
     /// Refuses a new or changed step that exceeds a limit.
@@ -301,10 +307,10 @@ impl Workflows {
         record.check_known()?;
         check_name(&record.name)?;
         let (size, bytes) = (self.size(task), record.outcome_bytes());
-        let known = self.step(task, &record.name).map(|stored| stored.record.outcome_bytes());
-        require(known.is_some() || size.steps < MAX_TASK_STEPS, RefusalCode::MANY_STEPS, 0)?;
+        let old_bytes = self.step(task, &record.name).map(|stored| stored.record.outcome_bytes());
+        require(old_bytes.is_some() || size.steps < MAX_TASK_STEPS, RefusalCode::MANY_STEPS, 0)?;
         require(bytes <= MAX_STEP_VALUE, RefusalCode::LARGE_STEP, bytes as u64)?;
-        self.check_values(task, bytes.saturating_sub(known.unwrap_or(0)))
+        self.check_values(task, bytes.saturating_sub(old_bytes.unwrap_or(0)))
     }
 
     /// Refuses `added` further bytes of values, if the values of a task's steps would then exceed their limit.

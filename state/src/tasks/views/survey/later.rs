@@ -33,7 +33,8 @@ pub struct LaterDemand {
 }
 
 impl Tasks {
-    /// Returns the demands of the kinds that begin with the prefix. It visits no task.
+    /// Returns the demands of the task types that begin with the prefix. It reads only the number of tasks for each set
+    /// of requirements, so its cost does not grow with the number of tasks.
     pub(crate) fn later_demands(&self, prefix: &str) -> LaterDemands {
         let (mut demands, mut bytes) = (Vec::<LaterDemand>::new(), 0);
         let mut needs = self.queues.waiting().held_back(prefix);

@@ -4,8 +4,12 @@ Suppose that a cancelled function ignores the first two stages. Its attempt is t
 also kill its *neighbours*, the other attempts in that process, so the kill waits while one of them is still making
 progress. Until then, the cluster starts no successor, but the late attempt may lend its slot.
 
-The time limit of a step must not depend on neighbours. So an attempt that a step has ended does not wait for them if
-only the blocked code of that step is left. Its child abandons that code, and takes no more attempts.
+The time limit of a step must not depend on neighbours. Suppose that a step times out and so ends its attempt, but the
+step's code is blocked. If only that code is left, the attempt does not wait for the neighbours. Its process abandons
+the code, and takes no more attempts.
+
+In this file, a *child* is a process or thread of the worker that runs functions, and a *parent* is an attempt that
+waits for other tasks.
 """
 
 from __future__ import annotations
@@ -27,8 +31,9 @@ class _Stop:
 
     child: Child
     interrupt_at: float | None
+    #: The end of the grace period. From then on the attempt is late, and its process may be killed.
     kill_at: float = inf
-    #: The time after which the end of its process waits for no neighbour.
+    #: The time at which the process is killed even if a neighbour is still making progress.
     kill_by: float = inf
     #: The progress message that explains this wait.
     notice: Progress | None = None
@@ -103,9 +108,9 @@ class Stops:
 
         They keep their threads and connections, so there are at most as many of them as slots.
         """
-        left = self._plan.children * self._plan.slots - sum(run.is_set_aside for run in self._stops)
+        lendable = self._plan.children * self._plan.slots - sum(run.is_set_aside for run in self._stops)
         delayed = (run for run, stop in self._stops.items() if stop.notice and not stop.is_killed)
-        runs = [run for run in delayed if not run.is_waiting][:left]
+        runs = [run for run in delayed if not run.is_waiting][:lendable]
         for run in runs:
             run.is_set_aside = True
             self._processes.states[self._stops[run].child].waiting += 1

@@ -21,6 +21,7 @@ use crate::tasks::map::work::OpenTasks;
 pub(super) struct JobHandle {
     pub(super) name: String,
     pub(super) id: u64,
+    /// The job's signature, which identifies the work that it was created for.
     signature: String,
     pub(super) cluster: Cluster,
     pub(super) output: Output,
@@ -74,7 +75,8 @@ impl JobHandle {
         }
     }
 
-    /// Returns a page of the tasks from a number on, up to the first that has not ended. Waits for one.
+    /// Returns a page of the finished tasks from the number `from` on, up to the first task that has not ended. If
+    /// there is no such task yet, waits for at most `wait`.
     pub(super) async fn ended_tasks(&self, from: u64, wait: Duration) -> Result<JobTasks, Diagnostic> {
         let query = JobTasksQuery { ended: true, wait: Some(wait), ..self.query(from, PAGE) };
         self.with_retries(|| self.cluster.poll(jobs::TASKS.request(&self.name, &query), wait)).await
@@ -94,7 +96,7 @@ impl JobHandle {
             let so_far = format!("{} will run again", counted(retried, "task"));
             progress.show(&so_far, &self.output);
             let response = self.cluster.poll(jobs::RETRY.request(&self.name, &request), LONG_POLL).await;
-            // A node of release 0.8.0 takes only the numbers.
+            // A node of release 0.8.0 does not know the field `tasks`, so repeat the request with only the `numbers`.
             if response.as_ref().is_err_and(api::compat::is_unknown_field) && request.tasks.take().is_some() {
                 continue;
             }

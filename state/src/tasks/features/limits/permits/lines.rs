@@ -1,4 +1,5 @@
-//! The line of each limit, and the check whether the tasks at its front may take their permits.
+//! The line of each limit, which is the queue of the tasks that wait for its permits. This part of `Permits` adds tasks
+//! to the lines, removes them, and checks whether the tasks at the front may take their permits.
 //!
 //! The **front** of a line is usually just its first task. But that task may be a **collector**, which also waits for
 //! the permits of other limits (see `several`). The limit then keeps one permit for it, and the second task is at the
@@ -14,26 +15,27 @@ use super::{PermitStage, Permits, recall};
 impl Permits {
     /// Puts a task into the lines of its limits, unless it is parked because its job is full. The tasks that it
     /// displaces from a front are checked again.
-    pub(super) fn join_lines(&mut self, place: LinePosition) {
-        let Some(task) = self.tasks.get(&place.task).filter(|task| task.stage != PermitStage::Parked).cloned() else {
+    pub(super) fn join_lines(&mut self, position: LinePosition) {
+        let Some(task) = self.tasks.get(&position.task).filter(|task| task.stage != PermitStage::Parked).cloned()
+        else {
             return;
         };
         for name in task.lines() {
-            let passed = self.front(name).into_iter().flatten().filter(|next| place < *next);
-            self.lines.insert((name.clone(), place));
-            passed.for_each(|next| self.review(next));
+            let displaced = self.front(name).into_iter().flatten().filter(|next| position < *next);
+            self.lines.insert((name.clone(), position));
+            displaced.for_each(|next| self.review(next));
             self.review_line_priority(name);
         }
-        self.review(place);
+        self.review(position);
     }
 
     /// Takes a task out of all its lines, and checks the tasks that are then at their fronts.
-    pub(super) fn leave_lines(&mut self, place: LinePosition) {
-        self.ready.remove(&place);
-        self.stalled.remove(&place);
-        let Some(task) = self.tasks.get(&place.task).cloned() else { return };
+    pub(super) fn leave_lines(&mut self, position: LinePosition) {
+        self.ready.remove(&position);
+        self.stalled.remove(&position);
+        let Some(task) = self.tasks.get(&position.task).cloned() else { return };
         for name in &task.names {
-            self.lines.remove(&(name.clone(), place));
+            self.lines.remove(&(name.clone(), position));
         }
         task.names.iter().for_each(|name| self.review_first(name));
     }
@@ -41,28 +43,28 @@ impl Permits {
     /// Checks whether the tasks at the front of a limit's line may take their permits, or should take them from an
     /// admitted task with a lower priority.
     pub(super) fn review_first(&mut self, name: &Arc<str>) {
-        for place in self.front(name).into_iter().flatten() {
-            self.review(place);
+        for position in self.front(name).into_iter().flatten() {
+            self.review(position);
         }
         self.review_line_priority(name);
     }
 
     /// Checks whether a task in the lines may take its permits, and updates the indexes `ready` and `stalled`.
-    fn review(&mut self, place: LinePosition) {
-        let Some(task) = self.tasks.get(&place.task) else { return };
-        let free = task.names.iter().filter(|name| self.is_free_for(name, place)).count();
-        let is_ready = free == task.names.len();
+    fn review(&mut self, position: LinePosition) {
+        let Some(task) = self.tasks.get(&position.task) else { return };
+        let free_limits = task.names.iter().filter(|name| self.is_free_for(name, position)).count();
+        let is_ready = free_limits == task.names.len();
         // A task is stalled if only some of its limits are free for it, and must then change lines. The exception is a
         // collector with a claim, for which the limits keep their permits (see `claims`).
-        let may_stay = task.stage == PermitStage::Collecting && self.has_claim(place.task, task);
-        recall::set_membership(&mut self.ready, &place, is_ready);
-        recall::set_membership(&mut self.stalled, &place, free > 0 && !is_ready && !may_stay);
+        let may_stay = task.stage == PermitStage::Collecting && self.has_claim(position.task, task);
+        recall::set_membership(&mut self.ready, &position, is_ready);
+        recall::set_membership(&mut self.stalled, &position, free_limits > 0 && !is_ready && !may_stay);
     }
 
     /// Returns true if a task is at the front of a limit's line, and the limit has permits for it and for any task
     /// before it.
-    pub(super) fn is_free_for(&self, name: &Arc<str>, place: LinePosition) -> bool {
-        let ahead = self.front(name).iter().position(|it| *it == Some(place));
+    pub(super) fn is_free_for(&self, name: &Arc<str>, position: LinePosition) -> bool {
+        let ahead = self.front(name).iter().position(|it| *it == Some(position));
         ahead.is_some_and(|ahead| self.accounts.get(name).is_none_or(|it| it.has_room_for(ahead as u64 + 1)))
     }
 
@@ -76,10 +78,11 @@ impl Permits {
         first(&self.lines, name).is_some_and(|head| self.is_collector(head)).into()
     }
 
-    pub(super) fn is_collector(&self, place: LinePosition) -> bool {
-        self.tasks.get(&place.task).is_some_and(|task| task.stage == PermitStage::Collecting)
+    pub(super) fn is_collector(&self, position: LinePosition) -> bool {
+        self.tasks.get(&position.task).is_some_and(|task| task.stage == PermitStage::Collecting)
     }
 
+    /// Returns the first task of a limit's line, and also the second task if the first is a collector.
     fn front(&self, name: &Arc<str>) -> [Option<LinePosition>; 2] {
         let head = first(&self.lines, name);
         [head, head.filter(|head| self.is_collector(*head)).and_then(|_| line(&self.lines, name).nth(1))]

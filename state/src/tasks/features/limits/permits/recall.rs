@@ -1,11 +1,14 @@
-//! Recalls: takes permits back from tasks that are admitted, but still wait for a worker.
+//! Recalls: takes permits back from tasks that are *admitted*: they have their permits, but still wait for a worker.
+//!
+//! Each limit has a *line*, the queue of the tasks that wait for its permits. A *key* is the `one_per` value of a task,
+//! which only one task may have at a time.
 //!
 //! There are three reasons:
 //!
 //! * The task cannot start, because its kind is paused or no worker can run it: its *need*, which is its kind, labels
 //!   and resources, is **blocked** (see `needs`). It would keep its permits from other tasks for as long as that lasts.
-//!   Such a task also leaves the lines when its turn comes. In both cases, it joins them again when the need is
-//!   unblocked.
+//!   A task with a blocked need that has no permits yet leaves the lines when it would get them. Both tasks join the
+//!   lines again when the need is unblocked.
 //! * A task with a higher **priority** is first in line for one of the permits. It would have to wait until the
 //!   admitted task has found a worker, which can take long, because that task has a low priority. The admitted task
 //!   joins the lines again.
@@ -63,8 +66,8 @@ impl Recalls {
     }
 
     fn review(&mut self, needs: &Needs, need: &Arc<Requirements>) {
-        let wrong = if needs.is_blocked(need) { &self.by_need } else { &self.paused };
-        if first_of(wrong, need).is_some() {
+        let misplaced = if needs.is_blocked(need) { &self.by_need } else { &self.paused };
+        if first_of(misplaced, need).is_some() {
             self.unsettled.insert(need.clone());
         } else {
             self.unsettled.remove(need);
@@ -123,8 +126,8 @@ impl Permits {
         Some(id)
     }
 
-    /// Returns one task to the lines whose need is unblocked, or removes a ready task with a blocked need from its
-    /// lines. Returns false if there is none.
+    /// Handles one task, and returns false if there is none. Either it puts a task whose need has been unblocked back
+    /// into its lines, or it takes a task out of its lines that could get its permits but whose need is blocked.
     pub(super) fn pause_or_unpause(&mut self) -> bool {
         if let Some(id) = self.recalls.unsettled(&self.needs, false) {
             return self.line_up(id);
@@ -137,7 +140,7 @@ impl Permits {
         is_paused
     }
 
-    /// Adds a task to the indexes of its stage, or removes it.
+    /// Adds a task to the indexes of its stage if `is_new` is true, and otherwise removes it from them.
     pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
         self.gates.set_indexed(id, task, stage, is_new);
         let entry = (task.need.clone(), id);
