@@ -31,6 +31,17 @@ impl Census {
             Command::Client { operation: Operation::Actors(operation), .. } => {
                 self.count_actor(&operation.action, &results.answer, before, after);
             }
+            Command::Client { operation: Operation::Idempotent(_), .. } => {
+                self.count_idempotent_write(&results.answer, before.state);
+            }
+            Command::Client { operation: Operation::Withdraw { .. }, .. } => {
+                self.add("claim is withdrawn", results.answer == Answer::Claim(ClaimState::Gone));
+                self.add("granted claim stays", matches!(results.answer, Answer::Claim(ClaimState::Held(_))));
+            }
+            Command::Master(MasterCommand::Excuse { task, .. }) => {
+                let deaths = |it: Observation<'_>| it.task(*task).map_or(0, |task| task.deaths);
+                self.add("death is excused", deaths(after) < deaths(before));
+            }
             Command::Master(MasterCommand::Assign { attempt, .. } | MasterCommand::AssignGpus { attempt, .. }) => {
                 let ends_standby = before.state.is_on_standby(attempt.task) && !after.state.is_on_standby(attempt.task);
                 self.add("standby ends with a grant", ends_standby && results.answer == Answer::Ok);
@@ -64,6 +75,7 @@ impl Census {
         self.add("quota of a prefix refuses", code == Some(RefusalCode::PREFIX_QUOTA));
         self.add("edition of a schedule refuses", code == Some(RefusalCode::SCHEDULE_CHANGED));
         self.add("once key of another method refuses", code == Some(RefusalCode::KEY_OF_OTHER_METHOD));
+        self.add("idempotency key of another write refuses", code == Some(RefusalCode::KEY_OF_OTHER_WRITE));
         self.add("erasure keeps a task", matches!(answer, Answer::Erased(erased) if !erased.kept.is_empty()));
         if let Command::Client { operation: Operation::Replay(replay), .. } = command {
             self.count_replay_request(replay, answer, has_effect);
@@ -92,6 +104,12 @@ impl Census {
             self.add("job is stopped by failures", job.stop == Some(JobStop::Failures));
         }
         self.add("step tells of a drain", matches!(answer, Answer::Step(step) if step.is_draining));
+    }
+
+    fn count_idempotent_write(&mut self, answer: &Answer, before: &State) {
+        let is_repeated = matches!(answer, Answer::Created(at) | Answer::Written(at) if *at <= before.revision());
+        self.add("write gets its stored answer", is_repeated);
+        self.add("write is below the floor", matches!(answer, Answer::Refused(Refused::Compacted { .. })));
     }
 
     fn count_replay_request(&mut self, replay: &Replay, answer: &Answer, has_effect: bool) {
@@ -124,6 +142,10 @@ impl Census {
                 let old = old_steps.iter().find(|it| it.name == step.name);
                 self.add_new(&facts::of_step(&step), old.map(facts::of_step));
             }
+        }
+        if old.is_none() && task.definition.options.is_child {
+            self.add("child inherits a result", task.stage == TaskStage::Done);
+            self.add("child inherits steps", task.steps > 0);
         }
         if let (None, Some(dead)) = (old, task.definition.options.replay_of.and_then(|id| before.task(id))) {
             self.add("replay is held", task.is_held);
@@ -218,6 +240,7 @@ fn name_of(command: &Command) -> String {
             Operation::Replay(replay) => format!("Replay {:?}", replay.choice),
             Operation::Remedy { remedy, .. } => format!("Remedy {}", variant(remedy)),
             Operation::Actors(operation) => format!("Actors {}", variant(&operation.action)),
+            Operation::Idempotent(request) => format!("Idempotent {}", variant(&request.write)),
             Operation::Pause(operation) => variant(operation),
             other => variant(other),
         },

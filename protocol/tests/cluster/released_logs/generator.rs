@@ -3,11 +3,13 @@
 
 mod actors;
 mod archive;
+mod children;
 mod jobs;
 mod replays;
 mod settings;
 mod uploads;
 mod workflows;
+mod writes;
 
 use std::time::Duration;
 
@@ -69,6 +71,7 @@ impl<'a> Generator<'a> {
                 this.configure_archive(phase);
             }
             match phase {
+                1 | 3 | 5 => _ = this.continue_children(),
                 4 => this.let_records_linger(),
                 6 => this.leave_run_unserved(),
                 _ => {}
@@ -98,7 +101,7 @@ impl<'a> Generator<'a> {
     /// Takes one random action. Returns `None` if the state has nothing to take it on.
     fn act(&mut self) -> Option<Answer> {
         let has_room = self.tasks.iter().filter(|it| !it.stage.is_final()).count() < LIVE_TASKS;
-        match self.dice.between(0, 154) {
+        match self.dice.between(0, 163) {
             0..=5 if has_room => self.submit(),
             6..=9 if has_room => self.submit_replay(),
             10..=12 if has_room => self.replay(),
@@ -131,6 +134,10 @@ impl<'a> Generator<'a> {
             100..=104 => self.change_archive(),
             105..=106 if has_room => self.submit_with_upload(),
             107..=109 if has_room => self.signal_with_start(),
+            110..=112 => self.write_with_key(),
+            113..=116 => self.withdraw_wait(),
+            117 => self.excuse(),
+            118 => self.report_stuck_actor(),
             _ => self.work(),
         }
     }
@@ -275,6 +282,13 @@ impl<'a> Generator<'a> {
             _ => return self.take_step(task, fence),
         };
         self.decide(decision)
+    }
+
+    /// Takes an attempt back as if its worker had died, and excuses that loss.
+    fn excuse(&mut self) -> Option<Answer> {
+        let (task, fence) = self.running()?;
+        self.decide(MasterCommand::Release { task, fence, cause: ReleaseCause::Evidence });
+        self.decide(MasterCommand::Excuse { task, fence })
     }
 
     /// Takes the next step of an attempt that has lost its grant.

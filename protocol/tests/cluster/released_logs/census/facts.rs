@@ -4,7 +4,7 @@ use protocol::access::EXEC;
 use protocol::state::bounds::MAX_DEATHS;
 use protocol::state::*;
 
-pub fn of_task(task: &TaskDetails, cluster: &State) -> [(&'static str, bool); 49] {
+pub fn of_task(task: &TaskDetails, cluster: &State) -> [(&'static str, bool); 50] {
     let notice = task.definition.options.hook_for.as_deref();
     let pauses_with = |text: &str| task.pause.as_ref().is_some_and(|pause| pause.why.contains(text));
     let (options, wait) = (&task.definition.options, task.limit_wait.as_ref());
@@ -59,6 +59,7 @@ pub fn of_task(task: &TaskDetails, cluster: &State) -> [(&'static str, bool); 49
         ("task has the cause of its failure", task.failure.is_some()),
         ("task was paused", options.was_paused),
         ("task is declined", !options.declines.is_empty()),
+        ("task avoids the worker that has paused it", task.pause.is_some() && !options.declines.is_empty()),
         ("task names the step that it undoes", options.undone_step.is_some()),
         ("task waits for another job", !task.awaited_jobs.is_empty()),
         ("task is a held child", task.is_held && options.is_child),
@@ -69,7 +70,7 @@ pub fn of_task(task: &TaskDetails, cluster: &State) -> [(&'static str, bool); 49
     ]
 }
 
-pub fn of_step(step: &StepRecord) -> [(&'static str, bool); 13] {
+pub fn of_step(step: &StepRecord) -> [(&'static str, bool); 18] {
     [
         ("step has the detail of an error", step.error_detail.is_some()),
         ("step is blamed", step.blamed_by.is_some()),
@@ -84,6 +85,11 @@ pub fn of_step(step: &StepRecord) -> [(&'static str, bool); 13] {
         ("step shows its only child", step.only_child.is_some()),
         ("step ends after another", step.end_order > 1),
         ("step is a patch", step.is_patch),
+        ("step is a withdrawn wait", step.kind == StepKind::Signal && step.began.is_none() && step.attempt > 0),
+        ("step has returned its signal", step.withdrawn_end > 0),
+        ("step has an unreceived signal", step.is_unreceived && step.outcome.is_some()),
+        ("step has a signal for a later attempt", step.first_reader > step.attempt),
+        ("step has former children", step.former_children.is_some()),
     ]
 }
 

@@ -10,6 +10,9 @@ impl Census {
         for task in before.tasks.iter().filter(|it| is_archived(after.state, it.task)) {
             self.add("task with steps is archived", task.steps > 0);
             self.add("task with a once key is archived", task.definition.spec.once_key.is_some());
+            let quotas = Vec::<PrefixQuota>::try_from(before.state.query(&Query::PrefixQuotas)).expect("the quotas");
+            let has_quota = quotas.iter().any(|it| task.definition.spec.kind.starts_with(it.prefix.as_str()));
+            self.add("task of a prefix with a quota is archived", has_quota);
         }
         self.add("task is archived", before.tasks.iter().any(|it| is_archived(after.state, it.task)));
         let (old, new) = (before.state.catalog(), after.state.catalog());

@@ -1,4 +1,4 @@
-//! Calls with idempotency keys to one durable actor. The client is also its host.
+//! Calls with idempotency keys to one durable actor, and reports about a sharded one. The client hosts both.
 
 use protocol::state::*;
 
@@ -22,6 +22,15 @@ impl Generator<'_> {
         };
         let reports = vec![HostReport { key, fence, stamp, work: HostWork::Turns(self.turn()) }];
         self.request(Operation::Actors(ActorOperation { kind, action: ActorAction::Report { session, reports } }))
+    }
+
+    /// Joins the hosts of a sharded actor, and reports that it is stuck or has recovered.
+    pub(super) fn report_stuck_actor(&mut self) -> Option<Answer> {
+        let (kind, session) = (SetId::new(SetPurpose::Application, "s"), self.client.0);
+        let action = ShardAction::Join { count: 2, value: "n".into(), version: 1 };
+        self.request(Operation::Shards(ShardOperation { set: kind.clone(), session, action }));
+        let action = ActorAction::NoteStart { failure: self.dice.happens(700).then(|| "f".into()) };
+        self.request(Operation::Actors(ActorOperation { kind, action }))
     }
 
     /// Calls one of two methods, and confirms the reply to the previous call.

@@ -28,6 +28,23 @@ impl Generator<'_> {
         self.decide(MasterCommand::Finish { task, fence, outcome: Outcome::Suspended(suspension) })
     }
 
+    /// Withdraws a wait of a live attempt. It often begins a wait first, which takes a queued signal.
+    pub(super) fn withdraw_wait(&mut self) -> Option<Answer> {
+        let (task, fence) = self.running()?;
+        if self.dice.happens(500) {
+            let action = StepAction::Send { id: self.log.len().to_string(), value: "v".into() };
+            self.request(Operation::Step { task, name: draws::SIGNAL.into(), action });
+            let (of, until) = (vec![draws::SIGNAL.into()], When::In(draws::seconds(&mut self.dice, &[5, 30])));
+            self.request(Operation::Step { task, name: "w".into(), action: StepAction::First { fence, of, until } });
+        }
+        let steps = steps_of(&self.state, task);
+        let names = Vec::from_iter(steps.iter().filter(|step| step.can_withdraw).map(|step| &step.name));
+        let name = self.dice.try_pick(&names)?.clone();
+        let requeued_as = self.dice.happens(300).then(|| self.dice.between(0, 2).to_string());
+        let action = StepAction::Withdraw { fence, is_cancelled: self.dice.happens(500), requeued_as };
+        self.request(Operation::Step { task, name, action })
+    }
+
     /// Sends or queues a signal, also for a task that does not wait for it.
     pub(super) fn signal(&mut self) -> Option<Answer> {
         let wish = self.dice.between(0, 3);
