@@ -86,7 +86,7 @@ fn finish_undo(part: &Part<'_>) {
 }
 
 /// Returns the body of a response as text.
-fn download(part: &Part<'_>, path: String) -> String {
+pub(super) fn download(part: &Part<'_>, path: String) -> String {
     let response = part.cluster.wait(part.cluster.client.send(Request::get(path))).expect("the file is there");
     String::from_utf8_lossy(&response.body).into_owned()
 }

@@ -6,6 +6,7 @@
 mod format_13;
 mod format_14;
 mod format_15;
+mod format_16;
 mod part;
 
 use std::path::Path;
@@ -143,6 +144,49 @@ fn a_backup_of_format_15_is_restored_whole() {
     }
 }
 
+#[test]
+fn data_of_format_16_opens_whole() {
+    let Opened { cluster, .. } = &Opened::from("format-16.tar.gz");
+    check_format_11(cluster);
+    format_15::check_archive(cluster);
+    format_16::check_cluster(cluster);
+    for part in Part::both(cluster) {
+        part.check_files();
+        format_14::check_files(&part);
+        format_15::check_files(&part);
+        format_16::check_files(&part);
+        part.check_state();
+        format_14::check_state(&part);
+        format_15::check_state(&part);
+        format_16::check_state(&part);
+        format_16::check_claims(&part);
+        part.finish_undo(0);
+    }
+}
+
+#[test]
+fn a_backup_of_format_16_is_restored_whole() {
+    let Opened { cluster, .. } = &Opened::restored("format-16.tar.gz");
+    check_format_11(cluster);
+    format_15::check_archive(cluster);
+    format_16::check_cluster(cluster);
+    for part in Part::both(cluster) {
+        part.shows(&part.task("pay"), json!({ "/is_held": true }));
+        part.check_state();
+        format_14::check_state(&part);
+        format_15::check_state(&part);
+        format_16::check_state(&part);
+        part.finish_undo(1);
+    }
+}
+
+#[test]
+fn lost_results_of_format_16_stay_visible_in_the_data_and_in_its_backup() {
+    for folder in [unpacked("format-16-damaged.tar.gz"), restored_data("format-16-damaged.tar.gz")] {
+        format_16::check_lost_results(folder.path());
+    }
+}
+
 /// Checks what the data directories since format 11 hold.
 fn check_format_11(cluster: &TestCluster) {
     check_format_10(cluster);
@@ -166,9 +210,9 @@ fn check_format_10(cluster: &TestCluster) {
 fn check_format_9(cluster: &TestCluster) {
     check_format_8(cluster);
     let written = cluster.task("t1").submitted_at.expect("the log has its date");
-    let days = ["2026-12-27T", "2026-12-28T", "2027-01-01T", "2027-01-02T", "2027-01-04T"];
+    let days = ["2026-12-27T", "2026-12-28T", "2027-01-01T", "2027-01-02T", "2027-01-04T", "2027-01-06T"];
     // A clock that is behind the data moves its dates back. The number is the beginning of the last of these days.
-    let is_behind = UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() < 1_799_020_800);
+    let is_behind = UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() < 1_799_193_600);
     assert!(is_behind || days.iter().any(|day| written.starts_with(day)), "{written}");
 }
 
@@ -241,12 +285,7 @@ impl Opened {
 
     /// Restores the backup in a file of `tests/data`, and starts a node over the new data directory.
     fn restored(name: &str) -> Self {
-        let (stored, folder) = (unpacked(name), tempfile::tempdir().expect("a temporary folder"));
-        let mut restore = command(&["backup", "restore", "saved.backup", "--data"], stored.path());
-        restore.arg(folder.path().join("n1")).current_dir(stored.path());
-        let restored = restore.output().expect("the binary is there");
-        assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
-        Self::over(folder)
+        Self::over(restored_data(name))
     }
 
     /// Starts a node over the data directory `n1` in this directory.
@@ -257,6 +296,16 @@ impl Opened {
         });
         Self { cluster, folder }
     }
+}
+
+/// Returns a temporary directory whose `n1` is restored from the backup in a file of `tests/data`.
+fn restored_data(name: &str) -> TempDir {
+    let (stored, folder) = (unpacked(name), tempfile::tempdir().expect("a temporary folder"));
+    let mut restore = command(&["backup", "restore", "saved.backup", "--data"], stored.path());
+    restore.arg(folder.path().join("n1")).current_dir(stored.path());
+    let restored = restore.output().expect("the binary is there");
+    assert!(restored.status.success(), "{}", String::from_utf8_lossy(&restored.stderr));
+    folder
 }
 
 /// Returns a temporary directory with the content of a file of `tests/data`.

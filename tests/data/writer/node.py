@@ -32,10 +32,11 @@ class Node:
         }
 
     @contextmanager
-    def running(self, snapshot_every, flags="", **variables):
+    def running(self, snapshot_every, flags="", profile="wan", **variables):
         line = (
             f"node --cluster test --data {self.folder}/n1 --listen {self.link} --http {self.http} --label name=n1 "
-            f"--profile wan --slots 1 --cpus 2 --memory 1GiB --allow-exec --demo-actors --snapshot-every {snapshot_every}"
+            f"--profile {profile} --slots 1 --cpus 2 --memory 1GiB --allow-exec --demo-actors "
+            f"--snapshot-every {snapshot_every}"
         )
         words = [self.binary, *line.split(), *flags.split()]
         with subprocess.Popen(words, cwd="/", env=self.env | variables) as process:
@@ -45,22 +46,27 @@ class Node:
             finally:
                 process.terminate()
 
-    def run(self, line):
+    def run(self, line, cwd="/"):
         words = [self.binary, *shlex.split(line)]
-        return subprocess.run(words, cwd="/", env=self.env, stdout=subprocess.PIPE, check=True, timeout=60).stdout
+        return subprocess.run(words, cwd=cwd, env=self.env, stdout=subprocess.PIPE, check=True, timeout=60).stdout
 
     def call(self, path, method=None, **body):
         return self.send(path, method, json.dumps(body).encode() if body else None)
 
-    def send(self, path, method, body):
-        request = Request(f"http://{self.http}/v1/{path}", body, method=method)
+    def send(self, path, method, body, headers=None, refusal=None):
+        """Send a request, and return the response. It must succeed, or fail with the error code `refusal`."""
+        request = Request(f"http://{self.http}/v1/{path}", body, headers or {}, method=method)
         if self.token:
             request.add_header("Authorization", f"Bearer {self.token}")
         try:
             with urlopen(request, timeout=60) as answer:
-                return json.loads(answer.read() or "null")
+                code, text = None, answer.read().decode()
         except HTTPError as error:
-            sys.exit(f"{path}: {error.read().decode()}")
+            text = error.read().decode()
+            code = json.loads(text)["code"]
+        if code != refusal:
+            sys.exit(f"{path}: {text}")
+        return json.loads(text or "null")
 
     def submit(self, name, **fields):
         """Submit a task, by default of the kind `name`, and store its id in the key `name`."""
@@ -90,7 +96,7 @@ def waiting(kind):
 
 
 def until(is_so):
-    for _ in range(1000):
+    for _ in range(3000):
         if is_so():
             return
         time.sleep(0.02)
