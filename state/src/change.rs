@@ -1,4 +1,12 @@
 //! Changes that the master must know after an entry was applied, and its initial copy of the state.
+//!
+//! The master does not read the replicated state. When its epoch begins, it gets a `MasterView`, a copy of the
+//! unfinished tasks and the node sessions. From then on, each applied command emits `ClusterChange`s, with which the
+//! master keeps its copy up to date. For example, `Submitted` tells it that there is a new task to place. Some changes
+//! are instead meant for watches, the ZooKeeper gateway or the hosts of actors, and their comments say so.
+//!
+//! A *grant* is the decision that a worker runs an attempt, and its fencing token (`fence`) identifies it. A grant is
+//! *live* until the attempt ends or is taken back.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -59,7 +67,8 @@ pub struct Assigned {
     pub number: u32,
     /// The fencing token of the grant.
     pub fence: Fence,
-    /// The node of the worker. The master puts the id of an external worker here.
+    /// The node of the worker. For an external worker, the state names the node through which it works, and the master
+    /// replaces that with the worker's own id in its copy.
     pub node: NodeId,
     /// The worker's session.
     pub session: SessionId,

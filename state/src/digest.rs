@@ -303,6 +303,7 @@ impl Writer for Hasher {
     }
 }
 
+/// The constants of `Hasher::mix`. `STEP` is 2^64 divided by the golden ratio. Changing either changes every hash.
 const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 const FACTOR: u64 = 0xd6e8_feb8_6659_fd93;
 

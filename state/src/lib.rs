@@ -409,7 +409,7 @@ impl State {
         self.tasks.is_queued(task)
     }
 
-    /// Returns true if a task waits for a worker, and has left its permits to others meanwhile.
+    /// Returns true if a task waits for a worker, and lets other tasks use its permits of limits meanwhile.
     #[must_use]
     pub fn is_on_standby(&self, task: TaskId) -> bool {
         self.tasks.is_on_standby(task)
@@ -433,7 +433,7 @@ impl State {
         self.tasks.stage(task)
     }
 
-    /// Returns the dates of cluster times.
+    /// Returns the mapping from cluster times to wall-clock dates.
     #[must_use]
     pub fn calendar(&self) -> &Calendar {
         &self.calendar
@@ -443,12 +443,14 @@ impl State {
     /// and the client can retry it later.
     #[must_use]
     pub fn is_crowded(&self, operation: &Operation) -> bool {
-        let has_place = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
-        let is_short = |submission| !self.tasks.has_room(submission, self.quota) || self.waits_for_archive(submission);
-        operation.submission().is_some_and(is_short)
+        // This closure serves only the deliberate bug in the last line.
+        let has_room_for_any_task = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
+        let lacks_room =
+            |submission| !self.tasks.has_room(submission, self.quota) || self.waits_for_archive(submission);
+        operation.submission().is_some_and(lacks_room)
             || (matches!(operation, Operation::Replay(_))
                 && self.tasks.backlog() > self.tasks.backlog_limit(self.quota))
-            || (is_on(Bug::FullForAll) && !has_place())
+            || (is_on(Bug::FullForAll) && !has_room_for_any_task())
     }
 
     /// Returns true if these tasks fit only after finished tasks have moved to the archive, and that is in progress.
@@ -612,7 +614,8 @@ impl State {
         in_key.into_iter().chain(self.tasks.checkpoint_of(task)).max_by_key(|found| found.modified)
     }
 
-    /// Returns the hash of the quota. It is zero for the standard one, as in builds that know no other.
+    /// Returns the hash of the quota. It is zero for the default quota, so that the digest equals the digest in older
+    /// builds, which have no other quota.
     fn quota_digest(&self) -> u64 {
         if self.quota == Quota::default() { 0 } else { fingerprint(Tag::Quota, &self.quota) }
     }

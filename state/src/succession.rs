@@ -10,6 +10,9 @@
 //!
 //! Therefore each session gets a new id that no client knows, and keeps its locks until it expires under that id.
 //!
+//! The lost cluster may also have run tasks after the backup. Work that must not run twice is therefore marked as *in
+//! doubt*, and the successor does not start it until an operator decides.
+//!
 //! # Invariants
 //!
 //! * No client can renew, resume or use a session of the lost cluster, and its claims have ended (F33 in
@@ -67,8 +70,8 @@ impl State {
         self.tasks.may_take_steps().then(|| self.tasks.open_workflows())
     }
 
-    /// Returns the cluster version with which a successor begins. It may be higher than the present one, because an
-    /// older build would start the work that is in doubt.
+    /// Returns the cluster version with which a successor begins. It may be higher than the present one, to keep out
+    /// older builds, which do not know the marks and would start the work that is in doubt.
     #[must_use]
     pub fn successor_version(&self) -> Version {
         if self.tasks.may_take_steps() {
@@ -111,6 +114,7 @@ impl State {
         self.next_expiry = self.upcoming();
     }
 
+    /// Raises the cluster version as far as the marks need, and marks the tasks and schedules that are in doubt.
     fn mark_work_in_doubt(&mut self) {
         let version = self.successor_version();
         if self.tasks.may_take_steps() {
@@ -139,9 +143,9 @@ impl State {
         self.clients.close(id);
         self.passwords.remove(id);
         self.revision = self.revision.next();
-        let successor = self.clients.open(self.revision, &OpenSession { ttl, about }, self.time);
-        self.keys.transfer(id, successor);
-        self.actors.holdovers.transfer(id, successor);
-        self.rights.transfer(id, successor, &mut self.revision);
+        let new_session = self.clients.open(self.revision, &OpenSession { ttl, about }, self.time);
+        self.keys.transfer(id, new_session);
+        self.actors.holdovers.transfer(id, new_session);
+        self.rights.transfer(id, new_session, &mut self.revision);
     }
 }

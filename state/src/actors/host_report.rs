@@ -1,5 +1,9 @@
 //! The report in which the host of an actor tells the cluster about the turns that it has run. The module `reports`
 //! checks and applies it.
+//!
+//! A *host* is a node that runs actors. It fetches a *batch*, the first messages in the mailbox of one actor, and
+//! handles them one *turn* at a time. Nothing of this takes effect until the cluster accepts the host's report, which
+//! has the replies, the new state and the effects. The host's *grant* is its hold on the actor's shard.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,6 +105,8 @@ pub enum TurnEffect {
 impl HostReport {
     /// Returns an upper bound of the encoded size, in bytes.
     pub fn size(&self) -> usize {
+        // Here and in the other `size` functions, the constants allow for the fields of fixed size and for length
+        // prefixes.
         let content = match &self.work {
             HostWork::Begin | HostWork::Take(_) => 0,
             HostWork::Turns(turns) => turns.size(),
@@ -111,7 +117,8 @@ impl HostReport {
         50 + self.key.len() + content
     }
 
-    /// Returns the number of turns and effects, at least one.
+    /// Returns the amount that this report counts against the limit of one request: one for the report, and one for
+    /// each turn, effect or running batch in it.
     pub fn steps(&self) -> usize {
         match &self.work {
             HostWork::Release(running) => 1 + running.len(),
@@ -137,6 +144,7 @@ impl HostWork {
         }
     }
 
+    /// Returns true if this content has a variant that clusters before version 8 do not know.
     pub(super) fn needs_version_8(&self) -> bool {
         let is_rejection = |result: &TurnResult| matches!(result, Err(ActorFailure::Rejected { .. }));
         match self {

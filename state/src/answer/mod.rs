@@ -1,4 +1,8 @@
 //! Answers of the replicated state to operations and queries, and the reasons for a refusal.
+//!
+//! Every `Operation` and every `Query` gets one `Answer`, and `content` converts it to the type that the caller
+//! expects. A variant is encoded by its position, so new variants go at the end, and the list is not sorted by subject.
+//! "Some" in a comment means one page of a list.
 
 mod content;
 mod refusal;

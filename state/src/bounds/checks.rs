@@ -1,4 +1,8 @@
 //! The checks that refuse an operation, a query or an offer beyond its bounds.
+//!
+//! Input comes from clients and other nodes, so every name and list in it needs a limit. The limits themselves are the
+//! constants of `bounds`. The messages here are stored in the replicated state and must never change; the SDK rewords
+//! some of them for users.
 
 use std::time::Duration;
 

@@ -12,6 +12,10 @@
 //! | resource of waiting parents | `tenure.parents NAME` | the amount |
 //! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
 //!
+//! A *share* is a number of slots that only certain kinds may use (see `shares`). The *numbered fields* are the facts
+//! that later releases have added to `WorkerOffer`. The field `label` is the name of the node, and is unrelated to
+//! `labels`.
+//!
 //! A [`WorkerOffer`] is encoded as an [`Offer`]. A node announces its build before it knows the version of the cluster.
 //! A master of any release records all labels, so the fields are in the log when a newer master takes over.
 //!
@@ -159,19 +163,20 @@ impl WorkerOffer {
 
     /// Returns the part of that size that one text takes, for example a kind.
     pub(crate) fn size_of(text: &str) -> usize {
-        text.len() + WORD_BYTES
+        text.len() + STRING_OVERHEAD_BYTES
     }
 
-    /// Returns the labels of its [`Offer`].
+    /// Returns the labels of the encoded [`Offer`]: the worker's own labels, and its further facts written as labels.
     pub(crate) fn old_labels(&self) -> BTreeMap<String, String> {
         let mut labels = self.labels.clone();
+        // If the labels already have this build in another spelling, that spelling is kept.
         if self.build != Build::from_labels(&labels) {
             labels.extend(self.build.iter().map(|build| (Build::LABEL.to_owned(), build.to_label())));
         }
         labels.extend(self.fields().iter().map(|(number, bytes)| field_label(number, bytes)));
         labels.extend(self.failing.iter().map(|failing| (Failing::LABEL.to_owned(), failing.to_label())));
         labels.extend(self.shares.iter().map(|(kind, share)| (format!("{}{kind}", Share::LABEL), share_label(*share))));
-        for (prefix, resources) in [(OFFERS, &self.resources), (PARENTS, &self.held_by_parents)] {
+        for (prefix, resources) in [(OFFERS_PREFIX, &self.resources), (PARENTS_PREFIX, &self.held_by_parents)] {
             labels.extend(resources.iter().map(|(name, amount)| (format!("{prefix}{name}"), amount.to_string())));
         }
         labels
@@ -201,9 +206,9 @@ impl From<Offer> for WorkerOffer {
                 && let Some(share) = parse_share(&value)
             {
                 offer.shares.insert(kind.to_owned(), share);
-            } else if let Some((resource, amount)) = parse_amount(OFFERS, &name, &value) {
+            } else if let Some((resource, amount)) = parse_amount(OFFERS_PREFIX, &name, &value) {
                 offer.resources.set(resource, amount);
-            } else if let Some((resource, amount)) = parse_amount(PARENTS, &name, &value) {
+            } else if let Some((resource, amount)) = parse_amount(PARENTS_PREFIX, &name, &value) {
                 offer.held_by_parents.set(resource, amount);
             } else if name != Build::LABEL || offer.build.as_ref().is_none_or(|build| build.to_label() != value) {
                 offer.labels.insert(name, value);
@@ -301,11 +306,11 @@ fn parse_amount<'a>(prefix: &str, name: &'a str, value: &str) -> Option<(&'a str
 }
 
 fn field_label(number: u16, bytes: &[u8]) -> (String, String) {
-    (format!("{FIELD}{number}"), hex(bytes))
+    (format!("{FIELD_PREFIX}{number}"), hex(bytes))
 }
 
 fn parse_field(name: &str, value: &str) -> Option<(u16, Vec<u8>)> {
-    let number: u16 = name.strip_prefix(FIELD).filter(|_| value.len() <= MAX_KIND)?.parse().ok()?;
+    let number: u16 = name.strip_prefix(FIELD_PREFIX).filter(|_| value.len() <= MAX_KIND)?.parse().ok()?;
     let bytes = from_hex(value)?;
     let (same_name, same_value) = field_label(number, &bytes);
     (same_name == name && same_value == value).then_some((number, bytes))
@@ -325,14 +330,14 @@ pub(crate) const OWN_LABELS: (&str, &str) = ("tenure.", "");
 const MAX_OFFERED_BEFORE_V8: usize = 1024 * 1024;
 
 /// The beginning of the name of a label that carries a numbered field.
-const FIELD: &str = "tenure.field ";
+const FIELD_PREFIX: &str = "tenure.field ";
 
 /// The beginnings of the names of the labels that carry amounts.
-const OFFERS: &str = "tenure.offers ";
-const PARENTS: &str = "tenure.parents ";
+const OFFERS_PREFIX: &str = "tenure.offers ";
+const PARENTS_PREFIX: &str = "tenure.parents ";
 
 /// The release that announces no build.
 const FIRST_RELEASE: &str = "0.1.0";
 
 /// Size of a string in a message in addition to its characters, in bytes.
-const WORD_BYTES: usize = 8;
+const STRING_OVERHEAD_BYTES: usize = 8;

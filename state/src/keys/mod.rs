@@ -3,6 +3,12 @@
 //! The same keys can also be used as a ZooKeeper-style `tree`. *Plain* reads, writes and watches belong to the ordinary
 //! key-value API.
 //!
+//! Once the tree has a root, keys also have *attributes*, such as a ZooKeeper access list. A key is *open* if that list
+//! lets anyone read it, and *hidden* otherwise. The *weight* of a key is the size that it counts for in the quota.
+//!
+//! Three functions write a key: `set` only updates the map and its indexes, `store` also reports the change to watches,
+//! and `put` checks a client's request before it calls `store`.
+//!
 //! # Invariants
 //!
 //! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
@@ -52,6 +58,7 @@ pub struct Keys {
     /// The keys that each session owns.
     owned: OrdMap<SessionId, Owned>,
     expiries: OrdSet<(ClusterTime, Arc<str>)>,
+    /// The index with which plain lists skip the hidden keys.
     hidden: Hidden,
     /// The offset in milliseconds from cluster time to the wall-clock date, for the dates in the attributes of keys.
     /// `None` until the tree has a root.
@@ -118,11 +125,14 @@ impl Keys {
         let expires = put.ttl.map(|ttl| context.time + ttl);
         let value = Value { value: put.value.clone(), created, modified: revision, owner: put.owner, expires };
         let writing = &mut PathWrite { revision, time: context.time, changes };
+        // A plain write gives the key a real value, not ZooKeeper's null, and ends any automatic removal that the tree
+        // had set for it.
         let plain = || Attributes { is_null: false, life: Life::Lasting, ..self.rewritten(&key, writing) };
         let attributes = self.has_tree().then(plain);
         self.check_room(&key, weight(&key, &value, attributes.as_ref()), context)?;
         if let Some(owner) = put.owner {
             context.clients.require(owner)?;
+            // A key that the session owns already does not count against its limit again.
             if old.is_none_or(|old| old.owner != Some(owner))
                 && !self.may_own(owner, &key, (MAX_OWNED, MAX_OWNED_BYTES))
             {
@@ -298,7 +308,8 @@ impl Keys {
         self.digest.value().wrapping_add(date)
     }
 
-    /// Returns a key's value, whatever its access list says. The root of the tree is no key.
+    /// Returns a key's value, whatever its access list says. The root of the tree, which is stored under the empty key,
+    /// does not count as a key.
     fn get(&self, key: &str) -> Option<&Value> {
         self.values.get(key).filter(|_| !key.is_empty()).map(|stored| &stored.value)
     }
@@ -451,17 +462,17 @@ impl Keys {
     /// Computes hash, size and indexes again from the values, and compares them.
     #[inline]
     pub(super) fn assert_coherent(&self, clients: &Clients) {
-        let mut again =
+        let mut recomputed =
             Self { date_ahead_ms: self.date_ahead_ms, by_prefix: self.by_prefix.zeroed(), ..Self::default() };
         for (key, stored) in &self.values {
             assert_eq!(stored.value.fingerprint(key), stored.digest, "the digest of {key} drifted");
             assert!(stored.value.created <= stored.value.modified);
-            again.set(key.clone(), stored.value.clone(), stored.attributes.as_deref().cloned());
+            recomputed.set(key.clone(), stored.value.clone(), stored.attributes.as_deref().cloned());
             if let Some(attributes) = &stored.attributes {
                 assert_eq!(attributes.children as usize, self.children(key, "").count(), "the children of {key:?}");
             }
         }
-        assert_eq!(again, *self, "hash, size or an index of the keys drifted");
+        assert_eq!(recomputed, *self, "hash, size or an index of the keys drifted");
         for owner in self.owned.keys() {
             assert!(clients.require(*owner).is_ok(), "{owner} owns something and does not live");
         }

@@ -34,18 +34,19 @@ impl<'a> Ceilings<'a> {
     /// that work.
     pub(crate) const NONE: Self = Self(None);
 
-    /// Returns the ceiling of a name. `own` is the part of the state that the request changes.
-    pub(crate) fn of(self, name: &str, own: &dyn Charged) -> Option<Ceiling<'a>> {
+    /// Returns the ceiling of a name. `changed_part` is the part of the state that the request changes.
+    pub(crate) fn of(self, name: &str, changed_part: &dyn Charged) -> Option<Ceiling<'a>> {
         let others = self.0?;
         let index = others.quotas.index_of(name)?;
         let ceiling = others.at(index);
-        Some(Ceiling { taken: ceiling.taken + own.taken_by(index), ..ceiling })
+        Some(Ceiling { taken: ceiling.taken + changed_part.taken_by(index), ..ceiling })
     }
 
-    /// Refuses to add these bytes under these names, unless all fit. Without any quota, they are not even computed.
+    /// Refuses to add these bytes under these names, unless all fit. If no prefix has a quota, `growth` is not
+    /// evaluated.
     pub(crate) fn check<'n>(
         self,
-        own: &dyn Charged,
+        changed_part: &dyn Charged,
         growth: impl Iterator<Item = (&'n str, u64)>,
     ) -> Result<(), Refused> {
         let Some(others) = self.0 else { return Ok(()) };
@@ -55,7 +56,8 @@ impl<'a> Ceilings<'a> {
                 *sums.entry(prefix).or_default() += bytes;
             }
         }
-        sums.into_iter().try_for_each(|(prefix, bytes)| self.of(prefix, own).expect("it has a quota").check(bytes))
+        sums.into_iter()
+            .try_for_each(|(prefix, bytes)| self.of(prefix, changed_part).expect("it has a quota").check(bytes))
     }
 }
 

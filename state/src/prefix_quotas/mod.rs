@@ -8,6 +8,9 @@
 //! adds them up. `ceilings` checks requests for tasks and keys. `excess` checks all other data, and limits how far
 //! accepted work may exceed a quota.
 //!
+//! The *attachments* of a task are its steps, signals, checkpoints and undo records. They count for the prefix of its
+//! type.
+//!
 //! # Invariants
 //!
 //! * No prefix begins with another, so a name counts for at most one.
@@ -67,6 +70,8 @@ pub(crate) struct PrefixUsage {
 impl State {
     /// Sets or clears the quota of a prefix. If that adds or removes a prefix, it visits all data.
     pub(super) fn set_prefix_quota(&mut self, prefix: &str, bytes: Option<u64>) -> Result<(), Refused> {
+        // The prefix had a quota and has none any more, or the reverse. The indexes shift, so all sums are computed
+        // again.
         if self.prefix_quotas.set(prefix, bytes)?.is_some() != bytes.is_some() {
             let Self { tasks, keys, rights, counters, actors, schedules, prefix_quotas, .. } = self;
             let parts: [&mut dyn Charged; 6] = [tasks, keys, rights, counters, actors, schedules];
@@ -89,9 +94,9 @@ impl State {
     }
 
     /// Returns the usage by all parts of the state but one, which a request is about to change.
-    pub(super) fn usage_beside(&self, own: &dyn Charged) -> PrefixUsage {
+    pub(super) fn usage_beside(&self, changed_part: &dyn Charged) -> PrefixUsage {
         let mut usage = self.usage();
-        usage.taken.iter_mut().enumerate().for_each(|(index, taken)| *taken -= own.taken_by(index));
+        usage.taken.iter_mut().enumerate().for_each(|(index, taken)| *taken -= changed_part.taken_by(index));
         usage
     }
 

@@ -1,4 +1,4 @@
-//! Numbers of the whole state that operators watch.
+//! Statistics of the whole state, which a node exports as metrics.
 //!
 //! Reading them takes the same time and memory, however many tasks, kinds and limits there are.
 

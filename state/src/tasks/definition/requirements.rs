@@ -69,7 +69,7 @@ impl Requirements {
         Self { kind, labels, is_last_try, tenant, ..Self::default() }
     }
 
-    /// Returns the same requirements for this tenant, if there is one.
+    /// Returns these requirements with the given tenant. Without a tenant, they stay unchanged.
     #[must_use]
     pub fn for_tenant(self, tenant: Option<&str>) -> Self {
         match tenant {
@@ -78,7 +78,7 @@ impl Requirements {
         }
     }
 
-    /// Returns the same requirements for the submitter, tenant, job, depth and resources in these options.
+    /// Returns these requirements with the submitter, tenant, job, depth and resources that the options name.
     #[must_use]
     pub fn with_options(mut self, options: &PackedOptions) -> Self {
         if options.is_empty() {
@@ -213,16 +213,16 @@ impl Requirements {
             // `requirements` is part of a long run of entries that are alike. Visit that run from `tenant` to its end,
             // and then from its start up to `tenant`.
             let run_start = Self { tenant: String::new(), job: None, ..requirements.clone() };
-            let begin = Self { tenant: tenant.to_owned(), ..run_start.clone() };
-            let later = list(begin.clone()).take_while(|(requirements, _)| requirements.is_like(&run_start));
-            let earlier = list(run_start.clone()).take_while(|(requirements, _)| **requirements < begin);
-            let (mut tenants, mut last) = (0, None);
+            let from_tenant = Self { tenant: tenant.to_owned(), ..run_start.clone() };
+            let later = list(from_tenant.clone()).take_while(|(requirements, _)| requirements.is_like(&run_start));
+            let earlier = list(run_start.clone()).take_while(|(requirements, _)| **requirements < from_tenant);
+            let (mut tenants, mut previous_tenant) = (0, None);
             let is_within_limit = |&(requirements, _): &(&'a Self, T)| {
-                tenants += usize::from(last.replace(&requirements.tenant) != Some(&requirements.tenant));
+                tenants += usize::from(previous_tenant.replace(&requirements.tenant) != Some(&requirements.tenant));
                 tenants <= Self::TENANTS_VISITED
             };
             visited.extend(later.chain(earlier).take_while(is_within_limit).map(|(_, entry)| entry));
-            // No tenant has such a long name, so the search continues after the whole run.
+            // This name sorts after the name of every real tenant, so the search continues after the whole run.
             first = Self { tenant: char::MAX.to_string().repeat(MAX_KIND), ..run_start };
         }
         visited
@@ -235,14 +235,14 @@ impl Requirements {
         beginning: RequirementsPrefix<'_>,
         taken: &mut Vec<T>,
     ) -> Option<&'a Self> {
-        let (mut last, mut start) = (None, 0);
+        let (mut last, mut run_start) = (None, 0);
         for (requirements, entry) in list.take_while(|(requirements, _)| requirements.begins_with(beginning)) {
             if !last.replace(requirements).is_some_and(|last| last.is_like(requirements)) {
-                start = taken.len();
+                run_start = taken.len();
             }
             taken.push(entry);
-            if taken.len() - start >= Self::TENANTS_VISITED {
-                taken.truncate(start);
+            if taken.len() - run_start >= Self::TENANTS_VISITED {
+                taken.truncate(run_start);
                 return Some(requirements);
             }
         }

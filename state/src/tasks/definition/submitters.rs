@@ -30,6 +30,7 @@ impl Operation {
         if self.size() + count * (name.len() + SUBMITTER_BYTES) + COMMAND_BYTES > MAX_COMMAND {
             return;
         }
+        // Any form of submission becomes `SubmitWith`, the form that has options for each task.
         if let Some(submission) = self.submission() {
             let named = |index: u32| {
                 let options = submission.options.get(&index).map(PackedOptions::unpack).unwrap_or_default();

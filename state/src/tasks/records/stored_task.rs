@@ -3,6 +3,9 @@
 //! There can be a million waiting tasks, and as many ended ones whose records are kept for some time. They are rarely
 //! read, and a packed record needs a quarter of the memory.
 //!
+//! The *weight* of a record is the size that it counts for in the quota. It depends on the form, and `Weights` has the
+//! rules.
+//!
 //! # Invariants
 //!
 //! * The form depends only on the content, so all replicas count the same size for a record.
@@ -61,7 +64,7 @@ impl Weights {
 }
 
 impl StoredTask {
-    /// Returns the record for a change if the task has not ended and the record is unpacked.
+    /// Returns the record, so that the caller can change it, if the task has not ended and the record is unpacked.
     pub(in crate::tasks) fn live_mut(&mut self) -> Option<&mut Record> {
         match self {
             Self::Whole(record) if !record.state().is_final() => Some(Arc::make_mut(record)),
@@ -96,9 +99,9 @@ impl StoredTask {
             Self::Whole(record) => return record.weight(),
             Self::Packed(task) => task,
         };
-        let RecordHeader { once_key, stage, .. } = task.head();
+        let RecordHeader { key_len, stage, .. } = task.head();
         // The idempotency key counts twice, because the index of idempotency keys has a copy.
-        let packed = task.0.len() as u64 + u64::from(once_key);
+        let packed = task.0.len() as u64 + u64::from(key_len);
         match (stage, weights) {
             (TaskStage::Pending, Weights::Current) => QUEUED_BYTES + packed,
             (TaskStage::Pending, Weights::First) => task.unpack().weight(),
@@ -137,7 +140,7 @@ impl From<Arc<Record>> for StoredTask {
 struct RecordHeader<'a> {
     digest: u64,
     /// The length of the idempotency key.
-    once_key: u16,
+    key_len: u16,
     stage: TaskStage,
     has_options: bool,
     /// The encoded record.
@@ -186,7 +189,7 @@ impl PackedTask {
             (TaskStage::ALL[usize::from((bits & !HAS_OPTIONS) >> STAGE_SHIFT)], bits & HAS_OPTIONS != 0);
         RecordHeader {
             digest: u64::from_le_bytes(*digest),
-            once_key: bits & ((1 << STAGE_SHIFT) - 1),
+            key_len: bits & ((1 << STAGE_SHIFT) - 1),
             stage,
             has_options,
             body,
@@ -205,7 +208,7 @@ const HAS_OPTIONS: u16 = 1 << 15;
 const RECORD_BYTES: u64 = 64;
 
 impl StoredTask {
-    /// Creates the form again from the content, and compares it.
+    /// Checks the invariants: hashes and packs the record again, and panics if the result differs.
     #[inline]
     pub(in crate::tasks) fn assert_coherent(&self) {
         let record = self.record();

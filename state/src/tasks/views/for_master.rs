@@ -1,4 +1,8 @@
 //! The tasks as the master sees them.
+//!
+//! The master works on a copy of the unfinished tasks, which these methods of `Tasks` provide in three groups: the
+//! *waiting* tasks have had no attempt, the *returned* tasks are pending again after an attempt, and the *assigned*
+//! tasks are granted to a worker. The first two groups can be very large, so their copies share memory with the state.
 
 use imbl::OrdMap;
 
@@ -27,7 +31,7 @@ impl Tasks {
         ReturnedTasks::new(self.queues.returned().clone(), OrdMap::clone(&self.records), self.runners.clone())
     }
 
-    /// Returns the assigned tasks.
+    /// Returns the assigned tasks. A workflow that has restarted with a new input is returned with that input.
     pub fn assigned(&self) -> Vec<LiveTask> {
         self.queues
             .granted()

@@ -1,6 +1,9 @@
 //! The *survey*: a query that gives an overview of the work that may be stuck. It lists the *demands*, which are the
 //! kinds and labels that waiting tasks need from workers, and the schedules that skip runs.
 //!
+//! Suppose that 500 tasks need the label `gpu=a100`, and no worker has it. The survey returns one demand for all of
+//! them, and its caller compares that with the offers of the workers to report the problem.
+//!
 //! # Invariants
 //!
 //! * One survey visits a limited number of records, and its size is limited. It says if it has left something out.
@@ -59,11 +62,11 @@ impl State {
     /// Returns a survey of the kinds and schedules whose names begin with the prefix.
     #[doc(hidden)]
     pub fn survey(&self, prefix: &str) -> Survey {
-        let Demands { by_need, is_cut, .. } = self.tasks.demands(prefix, Demands::default());
+        let Demands { by_requirements, is_cut, .. } = self.tasks.demands(prefix, Demands::default());
         let mut schedules = self.schedules.with_prefix(prefix);
         let visited = schedules.by_ref().take(VISITED_MAX);
         let skipping = visited.filter_map(|(name, record)| record.skipping(name, self.time)).take(MAX_PAGE).collect();
-        let demands = by_need.into_values().collect();
+        let demands = by_requirements.into_values().collect();
         Survey { demands, skipping, is_cut: is_cut || schedules.next().is_some() }
     }
 }
@@ -71,34 +74,38 @@ impl State {
 impl Tasks {
     /// Returns the demands of the kinds that begin with the prefix.
     pub(crate) fn resource_demands(&self, prefix: &str) -> ResourceDemands {
-        let Demands { by_need, is_cut, .. } =
+        let Demands { by_requirements, is_cut, .. } =
             self.demands(prefix, Demands { by_resources: true, ..Demands::default() });
-        ResourceDemands { demands: by_need.into_iter().map(|((.., asked), demand)| (demand, asked)).collect(), is_cut }
+        ResourceDemands {
+            demands: by_requirements.into_iter().map(|((.., asked), demand)| (demand, asked)).collect(),
+            is_cut,
+        }
     }
 
     /// Adds the waiting tasks of the kinds that begin with the prefix to `demands`.
     fn demands(&self, prefix: &str, mut demands: Demands) -> Demands {
         // If only tasks with resources count and no queue has any, the queues need no visit.
         let may_count = !demands.by_resources || self.queues.waiting().has_resources();
-        let mut add = |need: &Requirements, tasks: usize, example: TaskId| {
+        let mut add = |requirements: &Requirements, tasks: usize, example: TaskId| {
             // The members of a paused or waiting job need no worker.
             if !self.jobs.pauses(example) && !self.jobs.waits_for_other_job(example) {
-                demands.add(need, tasks, example);
+                demands.add(requirements, tasks, example);
             }
         };
         let mut queues = self.queues.waiting().with_prefix(prefix).take_while(|_| may_count);
-        for (need, queue) in queues.by_ref().take(VISITED_MAX) {
-            add(need, queue.len(), queue.get_min().expect("no queue is empty").1);
+        for (requirements, queue) in queues.by_ref().take(VISITED_MAX) {
+            add(requirements, queue.len(), queue.get_min().expect("no queue is empty").1);
         }
         // A task under a limit, such as the run of a schedule, enters no queue while no worker can run it.
         let mut blocked = self.permits.blocked(prefix);
-        for (need, task) in blocked.by_ref().take(VISITED_MAX) {
-            add(need, 1, task);
+        for (requirements, task) in blocked.by_ref().take(VISITED_MAX) {
+            add(requirements, 1, task);
         }
+        // The *returned* tasks are pending again after an attempt, and are in none of the queues above.
         for task in self.queues.returned().iter().take(RETURNED_MAX) {
-            let need = self.records[task].record().requirements();
-            if need.kind.starts_with(prefix) {
-                add(&need, 1, *task);
+            let requirements = self.records[task].record().requirements();
+            if requirements.kind.starts_with(prefix) {
+                add(&requirements, 1, *task);
             }
         }
         demands.is_cut |=
@@ -112,8 +119,8 @@ impl Tasks {
 struct Demands {
     /// True if only tasks with resources count. Otherwise, resources are ignored.
     by_resources: bool,
-    by_need: BTreeMap<(String, Labels, Resources), Demand>,
-    /// The size of all needs that were added, in bytes.
+    by_requirements: BTreeMap<(String, Labels, Resources), Demand>,
+    /// The size of all requirements that were added, in bytes.
     bytes: u64,
     is_cut: bool,
 }
@@ -121,19 +128,22 @@ struct Demands {
 type Labels = BTreeMap<String, String>;
 
 impl Demands {
-    fn add(&mut self, need: &Requirements, tasks: usize, example: TaskId) {
-        if self.by_resources && need.resources.is_empty() {
+    fn add(&mut self, requirements: &Requirements, tasks: usize, example: TaskId) {
+        if self.by_resources && requirements.resources.is_empty() {
             return;
         }
         if self.bytes > MAX_PAGE_BYTES as u64 {
             self.is_cut = true;
             return;
         }
-        let resources = if self.by_resources { need.resources.clone() } else { Resources::default() };
-        let demand = self.by_need.entry((need.kind.clone(), need.labels.clone(), resources)).or_insert_with(|| {
-            self.bytes += need.bytes();
-            Demand { kind: need.kind.clone(), labels: need.labels.clone(), tasks: 0, example }
-        });
+        let resources = if self.by_resources { requirements.resources.clone() } else { Resources::default() };
+        let demand = self
+            .by_requirements
+            .entry((requirements.kind.clone(), requirements.labels.clone(), resources))
+            .or_insert_with(|| {
+                self.bytes += requirements.bytes();
+                Demand { kind: requirements.kind.clone(), labels: requirements.labels.clone(), tasks: 0, example }
+            });
         demand.tasks += tasks as u64;
     }
 }

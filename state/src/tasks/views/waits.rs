@@ -1,4 +1,8 @@
 //! The reasons why tasks wait, as far as the state knows them. The master adds the reasons that concern its workers.
+//!
+//! This answers the question why a task has not started. For example, a task may wait for its start time, for a permit
+//! of a limit, or for an operator to resume its task type. Each such reason is a `TaskHold`, with the time or the tasks
+//! that will end it, if they are known. It includes the reasons that `life` calls a `Hold`, and a few more.
 
 use crate::tasks::Tasks;
 use crate::tasks::life::holds::Hold;
@@ -13,14 +17,15 @@ impl State {
         tasks.iter().filter_map(|&id| self.pending_task(id)).take(TaskWait::MAX_TASKS).collect()
     }
 
-    /// Returns the reasons that are known without a master.
+    /// Returns the reasons that are known without a master: the holds of each pending task, and what the offers of the
+    /// workers tell.
     pub(crate) fn waits(&self, tasks: &[TaskId]) -> Vec<TaskWait> {
         let sessions: Vec<_> = self.nodes.sessions().iter().map(|(id, session)| session.for_master(id)).collect();
         let is_drained = |it: &NodeSession| self.pauses.drains(it.node, it.outside.as_ref(), self.version);
         let wait = |PendingTask { task, holds }| {
-            let need = Requirements::of(&task.spec).with_options(&task.options);
+            let requirements = Requirements::of(&task.spec).with_options(&task.options);
             let workers = sessions.iter().map(|session| (session.node, &session.offer, is_drained(session)));
-            TaskWait { holds, ..TaskWait::from_offers(task.id, &need, workers) }
+            TaskWait { holds, ..TaskWait::from_offers(task.id, &requirements, workers) }
         };
         self.pending_tasks(tasks).into_iter().map(wait).collect()
     }
@@ -32,9 +37,11 @@ impl State {
         let is_not_due = task.not_before > self.time && task.not_before != ClusterTime::NEVER;
         let holds = [
             tasks.hold(id).map(|hold| tasks.describe_hold(id, hold, self.time)),
+            // The previous attempt may still be running, or its undo task has not finished.
             tasks.stopping.has(id).then(|| TaskHold::until(HoldCode::STOPPING, tasks.end_of([id]))),
             tasks.undo.task_of(id).map(|undo| TaskHold::until(HoldCode::UNDO, tasks.end_of([undo]))),
             self.pauses.is_paused(&task.spec.kind).then(|| TaskHold::new(HoldCode::PAUSED)),
+            // The task's prefix exceeds its quota by so much that its tasks get no attempts.
             self.is_halted(id).then(|| TaskHold::new(HoldCode::QUOTA)),
             is_not_due.then(|| TaskHold::until(HoldCode::NOT_DUE, WaitEnd::at(task.not_before))),
         ];
@@ -53,6 +60,7 @@ impl Tasks {
             Hold::InDoubt => TaskHold::new(HoldCode::IN_DOUBT),
             Hold::Sleep => TaskHold::new(HoldCode::SLEEP),
             Hold::Permit => {
+                // The running task that has the same `one_per` key, if there is one.
                 let key_holder = self.limit_wait(id, now).and_then(|wait| wait.running);
                 TaskHold::until(HoldCode::PERMIT, self.end_of(key_holder))
             }
