@@ -4,6 +4,10 @@
 //! Every state machine has the same shape, `step(now, input, &mut effects)` and `next_deadline()`. All of them write
 //! into this one buffer, which the caller owns and empties.
 //!
+//! A state machine performs no I/O itself. For example, a follower that receives entries adds a *batch*, a numbered set
+//! of writes for the disk, and an acknowledgement that must wait for this batch. The caller is the driver of the state
+//! machine, or the simulator.
+//!
 //! # Invariants
 //!
 //! * A message whose `after` names a batch is sent only when that batch is durable.

@@ -76,7 +76,9 @@ impl Body {
     pub fn class(&self) -> MessageClass {
         match self {
             Self::Consensus(message) if message.is_control() || is_upkeep(message) => MessageClass::Control,
-            Self::ToMaster(worker::ToMaster::Renew { held, .. }) if held.len() <= HELD_MAX => MessageClass::Control,
+            Self::ToMaster(worker::ToMaster::Renew { held, .. }) if held.len() <= CONTROL_CLASS_ATTEMPTS_MAX => {
+                MessageClass::Control
+            }
             Self::ToWorker(master::ToWorker::Welcome { .. }) => MessageClass::Control,
             Self::Founding(_) => MessageClass::Control,
             Self::Image(image::Message::Chunk { .. }) | Self::Archive(archive::Message::Part(_)) => MessageClass::Bulk,
@@ -84,7 +86,9 @@ impl Body {
             Self::Response(client::Response {
                 result: Ok(Answer::FrozenChunk(_) | Answer::ArchiveFile(_)), ..
             }) => MessageClass::Bulk,
-            Self::Response(client::Response { result: Ok(Answer::Nodes(nodes)), .. }) if nodes.len() > LISTED_MAX => {
+            Self::Response(client::Response { result: Ok(Answer::Nodes(nodes)), .. })
+                if nodes.len() > DATA_CLASS_NODES_MAX =>
+            {
                 MessageClass::Bulk
             }
             _ => MessageClass::Data,
@@ -95,14 +99,15 @@ impl Body {
 /// The number of bytes of the data class that may be in flight on one link.
 pub const DATA_WINDOW: usize = 448 * 1024;
 
-/// The largest number of nodes in a response in the data class. A longer list may have megabytes, and its class would
-/// drop dispatches and other responses until it is sent.
-const LISTED_MAX: usize = 256;
+/// The largest number of nodes in a response in the data class. A longer list may have megabytes. It would fill the
+/// window of that class, so that dispatches and other responses would be dropped until it is sent.
+const DATA_CLASS_NODES_MAX: usize = 256;
 
 /// The largest number of attempts in a worker's renewal that still travels in the control class.
-const HELD_MAX: usize = 64;
+const CONTROL_CLASS_ATTEMPTS_MAX: usize = 64;
 
-/// Returns true if an append carries nothing but a few session renewals, so that no client waits for it.
+/// Returns true if an append carries nothing but a few session renewals, so that no client waits for it. Such an append
+/// travels in the control class, like a heartbeat.
 fn is_upkeep(message: &consensus::Message) -> bool {
     let is_renewal = |payload: &Payload| match payload {
         Payload::Commands(bytes) => wire::decode::<Vec<Command>>(bytes, UPKEEP_BYTES_MAX).is_ok_and(|commands| {

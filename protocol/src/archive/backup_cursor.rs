@@ -40,6 +40,7 @@ impl BackupCursor {
         };
         let is_replaced = part.offset > 0 && self.file != Some(part.name);
         self.file = Some(part.name);
+        // Continue at the start of the same file, at the start of the next file, or behind this part.
         (self.bundle, self.offset) = match (is_replaced, part.is_last) {
             (true, _) => (part.name.bundle, 0),
             (false, true) => (part.name.bundle + 1, 0),

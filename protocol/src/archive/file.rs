@@ -1,5 +1,5 @@
-//! The format of the file of a bundle, a group of archived tasks. Each task is stored as one or more *frames*. All
-//! numbers are little-endian.
+//! The format of the file of a bundle, a group of archived tasks. Each task is stored as one or more *frames*, which
+//! are pieces of its encoded data with a checksum each. All numbers are little-endian.
 //!
 //! | part | bytes | content |
 //! |---|---|---|
@@ -12,6 +12,9 @@
 //! A lookup reads the table and the frames of one task. Damage to a frame costs only its own task. When a damaged file
 //! is written again, each such task keeps one row in the table, with no content and a wrong checksum, so the damage
 //! stays visible.
+//!
+//! `FrameTable` serves such a lookup, `BundleContents` holds a whole file in memory to write or repair it, and
+//! `Assembly` collects the bytes of a file that arrives in parts.
 //!
 //! # Invariants
 //!
@@ -138,6 +141,7 @@ impl BundleContents {
         self.0.values().flatten().flatten()
     }
 
+    /// Reads the table, and then the frames of each task separately, so that damage affects only that task.
     fn read_by_task(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
         let table = FrameTable::read(name, read)?;
         let tasks = table.0.chunk_by(|row, next| row.task == next.task).map(|rows| rows[0].task);
@@ -150,7 +154,8 @@ impl BundleContents {
     }
 }
 
-/// Returns the number of the tasks of a file that cannot be read from this content.
+/// Returns the number of tasks that cannot be read from this content of a file. If the table is damaged, that is all
+/// tasks, whose number is part of the name of the file.
 #[must_use]
 pub fn count_unreadable(name: FileName, content: &Bytes) -> u32 {
     BundleContents::decode(name, content).map_or(name.tasks, |contents| contents.unreadable())

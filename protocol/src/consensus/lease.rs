@@ -6,7 +6,8 @@
 //! So every response to an append or a heartbeat can renew it: `note_ack` in `leader` records the response, and
 //! `lease_end` computes the new end.
 //!
-//! A read is confirmed by the lease, or by one round of heartbeats.
+//! A linearizable read must not be answered by a leader that has been replaced without knowing it. So the leader
+//! *confirms* each read: by its lease, or else by a round of heartbeats that a quorum answers.
 //!
 //! The *no-op* is the empty entry with which a leader begins its epoch. Once it is committed, the leader knows that its
 //! commit index covers all earlier epochs.
@@ -88,25 +89,26 @@ impl Consensus {
         if self.reads.is_empty() {
             return;
         }
-        let confirmed = if is_on(Bug::ReadsByOldRounds) { self.now } else { self.quorum_ack() };
+        // The reads that arrived up to this time are confirmed, because a quorum has answered a later message.
+        let confirmed_until = if is_on(Bug::ReadsByOldRounds) { self.now } else { self.quorum_ack() };
         if self.commit.index >= self.noop {
             let commit = self.commit.index;
-            let unplaced = self.reads.iter_mut().rev().take_while(|read| read.index.is_none());
-            unplaced.for_each(|read| read.index = Some(commit));
+            let without_index = self.reads.iter_mut().rev().take_while(|read| read.index.is_none());
+            without_index.for_each(|read| read.index = Some(commit));
         }
         let applied = self.applied;
         let is_ready = |read: &mut PendingRead| {
-            let is_elsewhere = matches!(read.asker, Asker::Node(..));
-            read.at <= confirmed && read.index.is_some_and(|index| index <= applied || is_elsewhere)
+            let is_for_other_node = matches!(read.asker, Asker::Node(..));
+            read.at <= confirmed_until && read.index.is_some_and(|index| index <= applied || is_for_other_node)
         };
         while let Some(read) = self.reads.pop_front_if(is_ready) {
             let index = read.index.expect("a read is ready only with its index");
             self.answer_read(read.asker, index, effects);
         }
-        let newest = self.reads.back().map_or(Nanos(0), |read| read.at);
+        let newest_read = self.reads.back().map_or(Nanos(0), |read| read.at);
         // Only one round is in flight at a time. It has ended when a quorum has answered it.
-        let is_round_over = self.read_round <= confirmed;
-        if newest > confirmed && is_round_over && newest > self.read_round {
+        let is_round_over = self.read_round <= confirmed_until;
+        if newest_read > confirmed_until && is_round_over && newest_read > self.read_round {
             self.read_round = self.now;
             self.heartbeat_all(effects);
         }
@@ -116,8 +118,8 @@ impl Consensus {
     /// it (L3).
     #[must_use]
     pub fn lease_until(&self, now: Nanos) -> Option<Nanos> {
-        let is_begun = self.applied >= self.noop || is_on(Bug::LeaseFromWinning);
-        let is_master = self.role == Role::Leader && is_begun && !self.is_lease_off;
+        let has_applied_noop = self.applied >= self.noop || is_on(Bug::LeaseFromWinning);
+        let is_master = self.role == Role::Leader && has_applied_noop && !self.is_lease_off;
         is_master.then(|| self.lease_end()).filter(|end| now < *end)
     }
 
@@ -148,8 +150,9 @@ impl Consensus {
         }
     }
 
-    /// Returns the voters that keep up, including this leader. Such a voter has answered a message of the last election
-    /// timeout, and it also takes new entries if it lacks any that are on the leader's disk. Empty on other nodes.
+    /// Returns the voters that keep up, including this leader. Such a voter has answered a message that was sent within
+    /// the last election timeout. If it lacks entries that are on the leader's disk, it must also be accepting new
+    /// entries. Empty on other nodes.
     #[must_use]
     pub fn heard(&self, now: Nanos) -> Vec<NodeId> {
         if self.role != Role::Leader {
@@ -183,10 +186,13 @@ impl Consensus {
     /// Returns the time until which a quorum is certainly bound by its promises (L1).
     pub(super) fn lease_end(&self) -> Nanos {
         let own = self.now + shortened(self.profile.promise);
+        // `shortened` subtracts the margin for clock rates. A peer that has never answered has promised nothing.
         let promised = |acked: Nanos, promise| if acked == Nanos(0) { 0 } else { acked.0 + nanos(shortened(promise)) };
         Nanos(self.reached(own.0, |peer| promised(peer.acked, peer.promise)))
     }
 
+    /// Returns true if a quorum has answered this leader within the last election timeout, or if it was elected that
+    /// recently.
     fn is_in_touch(&self, now: Nanos) -> bool {
         now <= self.quorum_contact() + self.profile.election_timeout
     }

@@ -4,6 +4,11 @@
 //! replicas in other messages, chunk by chunk. The caller tells the core when an image is *staged*: completely
 //! received, but not installed yet. The *base* of the log is the entry before the first one that it still holds.
 //!
+//! Suppose that a follower was down while the leader removed the entries that it needs. The leader announces its
+//! snapshot (`announce`), and the follower asks its caller to fetch the image (`on_snapshot`). When the image is
+//! staged, the follower writes the installation to disk as one *batch* of writes (`on_staged`). When that batch is
+//! durable, the snapshot replaces the state (`note_installed`).
+//!
 //! # Invariants
 //!
 //! * `base <= snapshot.last <= applied`: entries are removed only if a durable snapshot covers them (F16).
@@ -83,7 +88,7 @@ impl Consensus {
     }
 
     /// Announces the snapshot to a follower that needs entries from before the base (S2). This is repeated once per
-    /// election timeout (F23).
+    /// election timeout (F23). `at` is the index of the follower in `peers`.
     pub(super) fn announce(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let Some(meta) = self.snapshot.clone() else { return };
         let peer = &mut self.peers[at];
@@ -103,6 +108,7 @@ impl Consensus {
     pub(super) fn on_snapshot(&mut self, from: NodeId, snapshot: Snapshot, effects: &mut Vec<Effect>) {
         let Snapshot { epoch, meta, sent } = snapshot;
         if epoch < self.hard.epoch {
+            // The sender is an outdated leader. The rejection tells it the newer epoch.
             let verdict = AppendVerdict::Rejected { at: Index(0), hint: self.log.last() };
             let (epoch, promise, is_eager) = (self.hard.epoch, self.profile.promise, self.is_eager);
             let message = Message::AppendReply(AppendReply { epoch, verdict, sent, promise, is_eager });
@@ -119,6 +125,7 @@ impl Consensus {
             self.fetching = Some((from, epoch, sent));
             return effects.push(Effect::Fetch { from, meta });
         }
+        // This node has already committed all that the snapshot covers, so it needs no image.
         if self.log.epoch_at(meta.last.index).is_some_and(|held| held != meta.last.epoch) {
             return self
                 .fail(format!("the snapshot of {from} at {} conflicts with the committed log", meta.last), effects);
@@ -136,26 +143,28 @@ impl Consensus {
     /// Installs a snapshot whose image is staged, unless this node has committed its entries in the meantime (S3).
     pub(super) fn on_staged(&mut self, meta: SnapMeta, effects: &mut Vec<Effect>) {
         let is_follower = matches!(self.role, Role::Follower | Role::PreCandidate);
-        let is_news = meta.last.index > self.commit.index && meta.last.epoch <= self.hard.epoch;
-        if !is_follower || !is_news || !is_sound(&meta) || self.installing.is_some() {
+        let is_ahead = meta.last.index > self.commit.index && meta.last.epoch <= self.hard.epoch;
+        if !is_follower || !is_ahead || !is_sound(&meta) || self.installing.is_some() {
             return;
         }
-        let mut keeps = self.log.id_at(meta.last.index) == Some(meta.last);
+        // The entries after the snapshot are kept only if this log has the snapshot's last entry. Otherwise they may
+        // conflict with it.
+        let mut keeps_suffix = self.log.id_at(meta.last.index) == Some(meta.last);
         if is_on(Bug::KeepsConflicts) {
-            keeps |= self.log.last().index > meta.last.index;
+            keeps_suffix |= self.log.last().index > meta.last.index;
         }
-        keeps &= !is_on(Bug::DropsSuffix);
+        keeps_suffix &= !is_on(Bug::DropsSuffix);
         self.role = Role::Follower;
         self.batch(effects).install = Some(Box::new(meta.clone()));
         // Until this batch is durable, no more than the applied part of the log counts as durable. Then the whole log
         // does.
         let held = self.pending.iter().map(|batch| batch.last).fold(self.log.durable(), Index::max);
-        let last = if keeps { held.max(meta.last.index) } else { meta.last.index };
+        let last = if keeps_suffix { held.max(meta.last.index) } else { meta.last.index };
         for batch in &mut self.pending {
             batch.last = batch.last.min(self.applied);
         }
         self.pending.back_mut().expect("the batch was just opened").last = last;
-        self.log.install(meta.last, meta.time, keeps, self.applied.min(self.log.durable()));
+        self.log.install(meta.last, meta.time, keeps_suffix, self.applied.min(self.log.durable()));
         if !is_on(Bug::ForgetsConfs) {
             self.confs = vec![(meta.last.index, meta.conf.clone())];
             for entry in self.log.from(meta.last.index) {
@@ -165,9 +174,11 @@ impl Consensus {
             }
         }
         self.commit = meta.last;
-        let told =
+        // Tell the leader that has announced the snapshot, if it still leads. The reply waits until the batch is
+        // durable.
+        let announcement =
             self.fetching.take().filter(|(from, epoch, _)| *epoch == self.hard.epoch && self.leader == Some(*from));
-        if let Some((from, _, sent)) = told {
+        if let Some((from, _, sent)) = announcement {
             self.answer_snapshot(from, meta.last.index, sent, effects);
         }
         self.installing = Some(Installing { seq: self.seq, meta });

@@ -1,6 +1,9 @@
 //! An exhaustive search through all orders of events in small clusters that are being created. It checks the claims of
 //! `founding`.
 //!
+//! This is a test, run by the model checker stateright. See `founding` for the terms *founder*, *ballot*, *promise* and
+//! *genesis*. In the identifiers, a `world` is one state of the search, and a `wire` is one message in the network.
+//!
 //! There are three addresses, and a founder tries at most twice. At any time, a new node without any data may replace
 //! the node at one of the addresses. The old node continues with what it knows. The search checks two properties of
 //! every state that can be reached:
@@ -119,12 +122,12 @@ impl SearchBounds {
         let checker = self.clone().checker().finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
         let seen = format!("{} worlds, {} events", checker.unique_state_count(), checker.max_depth());
         let shortest = checker.discoveries().into_iter().min_by_key(|(_, path)| path.clone().into_actions().len());
-        let Some((law, path)) = shortest else {
+        let Some((property, path)) = shortest else {
             assert!(checker.is_done(), "the search is not closed: {seen}");
             return Ok(format!("{self:?}: all {seen}"));
         };
         let steps: Vec<String> = path.into_actions().iter().map(|action| format!("  {action:?}")).collect();
-        Err(format!("{self:?}: not so: {law}\n{}\n{seen}", steps.join("\n")))
+        Err(format!("{self:?}: not so: {property}\n{}\n{seen}", steps.join("\n")))
     }
 }
 
@@ -197,34 +200,36 @@ impl SearchState {
     /// grow, an accepted genesis stays, and no two attempts have the same ballot.
     fn is_spent(&self, wire: &MessageInNetwork) -> bool {
         let (from, to) = (self.node(wire.from), self.node(wire.to));
-        let awaits = |node: &Founding, ballot| node.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
+        let awaits_promises = |node: &Founding, ballot| node.bid.as_ref().is_some_and(|bid| bid.ballot == ballot);
         // A founder that has not accepted a genesis counts the nodes that have.
-        let counts = |founder: &Founding| founder.is_founder() && founder.genesis.is_none();
+        let counts_acceptances = |founder: &Founding| founder.is_founder() && founder.genesis.is_none();
+        // True if the news of a higher ballot can still affect this founder.
         let may_be_outbid = |node: &Founding, ballot| {
             let mut geneses = node.genesis.iter().chain(&node.proposal);
-            counts(node) || node.is_founder() && geneses.any(|genesis| genesis.ballot == ballot)
+            counts_acceptances(node) || node.is_founder() && geneses.any(|genesis| genesis.ballot == ballot)
         };
+        // A request is spent only if it cannot change its receiver, and if the reply cannot change its sender either.
         match &wire.message {
             Message::Found { ballot, .. } => {
                 let is_free = to.genesis.is_none();
                 let changes = is_free && *ballot > to.promised;
-                !(changes || awaits(from, *ballot) || is_free && may_be_outbid(from, *ballot))
+                !(changes || awaits_promises(from, *ballot) || is_free && may_be_outbid(from, *ballot))
             }
             Message::FoundReply { ballot, answer } => match answer {
                 FoundAnswer::Clean(node) => {
                     !to.bid.as_ref().is_some_and(|bid| bid.ballot == *ballot && !bid.clean.contains(node))
                 }
-                FoundAnswer::Promised(_) => !awaits(to, *ballot) && !may_be_outbid(to, *ballot),
-                FoundAnswer::Member { .. } | FoundAnswer::Mismatch { .. } => !awaits(to, *ballot),
+                FoundAnswer::Promised(_) => !awaits_promises(to, *ballot) && !may_be_outbid(to, *ballot),
+                FoundAnswer::Member { .. } | FoundAnswer::Mismatch { .. } => !awaits_promises(to, *ballot),
             },
             Message::Genesis(genesis) => match &to.genesis {
-                Some(_) => !counts(from),
+                Some(_) => !counts_acceptances(from),
                 None => {
                     let takes = genesis.voters.contains(&to.config.node) && genesis.ballot >= to.promised;
                     !takes && !may_be_outbid(from, genesis.ballot)
                 }
             },
-            Message::GenesisReply { .. } => !counts(to),
+            Message::GenesisReply { .. } => !counts_acceptances(to),
             Message::Established(_) | Message::Leads { .. } | Message::Removed => unreachable!("nobody leads here"),
         }
     }
@@ -249,15 +254,15 @@ impl SearchState {
     fn creates_one_cluster(&self) -> bool {
         let mut nodes = self.nodes[..ADDRESSES].to_vec();
         let mut now = Nanos(0);
-        for _ in 0..TURNS {
+        for _ in 0..FAULT_FREE_ROUNDS {
             now = now + RETRY * 4;
-            let mut under_way = Vec::new();
+            let mut in_flight = Vec::new();
             for node in &mut nodes {
                 let mut effects = Vec::new();
                 node.tick(now, false, &mut effects);
-                under_way.extend(sent(&effects).into_iter().map(|(to, message)| (node.config.node, to, message)));
+                in_flight.extend(sent(&effects).into_iter().map(|(to, message)| (node.config.node, to, message)));
             }
-            while let Some((from, to, message)) = under_way.pop() {
+            while let Some((from, to, message)) = in_flight.pop() {
                 let place = |id| nodes.iter().position(|node| node.config.node == id);
                 let (Some(sender), Some(receiver)) = (place(from), place(to)) else { continue };
                 // A node refuses links to nodes of another cluster.
@@ -267,13 +272,13 @@ impl SearchState {
                 }
                 let mut effects = Vec::new();
                 nodes[receiver].message(now, from, message, &mut effects);
-                under_way.extend(sent(&effects).into_iter().map(|(next, message)| (to, next, message)));
+                in_flight.extend(sent(&effects).into_iter().map(|(next, message)| (to, next, message)));
             }
         }
-        let calm = Self { nodes, wires: BTreeMap::new(), replacements_left: 0 };
-        let mut geneses = calm.nodes.iter().filter_map(|node| node.genesis.as_ref());
-        let begun = geneses.find(|genesis| calm.has_majority(genesis)).map(|genesis| genesis.cluster);
-        begun.is_some() && calm.nodes.iter().filter_map(cluster).all(|cluster| Some(cluster) == begun)
+        let final_state = Self { nodes, wires: BTreeMap::new(), replacements_left: 0 };
+        let mut geneses = final_state.nodes.iter().filter_map(|node| node.genesis.as_ref());
+        let begun = geneses.find(|genesis| final_state.has_majority(genesis)).map(|genesis| genesis.cluster);
+        begun.is_some() && final_state.nodes.iter().filter_map(cluster).all(|cluster| Some(cluster) == begun)
     }
 
     fn place(&self, node: NodeId) -> usize {
@@ -326,8 +331,8 @@ impl AddressNames {
 
     /// Encodes a node as its address (high four bits) and the number of earlier nodes at that address (low four).
     fn node(&self, node: NodeId) -> u8 {
-        let (place, life) = (node.0 % ID_STEP - 1, node.0 / ID_STEP);
-        self.0[place as usize] << 4 | life as u8
+        let (place, generation) = (node.0 % ID_STEP - 1, node.0 / ID_STEP);
+        self.0[place as usize] << 4 | generation as u8
     }
 
     fn ballot(&self, ballot: Ballot) -> [u8; 2] {
@@ -390,6 +395,7 @@ fn cluster(node: &Founding) -> Option<ClusterId> {
     node.genesis.as_ref().map(|genesis| genesis.cluster)
 }
 
+/// Returns a node with this id and an empty disk.
 fn fresh(node: u64) -> Founding {
     // The last byte is reserved for the round.
     let config = Config { node: NodeId(node), cluster: ClusterId(u128::from(node) << 8), ..config(node, ADDRESSES) };
@@ -469,7 +475,7 @@ const ADDRESSES: usize = 3;
 const ID_STEP: u64 = 16;
 
 /// The number of rounds of a fault-free run. It is more than the creation of a cluster takes.
-const TURNS: usize = 12;
+const FAULT_FREE_ROUNDS: usize = 12;
 
 /// The number of random walks.
 const WALKS: usize = 2_000;

@@ -1,5 +1,9 @@
 //! The reason why a node is not in a working cluster yet. Some of these states end only if an operator acts, so the
 //! operator is told.
+//!
+//! Suppose that three nodes are listed in `--join`, and only two are started. The *founder*, the node at the first
+//! address, needs an answer from every address before it creates the cluster, so both nodes wait. This module tells
+//! them what they wait for: here the founder waits for the third address, and the other node waits for the founder.
 
 use serde::{Deserialize, Serialize};
 
@@ -28,7 +32,7 @@ impl Founding {
     /// seen a working cluster.
     #[must_use]
     pub fn waits_for(&self) -> Option<BootstrapWait> {
-        let address = |place: usize| self.config.list[place].clone();
+        let address = |position: usize| self.config.list[position].clone();
         let first = self.remaining().next();
         if let Some(genesis) = &self.genesis {
             let founder = first.filter(|_| !self.is_founder()).map(address);
@@ -41,13 +45,16 @@ impl Founding {
         if !self.is_founder() {
             return Some(BootstrapWait::Founder(address(first)));
         }
-        let silent: Vec<String> = self.remaining().filter(|place| !self.has_answered(*place)).map(address).collect();
-        (!silent.is_empty()).then_some(BootstrapWait::Answers(silent))
+        let unanswered: Vec<String> =
+            self.remaining().filter(|position| !self.has_answered(*position)).map(address).collect();
+        (!unanswered.is_empty()).then_some(BootstrapWait::Answers(unanswered))
     }
 
     /// Returns true if the node at this position of the join list has done what this founder currently asks of it.
-    fn has_answered(&self, place: usize) -> bool {
-        let Some(node) = self.resolved.get(&place) else { return false };
+    fn has_answered(&self, position: usize) -> bool {
+        let Some(node) = self.resolved.get(&position) else { return false };
+        // A founder first asks all nodes to promise its ballot (`bid`), and `clean` lists the nodes that have. It then
+        // asks the initial voters to accept its genesis (`proposal`), and `confirmed` lists the nodes that have.
         match (&self.proposal, &self.bid) {
             (Some(proposal), _) => self.confirmed.contains(node) || !proposal.voters.contains(node),
             (None, Some(bid)) => bid.clean.contains(node),

@@ -1,5 +1,9 @@
 //! The sequential model of a lock.
 //!
+//! The linearizability checker searches for an order of the recorded operations that a single, sequential lock would
+//! allow. This model decides that: `after` returns the next state, or `None` if the operation is impossible in the
+//! given state. A *fence* is a fencing token.
+//!
 //! An *act* is one operation of a history, with a start and an end time. The act that grants the lock starts when a
 //! client asks for the lock, and ends when a client learns of the grant. The end of a session is an act of unknown
 //! outcome that ends each of its claims. That act starts when the owner stops relying on the session. So if the lock
@@ -23,7 +27,7 @@ pub struct Lock {
     granted: BTreeSet<ClaimId>,
 }
 
-/// An act on a lock. If no client learned the name of a claim, the history gives it a unique one.
+/// An act on a lock. If no client learned the id of a claim, the history gives it a unique one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum LockAct {
     /// The lock was granted to a claim.
@@ -84,8 +88,8 @@ impl Model for Lock {
             }
             LockAct::End(claim) => state.end(*claim, self.granted.contains(claim)),
             LockAct::Refuse(fence) => {
-                let is_it = |holder: &LockHolder| holder.fence.is_none_or(|held| held == *fence);
-                state.holders.values().any(is_it).then(|| state.clone())
+                let may_have_fence = |holder: &LockHolder| holder.fence.is_none_or(|held| held == *fence);
+                state.holders.values().any(may_have_fence).then(|| state.clone())
             }
             LockAct::Look(seen) => {
                 let is_seen = |(claim, holder): (&ClaimId, &LockHolder)| {

@@ -1,5 +1,9 @@
 //! The sequential model of a task.
 //!
+//! The linearizability checker searches for an order of the recorded operations that a single, sequential task would
+//! allow. This model decides that: `after` returns the next state, or `None` if the operation with its response is
+//! impossible in the given state. For example, a client cannot see a task running after another client has seen it end.
+//!
 //! The worker that starts an attempt is treated like a client of the task: the start is an act of known outcome. The
 //! model assumes that task records are kept for longer than the history lasts.
 //!
@@ -137,9 +141,9 @@ impl ModelState {
     /// grant was revoked.
     fn start(&self, number: u32, fence: Fence) -> Option<Self> {
         let is_fresh = !self.starts.contains_key(&number) && (!self.is_once || self.starts.is_empty());
-        let is_above = self.starts.range(..number).all(|(_, earlier)| *earlier < fence);
-        let is_below = self.starts.range(number..).all(|(_, later)| fence < *later);
-        if self.stage == ModelStage::Absent || !is_fresh || !is_above || !is_below {
+        let is_above_earlier_fences = self.starts.range(..number).all(|(_, earlier)| *earlier < fence);
+        let is_below_later_fences = self.starts.range(number..).all(|(_, later)| fence < *later);
+        if self.stage == ModelStage::Absent || !is_fresh || !is_above_earlier_fences || !is_below_later_fences {
             return None;
         }
         let mut next = self.clone();
@@ -147,6 +151,7 @@ impl ModelState {
         Some(next)
     }
 
+    /// Returns the state after a client has seen this end, or `None` if the end contradicts what is known.
     fn end(&self, ending: ModelEnd) -> Option<Self> {
         let is_possible = match self.stage {
             ModelStage::Live(_) | ModelStage::Over => true,
@@ -161,6 +166,7 @@ impl ModelState {
         (is_possible && is_justified).then(|| self.at(ModelStage::Ended(ending)))
     }
 
+    /// Returns a copy of this state with another stage.
     fn at(&self, stage: ModelStage) -> Self {
         Self { stage, ..self.clone() }
     }

@@ -28,7 +28,9 @@ use crate::types::{Nanos, TaskId};
 /// The time after an outage in which workers may return.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Adoption {
+    /// The end of this period.
     until: Nanos,
+    /// The time of the master's previous step, from which it can tell that its process was frozen.
     last_step: Nanos,
 }
 
@@ -47,8 +49,8 @@ impl Master {
         if now.since(self.adoption.last_step) > self.profile.renewal + self.profile.session / 3 {
             // The new period may be shorter, because sessions have ended in an earlier freeze. Their workers are still
             // returning, so keep the later end.
-            let again = Adoption::new(now, &self.profile, self.sessions.len());
-            self.adoption.until = self.adoption.until.max(again.until);
+            let restarted = Adoption::new(now, &self.profile, self.sessions.len());
+            self.adoption.until = self.adoption.until.max(restarted.until);
         }
         self.adoption.last_step = now;
     }
@@ -68,8 +70,8 @@ impl Master {
     pub(super) fn is_prolonged(&self, now: Nanos, worker: &WorkerState) -> bool {
         // A renewal that has arrived (`asked`) or waits for a quorum (`proposed`) counts like an outage: the worker is
         // alive, and only the cluster is late.
-        let is_excused = now < self.adoption.until || worker.asked.is_some() || worker.proposed.is_some();
-        is_excused
+        let is_cluster_to_blame = now < self.adoption.until || worker.asked.is_some() || worker.proposed.is_some();
+        is_cluster_to_blame
             && worker.session.as_ref().is_some_and(|session| session.deadline <= self.clock.time(now))
             && worker.ledger.grants().any(|(_, task)| self.survives(task))
     }

@@ -9,6 +9,10 @@
 //! a grant. A *suspect* is a task under which so many workers have died that one more death could fail it. The master
 //! takes an attempt back by adding it to `releases`.
 //!
+//! Like `releases`, the fields `finishes` (reported results), `endings` (sessions of workers) and `releasing` (dead
+//! processes whose client sessions may end) hold decisions that the log has not applied yet. The *ledger* of a worker
+//! lists the attempts that occupy it.
+//!
 //! # Invariants
 //!
 //! * An attempt is taken back for one reason at a time, and only by an entry in the log.
@@ -41,8 +45,9 @@ impl Master {
     /// only the kernel of its machine can give (F12).
     pub(super) fn on_evidence(&mut self, now: Nanos, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
         let session = self.workers.get(&node).and_then(|worker| worker.session.as_ref());
-        let run = session.map(|session| session.incarnation);
-        if run.is_some_and(|run| run > incarnation) {
+        let session_incarnation = session.map(|session| session.incarnation);
+        // The evidence is about an earlier process, and the node has restarted since.
+        if session_incarnation.is_some_and(|current| current > incarnation) {
             return;
         }
         // The node's own session may have ended already, for example after a goodbye.
@@ -66,11 +71,11 @@ impl Master {
     /// at-most-once attempts end as lost.
     pub(super) fn on_proof(&mut self, now: Nanos, session: SessionId, effects: &mut Effects) {
         let Some(&node) = self.sessions.get(&session) else { return };
-        let run = self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|own| own.incarnation);
-        let Some(run) = run else { return };
-        // First take back the attempts that are granted again. This counts the death, which the end of the session
-        // below does not.
-        self.on_evidence(now, node, run, effects);
+        let incarnation = self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|own| own.incarnation);
+        let Some(incarnation) = incarnation else { return };
+        // First take back the attempts that are granted again. That counts the death against their tasks, which the end
+        // of the session below would not do.
+        self.on_evidence(now, node, incarnation, effects);
         for (fence, task) in self.grants_of(node) {
             if self.awaits_return(now, task) && self.endings.get(&session).is_none() {
                 self.take_back_for_death(now, task, fence);
@@ -99,6 +104,8 @@ impl Master {
         }
     }
 
+    /// Handles a grant that the log has applied. Dispatches the attempt, unless its worker has died or lost its link
+    /// meanwhile.
     pub(super) fn on_assigned(&mut self, granted: LiveTask, effects: &mut Effects) {
         let granted = self.with_worker(granted);
         let task = granted.id;
@@ -144,6 +151,8 @@ impl Master {
             let is_seen = seen.is_some_and(|seen| fence <= seen);
             match dispatch {
                 _ if is_on(Bug::NeverReconciles) => {}
+                // The attempt is not expected at the worker: it still has to be dispatched on this link, or its result
+                // was handled.
                 DispatchState::Never | DispatchState::Earlier | DispatchState::Judged => {}
                 _ if seen.is_none() => self.live_tasks.set_dispatch(task, DispatchState::Earlier),
                 DispatchState::OnThisLink if !is_seen => self.live_tasks.set_dispatch(task, DispatchState::Missing),
@@ -152,6 +161,7 @@ impl Master {
                 }
             }
         }
+        // Stop the attempts that the worker holds without a grant, unless their result is in flight to the log.
         for (fence, attempt) in held {
             let is_granted = grants.binary_search(&(fence, attempt.task)).is_ok();
             if !is_granted && self.finishes.get(&(attempt.task, fence)).is_none() {
@@ -191,7 +201,7 @@ impl Master {
             return;
         }
         let spec = &record.spec;
-        let given = Grant {
+        let dispatched_grant = Grant {
             attempt: Attempt { task, number: grant.number },
             fence: grant.fence,
             session: grant.session,
@@ -202,8 +212,8 @@ impl Master {
             once_key: spec.once_key.clone(),
         };
         let message = match compat::dispatched(record, &worker.offer) {
-            options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: given },
-            options => ToWorker::DispatchWith { epoch: self.epoch, grant: given, options },
+            options if options.is_empty() => ToWorker::Dispatch { epoch: self.epoch, grant: dispatched_grant },
+            options => ToWorker::DispatchWith { epoch: self.epoch, grant: dispatched_grant, options },
         };
         self.live_tasks.set_dispatch(task, DispatchState::OnThisLink);
         self.send(grant.node, message, effects);
@@ -278,7 +288,8 @@ impl Master {
         }
     }
 
-    /// Records the grant of a worker, and the time at which the attempt has run for too long.
+    /// Records a grant in its worker's ledger, and the time at which the attempt will have run for too long. `reserved`
+    /// is the entry that the ledger had while the grant was in flight.
     pub(super) fn hold(&mut self, granted: &LiveTask, grant: &Assigned, reserved: Option<Box<LedgerEntry>>) {
         let (task, timeout) = (granted.id, granted.spec.timeout);
         let worker = self.workers.entry(grant.node).or_default();
@@ -311,6 +322,8 @@ impl Master {
         }
     }
 
+    /// Takes back an attempt of a dead worker, even if its task may survive outages. An at-most-once attempt that may
+    /// have started is left alone.
     fn take_back_for_death(&mut self, now: Nanos, task: TaskId, fence: Fence) {
         let Some((record, _, dispatch)) = self.live_tasks.granted(task) else { return };
         if dispatch == DispatchState::Never {
@@ -351,10 +364,10 @@ impl Master {
     /// only such attempt. A task is spared at most [`SPARED_MAX`] times, because it may be the cause nevertheless.
     fn is_spared(&self, now: Nanos, task: TaskId) -> bool {
         let Some((record, grant, _)) = self.live_tasks.granted(task) else { return false };
-        let may_be_last =
+        let may_be_spared =
             |failure_history: &&FailureHistory| is_suspect(failure_history) && failure_history.spared < SPARED_MAX;
         if record.spec.delivery != Delivery::AtLeastOnce
-            || record.failure_history.as_deref().filter(may_be_last).is_none()
+            || record.failure_history.as_deref().filter(may_be_spared).is_none()
         {
             return false;
         }
@@ -368,6 +381,7 @@ impl Master {
                 grant.since + trial(suspect) > time
             })
         };
+        // The task is spared unless it is the only one on trial at this worker.
         !self.grants_of(grant.node).into_iter().map(|(_, task)| task).filter(is_on_trial).eq([task])
     }
 

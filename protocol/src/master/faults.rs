@@ -97,6 +97,7 @@ pub(super) struct FaultRecord {
     is_inherited: bool,
     /// True if the worker allows no retries by default (D34), so that a failed probe could end its task.
     lacks_retries: bool,
+    /// The times of the first and of the last failure.
     since: ClusterTime,
     last: ClusterTime,
     /// The message of the last failure.
@@ -112,7 +113,8 @@ impl Faults {
         self.find(requirements).map(|(_, faults)| faults)
     }
 
-    /// Returns the work of a task if it has faults. Similar tasks with equal results can share a worker search.
+    /// Returns the work of a task if that work has faults. Similar tasks for which this returns the same value avoid
+    /// the same workers, so they can share a worker search.
     pub(super) fn blamed(&self, requirements: &Requirements) -> Option<&BlameGroup> {
         self.find(requirements).map(|(work, _)| work)
     }
@@ -121,6 +123,7 @@ impl Faults {
         self.by_work.is_empty()
     }
 
+    /// Records that an attempt has failed at a site, for each place of that site.
     pub(super) fn on_failed(&mut self, task: &LiveTask, site: Site, why: &str, now: ClusterTime) {
         let faults = self.entry(task);
         // A task that has failed at another place, too, is probably broken itself. It is a victim of neither place.
@@ -141,6 +144,8 @@ impl Faults {
         }
     }
 
+    /// Records a success. It ends the faults of the work at this site. It also proves that the work can succeed, so the
+    /// failures at other places count against those places.
     pub(super) fn on_done(&mut self, task: &LiveTask, site: Site) {
         let Some(faults) = self.find_mut(|| key_of_task(task)) else { return };
         for place in site.places() {
@@ -182,11 +187,11 @@ impl Faults {
 
     /// Records the failures in a task's failure history, which this master has not seen happen.
     pub(super) fn recall(&mut self, task: &LiveTask, now: ClusterTime) {
-        let known = self.by_work.len();
+        let works_before = self.by_work.len();
         for place in failed_places(task) {
             self.entry(task).places.entry(place).or_insert_with(|| FaultRecord::new(now)).add_retry(task.id, now);
         }
-        self.needs_survey |= self.by_work.len() > known;
+        self.needs_survey |= self.by_work.len() > works_before;
     }
 
     /// Restores a fault that an earlier master has recorded in the worker's offer.
@@ -213,13 +218,14 @@ impl Faults {
         let mut found = BTreeMap::new();
         for (work, faults) in &self.by_work {
             for (place, fault) in faults.places.iter().filter(|(_, fault)| fault.is_failing(now)) {
-                let (first, report) = found.entry(place.worker).or_insert_with(|| {
+                let (first_work, report) = found.entry(place.worker).or_insert_with(|| {
                     let failing = Failing { kind: work.kind.clone(), since: fault.since, why: fault.why.clone() };
                     let scope = FailingScope { job: work.job, name: faults.name.clone(), gpus: GpuSet::NONE };
                     let submitter = Some(shortened(&work.submitter)).filter(|name| !name.is_empty()).map(Box::from);
                     (work, FaultReport { failing, scope, submitter })
                 });
-                if *first == work {
+                // A worker has only one report. It names all GPUs at which the first failing work fails.
+                if *first_work == work {
                     report.scope.gpus = report.scope.gpus | place.gpus;
                 }
             }
@@ -250,6 +256,7 @@ impl Faults {
         &mut self.by_work[index].1
     }
 
+    /// Returns the faults of a task's work, and adds an empty record if there are none.
     fn entry(&mut self, task: &LiveTask) -> &mut WorkFaults {
         let key @ (_, job, _, tenant) = key_of_task(task);
         self.find_or_add(key, job.and(task.options.job()).map_or(tenant, |job| &job.name))
@@ -335,6 +342,7 @@ fn shortened(name: &str) -> &str {
     &name[..name.floor_char_boundary(NAME_MAX)]
 }
 
+/// Returns the places at which earlier attempts of a task have failed.
 fn failed_places(task: &LiveTask) -> impl Iterator<Item = Site> {
     task.failed_on().iter().flat_map(|site| site.places())
 }

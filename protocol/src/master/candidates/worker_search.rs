@@ -1,7 +1,8 @@
 //! The search for the best worker for the tasks of one class.
 //!
-//! The search reads workers from the index, the most promising one first, and asks the filter about each. It keeps its
-//! position, so the next task of the class continues where the previous one stopped.
+//! The master creates a search in each *placement*, its pass that assigns waiting tasks to workers. The search reads
+//! workers from the index of their offers (`offer_index`), the most promising one first, and asks the filter about
+//! each. It keeps its position, so the next task of the class continues where the previous one stopped.
 //!
 //! A *task class* is a set of ready tasks with equal requirements that avoid the same workers. The *filter* accepts or
 //! refuses a worker, and ranks it: first by *blame*, the failures of such tasks there, and then by load. A smaller rank
@@ -41,6 +42,7 @@ impl<'a> WorkerSearch<'a> {
             return Self::ranked(class, None, candidates);
         }
         let mut with_spare = candidates.cluster.workers.offers().with_spare(class.requirements)?.peekable();
+        // Skip the workers at the front that lack the resources, so that `peek` returns a worker that fits.
         while with_spare.next_if(|&node| !candidates.fits(node, class.requirements)).is_some() {}
         let ranked = Self::ranked(class, Some(*with_spare.peek()?), candidates)?;
         Some(Self { with_spare: Some(with_spare), ..ranked })
@@ -94,20 +96,21 @@ impl<'a> WorkerSearch<'a> {
         if let Some(node) = self.tightest(candidates) {
             return Some(node);
         }
-        // A worker that was just put back with its present load rank needs no second check.
+        // `admitted` is the true rank of the worker that the filter has accepted last. If that worker is put back and
+        // still comes first, it needs no second check.
         let mut admitted = None;
         loop {
             self.read_index(candidates);
-            let &Reverse(known) = self.read.peek()?;
-            if admitted != Some(known) {
-                admitted = candidates.admit(&self.task, known.load_rank.node).ok();
+            let &Reverse(lower_bound) = self.read.peek()?;
+            if admitted != Some(lower_bound) {
+                admitted = candidates.admit(&self.task, lower_bound.load_rank.node).ok();
             }
-            if admitted == Some(known) {
-                return Some(known.load_rank.node);
+            if admitted == Some(lower_bound) {
+                return Some(lower_bound.load_rank.node);
             }
             self.read.pop();
-            if let Some(present) = admitted {
-                self.read.push(Reverse(present));
+            if let Some(true_rank) = admitted {
+                self.read.push(Reverse(true_rank));
             }
         }
     }
@@ -128,11 +131,12 @@ impl<'a> WorkerSearch<'a> {
 
     /// Reads the index until no unread worker can come before the first one that was read.
     fn read_index(&mut self, candidates: &Candidates<'_>) {
+        // A *busy* worker has no free slot, and could only prefetch the task. Busy workers come last in the index.
         while self.with_spare.is_none()
             && let Some(&next) = self.unread.clone().next()
             && (candidates.may_prefetch || !next.is_busy)
-            && let at_best = (WorkerRank { blame: self.task.blame.best, load_rank: next })
-            && self.read.peek().is_none_or(|first| at_best < first.0)
+            && let best_possible = (WorkerRank { blame: self.task.blame.best, load_rank: next })
+            && self.read.peek().is_none_or(|first| best_possible < first.0)
         {
             // This worker accepts no task of this nesting depth. Skip all workers with the same closed depths, which
             // are adjacent in the index.
@@ -141,7 +145,7 @@ impl<'a> WorkerSearch<'a> {
                 continue;
             }
             self.unread.next();
-            self.read.push(Reverse(at_best));
+            self.read.push(Reverse(best_possible));
         }
     }
 }

@@ -2,6 +2,9 @@
 //! running. A *work* is a group of similar tasks, a *place* is a worker or a GPU, and a *fault* is the record of a
 //! work's failures at a place. A *site* is a worker with the GPUs of one attempt. The periodic *review* drops old
 //! faults, and the *survey* looks up the sites at which the remaining works run.
+//!
+//! The module `faults` explains why the master keeps these records, and when a place counts as *failing*. This file has
+//! the methods of `Master` that keep them up to date.
 
 use super::{FAULT_TIMEOUT, key_of};
 use crate::master::candidates::Candidates;
@@ -45,11 +48,12 @@ impl Master {
         self.has_faults_to_note |= !self.faults.is_empty();
         self.faults.by_work.retain_mut(|(_, faults)| {
             faults.places.retain(|_, fault| {
+                // Drop the finished tasks from the front. It only matters whether any unfinished task is left.
                 while fault.retries.first().is_some_and(|&task| self.live_tasks.item(task).is_none()) {
                     fault.retries.pop_first();
                 }
-                // Keep the record for a while after it has lapsed, so that one more failure makes the place failing
-                // again.
+                // Keep the record for a while after the place has stopped counting as failing, so that one more failure
+                // is enough to make it count again.
                 !fault.retries.is_empty() || now < fault.lapses_at() + FAULT_TIMEOUT
             });
             faults.unproven.retain(|place| faults.places.contains_key(place));
@@ -76,8 +80,8 @@ impl Master {
         }
     }
 
-    /// Ends the earmarks that have collected all their resources at a worker that their task has since come to avoid.
-    /// Those tasks will not start there, so the earmarks would only block other works (M10 in
+    /// Ends each earmark (reservation) whose resources are all free, but whose task has come to avoid that worker
+    /// because of faults. The task will not start there, so the earmark would only block other works (M10 in
     /// `docs/internals/rules.md`).
     pub(in crate::master) fn end_blamed_earmarks(&mut self, now: ClusterTime) {
         if self.faults.is_empty() {

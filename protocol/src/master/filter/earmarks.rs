@@ -3,6 +3,10 @@
 //! Suppose that a large task has reserved a worker's CPUs with an *earmark*. A small task may still start there if it
 //! leaves enough for the large one, or if its time limit ends before the large task could start anyway. The module
 //! `resources` creates the earmarks.
+//!
+//! The large task *collects* its resources as running attempts free them, and its earmark is *complete* when all of
+//! them are free. A *placement* is one pass in which the master assigns waiting tasks to workers, and the *filter*
+//! decides whether a task may go to a given worker.
 
 use super::{GrantPurpose, PlacementRequest};
 use crate::master::candidates::ClusterView;
@@ -28,9 +32,11 @@ impl<'a> Spare<'a> {
         }
     }
 
+    /// Refuses a task that could delay the owner of an earmark at this worker.
     pub(super) fn check(&self, task: &PlacementRequest<'_>, now: ClusterTime) -> Result<(), Unfit> {
-        // `end` is the time at which the task's time limit would expire. A task without a limit gets a reason of its
-        // own if a short limit would let it pass. The owner of a complete earmark (`Collect`) always passes.
+        // `end` is the time at which the task's time limit would expire. If a task has no limit, but would pass with a
+        // short one, the refusal is `NO_TIME_LIMIT`, so that its user learns the remedy. The owner of a complete
+        // earmark (`Collect`) always passes.
         let passes = |end| self.in_the_way(task.class.requirements, end).next().is_none();
         match task.class.time_limit.map(|limit| now + limit) {
             end if task.purpose == GrantPurpose::Collect || passes(end) => Ok(()),
@@ -51,24 +57,26 @@ impl<'a> Spare<'a> {
         WaitEnd::after(tasks).or_at(time)
     }
 
-    /// Counts a grant.
+    /// Counts a grant of this placement against the earmarks.
     pub(in crate::master) fn book(&mut self, booking: Booking<'a>) {
         self.earmarks.iter_mut().for_each(|earmark| earmark.count(booking));
         self.placed.push(booking);
     }
 
-    /// Returns true if `next` would take a resource that the given waiting task needs to collect, and no older task has
-    /// earmarked that resource (M9 in `docs/internals/rules.md`).
+    /// Returns true if a task with the requirements `next` would take a resource that the waiting task `id` needs to
+    /// collect. A resource that an older task has earmarked does not count, because `id` could not earmark it anyway
+    /// (M9 in `docs/internals/rules.md`).
     pub(in crate::master) fn is_contested(
         &self,
         free: &Resources,
         (id, requirements): (TaskId, &Requirements),
         next: &Requirements,
     ) -> bool {
-        let mut left = free.clone();
-        self.binding(next).for_each(|earmark| left -= &earmark.kept);
-        collected_from(&left, &requirements.resources).iter().any(|(name, amount)| {
-            left.get(name).saturating_sub(amount) < next.resources.get(name)
+        // The free resources without the amounts that earmarks have reserved (`kept`).
+        let mut unreserved = free.clone();
+        self.binding(next).for_each(|earmark| unreserved -= &earmark.kept);
+        collected_from(&unreserved, &requirements.resources).iter().any(|(name, amount)| {
+            unreserved.get(name).saturating_sub(amount) < next.resources.get(name)
                 && self.binding(next).all(|earmark| id < earmark.task || earmark.kept.get(name) == 0)
         })
     }
@@ -81,11 +89,13 @@ impl<'a> Spare<'a> {
         offer: &WorkerOffer,
         cluster: ClusterView<'_>,
     ) -> Resources {
-        let (mut earmark, outlook) = (
+        let (mut earmark, forecast) = (
             Earmark::new(id, Resources::default()),
             ResourceForecast::new(offer, &cluster.workers[&node].ledger, &self.placed),
         );
-        earmark.update(&requirements.resources, &self.earmarks, &outlook);
+        earmark.update(&requirements.resources, &self.earmarks, &forecast);
+        // Only tasks with a time limit may borrow earmarked resources. Until such a task appears, they do not count as
+        // spare.
         if !cluster.workers.earmarks().are_spare {
             earmark.withhold(&mut self.amounts);
         }

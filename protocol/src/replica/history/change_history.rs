@@ -1,5 +1,8 @@
 //! Recent changes of keys, for watches.
 //!
+//! A watch asks for the changes under a prefix after some revision, for example after 40. The state has only the
+//! present values, so each replica keeps the recent changes here, and `watches` answers from them.
+//!
 //! The history is derived from the log. It is not part of images and digests, and after a restart it begins where the
 //! snapshot ends. It drops the oldest changes first. A watch that needs them gets an error instead of a gap. A summary
 //! of the dropped changes shows whether a watch needs them (see [`DroppedChanges`]).
@@ -63,28 +66,29 @@ impl ChangeHistory {
             return Err(self.floor);
         }
         let begin = self.changes.partition_point(|change| change.revision <= watch.after);
-        let mut told = Changes { changes: Vec::new(), next: watch.after.max(newest) };
-        // `whole` is the number of collected changes before the present revision. The response may be cut only there.
-        let (mut bytes, mut whole) = (0, 0);
+        let mut response = Changes { changes: Vec::new(), next: watch.after.max(newest) };
+        // `complete_len` is the number of collected changes before the present revision. The response may be cut only
+        // there.
+        let (mut bytes, mut complete_len) = (0, 0);
         for change in self.changes.range(begin..).filter(|change| change.key.starts_with(&watch.prefix)) {
-            let is_same = told.changes.last().is_some_and(|last| last.revision == change.revision);
-            if !is_same {
-                whole = told.changes.len();
+            let is_same_revision = response.changes.last().is_some_and(|last| last.revision == change.revision);
+            if !is_same_revision {
+                complete_len = response.changes.len();
             } else if is_on(Bug::WatchSkipsATransactionHalf) {
                 continue;
             }
             bytes += weight(change);
-            if whole > 0 && bytes > ANSWER_BYTES_MAX {
-                told.changes.truncate(whole);
-                told.next = told.changes[whole - 1].revision;
+            if complete_len > 0 && bytes > ANSWER_BYTES_MAX {
+                response.changes.truncate(complete_len);
+                response.next = response.changes[complete_len - 1].revision;
                 break;
             }
-            told.changes.push(change.clone());
+            response.changes.push(change.clone());
         }
         // A ZooKeeper transaction that relaxes access control lists makes existing values visible to watches. It does
         // not contain these values, so the size of the transaction does not bound the size of its changes.
-        let is_too_large = bytes > MAX_ANSWER && told.changes.iter().map(encoded_len).sum::<usize>() > MAX_ANSWER;
-        if is_too_large { Err(told.changes[0].revision) } else { Ok(told) }
+        let is_too_large = bytes > MAX_ANSWER && response.changes.iter().map(encoded_len).sum::<usize>() > MAX_ANSWER;
+        if is_too_large { Err(response.changes[0].revision) } else { Ok(response) }
     }
 
     /// Drops the oldest revision as a whole.
@@ -98,6 +102,7 @@ impl ChangeHistory {
     }
 }
 
+/// Returns the approximate size of a change in memory, in bytes.
 fn weight(change: &KeyChange) -> usize {
     let value = match &change.what {
         KeyEvent::Put(value) => value.value.len(),

@@ -1,15 +1,16 @@
 //! Updates of the tree of keys, for the ZooKeeper gateway, a server in the same process that answers reads from its own
 //! copy.
 //!
-//! After each step, the gateway takes a [`TreeNews`], which has both the new copy and the changes that led to it. So it
-//! can notify a client of a change before any read shows that change.
+//! The *tree* is the ZooKeeper-style view of the keys. After each step of the replica, its driver takes a [`TreeNews`]
+//! and passes it to the gateway. The news has both a new copy of the tree and the changes that led to it. So the
+//! gateway can notify a client of a change before any read shows that change.
 //!
 //! # Invariants
 //!
 //! * The changes are complete and in order, unless the news says that some are missing.
-//! * The news of a step must reach the server before the messages of that step leave the node. On the leader, the
-//!   server answers reads from its copy for as long as the leader's lease lasts. Otherwise it could serve an older copy
-//!   after a write was acknowledged (K6 in `docs/internals/rules.md`).
+//! * The news of a step must reach the gateway before the messages of that step leave the node. On the leader, the
+//!   gateway answers reads from its copy for as long as the leader's lease lasts. Otherwise it could serve an older
+//!   copy after a write was acknowledged (K6 in `docs/internals/rules.md`).
 
 use crate::replica::Replica;
 use crate::state::{ClusterChange, Tree, TreeChange};
@@ -22,7 +23,7 @@ pub struct TreeNews {
     pub tree: Option<Tree>,
     /// The changes, oldest first.
     pub changes: Vec<TreeChange>,
-    /// True if changes are missing: the node has installed a snapshot, or the server was too slow.
+    /// True if changes are missing: the node has installed a snapshot, or the gateway was too slow.
     pub has_gap: bool,
     /// The time until which no newer tree can exist without further news. It is the end of the leader's lease, and zero
     /// on other nodes.
@@ -36,6 +37,7 @@ pub(in crate::replica) struct PendingTreeChanges {
     has_gap: bool,
     /// The revision of the last tree that was handed over.
     revision: Option<Revision>,
+    /// True if this replica asks the leader to report each commit immediately, and not with its next message.
     pub(in crate::replica) is_eager: bool,
 }
 
@@ -58,17 +60,18 @@ impl Replica {
                 ..PendingTreeChanges::default()
             },
         );
-        let is_applied = self.consensus.applied() >= self.consensus.commit() && !self.is_broken;
+        // The lease vouches for this copy only if the copy has all committed entries.
+        let has_applied_all = self.consensus.applied() >= self.consensus.commit() && !self.is_broken;
         Some(TreeNews {
             tree: (tree_changes.revision != Some(revision) || !tree_changes.changes.is_empty())
                 .then(|| self.state.tree()),
             changes: tree_changes.changes,
             has_gap: tree_changes.has_gap,
-            current_until: self.consensus.lease_until(now).filter(|_| is_applied).unwrap_or_default(),
+            current_until: self.consensus.lease_until(now).filter(|_| has_applied_all).unwrap_or_default(),
         })
     }
 
-    /// Moves the changes of the tree out of an entry's changes, and keeps them for the server.
+    /// Moves the changes of the tree out of an entry's changes, and keeps them for the gateway.
     pub(in crate::replica) fn note_tree_changes(&mut self, changes: &mut Vec<ClusterChange>) {
         for change in changes.extract_if(.., |change| matches!(change, ClusterChange::Tree(_))) {
             if let (ClusterChange::Tree(change), Some(tree_changes)) = (change, &mut self.tree_changes) {
@@ -98,5 +101,5 @@ impl TreeNews {
     }
 }
 
-/// The number of changes that may wait for the server.
+/// The number of changes that may wait for the gateway.
 const CHANGES_MAX: usize = 256 * 1024;

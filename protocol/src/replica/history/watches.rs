@@ -26,6 +26,8 @@ use crate::state::{Answer, Changes, ClusterChange, Query, Refused, Watch};
 use crate::types::Revision;
 
 impl Replica {
+    /// Answers a watch with the changes after its revision, or lets it wait if there are none. The watch is refused if
+    /// the history has already dropped changes that it needs.
     pub(in crate::replica) fn answer_watch(&mut self, waiter: WaitingRequest, watch: &Watch, effects: &mut Effects) {
         let (len, limit) = (watch.prefix.len() as u64, MAX_KEY as u64);
         if len > limit {
@@ -54,6 +56,7 @@ impl Replica {
     ) {
         match self.change_history.since(watch, self.state.revision()) {
             Ok(changes) if watch.prefix.len() <= MAX_KEY => self.respond(waiter, Ok(Answer::Changes(changes)), effects),
+            // `answer_watch` refuses the watch in both remaining cases.
             _ => self.answer_watch(waiter, watch, effects),
         }
     }

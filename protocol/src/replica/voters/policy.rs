@@ -7,6 +7,9 @@
 //! Suppose that one of three voters is lost. The first step makes another member a learner. When that learner has
 //! caught up, a later step makes it a voter in place of the lost one. The code calls a position as a voter a `seat`.
 //!
+//! A node is *heard* if it has answered the leader lately, and *lost* if the leader has given it up. It is *excluded*
+//! or *preferred* if the roster says that it should not or should vote, and *barred* if it must never vote.
+//!
 //! # Invariants
 //!
 //! * The voters change only if a majority of the old ones **and** of the new ones was heard (F27 in
@@ -148,7 +151,7 @@ struct Seats {
     /// Voters that keep their votes.
     staying: BTreeSet<NodeId>,
     /// The number of vacancies.
-    missing: usize,
+    vacancies: usize,
     /// Learners that become voters in this step.
     ready: BTreeSet<NodeId>,
     /// Learners that become voters when they have caught up.
@@ -161,19 +164,19 @@ impl Seats {
     fn of(view: &PolicyView<'_>) -> Self {
         let roster = view.roster;
         let staying: BTreeSet<NodeId> = view.voters.iter().copied().filter(|node| !view.must_not_vote(*node)).collect();
-        let missing = usize::from(roster.target).saturating_sub(staying.len());
-        if missing == 0
+        let vacancies = usize::from(roster.target).saturating_sub(staying.len());
+        if vacancies == 0
             && staying == *view.voters
             && let Some(better) = choice::better_voters(view)
         {
             return Self::moving_to(view, &better);
         }
         let (learners, recruited): (BTreeSet<NodeId>, BTreeSet<NodeId>) =
-            choice::choose_for_vacancies(view, &staying, missing)
+            choice::choose_for_vacancies(view, &staying, vacancies)
                 .into_iter()
                 .partition(|node| view.learners.contains(node));
         let (ready, catching_up) = learners.into_iter().partition(|node| is_ready(view, *node));
-        let mut seats = Self { staying, missing, ready, catching_up, recruited };
+        let mut seats = Self { staying, vacancies, ready, catching_up, recruited };
         if seats.waits_for_another_learner(view) {
             seats.catching_up.append(&mut seats.ready);
         }
@@ -183,24 +186,24 @@ impl Seats {
     /// Returns the next stage of a move from healthy voters to better ones. No voter leaves before all new ones are
     /// stable.
     fn moving_to(view: &PolicyView<'_>, better: &BTreeSet<NodeId>) -> Self {
-        let (new, none) = (better - view.voters, BTreeSet::new);
+        let (new, empty) = (better - view.voters, BTreeSet::new);
         if new.iter().all(|node| is_ready(view, *node) && view.stable.contains(node)) {
             return Self {
                 staying: better & view.voters,
-                missing: 0,
+                vacancies: 0,
                 ready: new,
-                catching_up: none(),
-                recruited: none(),
+                catching_up: empty(),
+                recruited: empty(),
             };
         }
         let (catching_up, recruited) = new.into_iter().partition(|node| view.learners.contains(node));
-        Self { staying: view.voters.clone(), missing: 0, ready: none(), catching_up, recruited }
+        Self { staying: view.voters.clone(), vacancies: 0, ready: empty(), catching_up, recruited }
     }
 
     /// Returns true if the ready learners should wait for another one. Two voters need both for a majority, and four
     /// need three. So an even number is not worth a change while one more learner is coming. If more than two voters
-    /// are wanted, the second one is added alone only if an operator named it. If it then died with its disk, the first
-    /// voter could never continue, but alone it can.
+    /// are wanted, the second one is added alone only if an operator named it. If the second voter lost its disk, the
+    /// first one would never have a majority again, whereas a single voter needs no other node.
     fn waits_for_another_learner(&self, view: &PolicyView<'_>) -> bool {
         let count = self.staying.len() + self.ready.len();
         let is_growth = self.staying.len() == view.voters.len() && !self.ready.is_empty();
@@ -248,7 +251,7 @@ impl Seats {
         if let Some(node) = self.catching_up.iter().find(|node| !is_ready(view, **node)) {
             return Some(format!("{node} to catch up"));
         }
-        if self.missing == 0 {
+        if self.vacancies == 0 {
             return self.catching_up.first().map(|node| format!("{node} to keep up for a while"));
         }
         if let Some(node) = view.roster.preferred.intersection(view.barred).find(|node| view.zones.contains_key(node)) {
@@ -257,7 +260,7 @@ impl Seats {
         let absent = view.roster.preferred.iter().find(|node| !view.candidates.contains(node));
         Some(match absent {
             Some(node) => format!("{node} to become reachable"),
-            None => match self.missing.saturating_sub(self.recruited.len() + self.catching_up.len()) {
+            None => match self.vacancies.saturating_sub(self.recruited.len() + self.catching_up.len()) {
                 1 => "1 more member that may vote".to_owned(),
                 count => format!("{count} more members that may vote"),
             },
@@ -265,6 +268,7 @@ impl Seats {
     }
 }
 
+/// Returns true if a learner can become a voter: it has caught up, and has answered lately.
 fn is_ready(view: &PolicyView<'_>, node: NodeId) -> bool {
     view.caught_up.contains(&node) && view.heard.contains(&node)
 }
