@@ -1,5 +1,10 @@
 //! Passes events and messages from the links to the state machines.
 //!
+//! Each process runs one such loop. It takes the events of all links from one inbox: a message has arrived, a link has
+//! opened or closed, or a peer seems to be dead. `protocol::route` decides which state machines need an event, and
+//! `Outbound::deliver` puts it into their mailboxes. The messages of sharded actors go to the router instead. The
+//! *connector* is the actor that decides which nodes to dial.
+//!
 //! # Invariants
 //!
 //! * Messages of peers are decoded here, with a size limit. A message that cannot be decoded is dropped and counted.
@@ -153,7 +158,7 @@ impl ProcessKind {
         }
     }
 
-    fn on_refused(&self, us: NodeId, addr: SocketAddr, why: &Refusal) {
+    fn on_refused(&self, own_node: NodeId, addr: SocketAddr, why: &Refusal) {
         match self {
             // A node that is in no cluster yet and has reached another cluster was started wrongly. It would wait
             // forever.
@@ -167,7 +172,7 @@ impl ProcessKind {
                 }
                 // This node runs on a copy of a data directory, and the original is running. If the copy did not stop,
                 // it would wait until the original fails, and then continue with an older log.
-                if matches!(why, Refusal::RunsElsewhere { node, .. } if *node == us) {
+                if matches!(why, Refusal::RunsElsewhere { node, .. } if *node == own_node) {
                     views
                         .fatal
                         .raise(format!("{why}; to join as a new node, use an empty directory and --join {addr}"));

@@ -1,5 +1,10 @@
 //! [`Membership`], the handle to a running membership: the thread that gossips with the other nodes over UDP.
 //!
+//! A node starts one membership, to learn which other nodes exist and which of them respond. It reads the *view*, the
+//! current table of members, or follows the events that change it. A *snapshot* is an event with the whole view.
+//! *Seeds* are the addresses that the node contacts first, and *tags* are the named strings that it publishes about
+//! itself.
+//!
 //! # Invariants
 //!
 //! * The thread runs and its port stays bound until the last handle is dropped or the node has left.
@@ -84,17 +89,21 @@ impl Membership {
         let addr = config.advertised(bound);
         let waker = waker(bound)?;
         let clock = Instant::now();
+        // For the engine, `insecure` only means that it may contact addresses outside loopback. A secret allows that,
+        // too.
         let insecure = config.may_leave();
         let Config { node, incarnation, cluster, link, seeds, timing, keyring, .. } = config;
+        // The seed of the random numbers, which is unrelated to `seeds`.
         let seed = rand::random();
         let setup = Setup { node, incarnation, cluster, addr, link, seeds, timing, tags, insecure, seed };
         let engine = Engine::new(setup, Nanos(0));
         let shown = Arc::new(PublishedView::new(engine.view()));
-        let (events, stream) = mpsc::channel(EVENTS);
+        let (events, stream) = mpsc::channel(EVENT_QUEUE_CAPACITY);
         events.try_send(ViewEvent::Snapshot(shown.view())).expect("a fresh queue has room");
-        let (commands, orders) = channel();
+        let (commands, command_receiver) = channel();
         let sealing = Sealing::new(keyring, node);
-        let driver = UdpDriver { socket, sealing, engine, clock, commands: orders, events, shown: shown.clone() };
+        let driver =
+            UdpDriver { socket, sealing, engine, clock, commands: command_receiver, events, shown: shown.clone() };
         let thread = std::thread::Builder::new().name("membership".into()).spawn(move || driver.run())?;
         let inner = RunningMembership { addr, clock, commands, shown, waker, thread: Mutex::new(Some(thread)) };
         Ok((Self { inner: Arc::new(inner) }, EventStream { events: stream }))
@@ -124,33 +133,33 @@ impl Membership {
     ///
     /// [`TagsTooLong`] if the encoded tags exceed [`crate::MAX_TAGS`] bytes. The old tags stay.
     pub fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), TagsTooLong> {
-        self.inner.order(UdpCommand::Tags(CheckedTags::try_from(tags)?));
+        self.inner.send_command(UdpCommand::Tags(CheckedTags::try_from(tags)?));
         Ok(())
     }
 
     /// Replaces the gossip addresses of other nodes that are used to join the cluster. Without
     /// [`insecure`](Config::insecure), addresses outside loopback are not contacted.
     pub fn set_seeds(&self, seeds: Vec<SocketAddr>) {
-        self.inner.order(UdpCommand::Seeds(seeds));
+        self.inner.send_command(UdpCommand::Seeds(seeds));
     }
 
     /// Tells the other nodes who is master. This is a hint, and the master with the highest epoch wins.
     pub fn announce_master(&self, epoch: Epoch, node: NodeId) {
-        self.inner.order(UdpCommand::Master { epoch, node });
+        self.inner.send_command(UdpCommand::Master { epoch, node });
     }
 
     /// Tells all nodes that an operator has removed this member. They forget it as soon as it is absent.
     pub fn remove(&self, node: NodeId) {
-        self.inner.order(UdpCommand::Remove(node));
+        self.inner.send_command(UdpCommand::Remove(node));
     }
 
     /// Sends leave messages to the other nodes and stops the membership. The others then need no failed probe to
     /// notice. Returns when the messages are sent, at the latest after `within`.
     pub async fn leave(&self, within: Duration) {
         let (done, is_done) = oneshot::channel();
-        self.inner.order(UdpCommand::Leave(done));
+        self.inner.send_command(UdpCommand::Leave(done));
         if tokio::time::timeout(within, is_done).await.is_err() {
-            self.inner.order(UdpCommand::Stop);
+            self.inner.send_command(UdpCommand::Stop);
         }
     }
 
@@ -174,7 +183,7 @@ impl EventStream {
 }
 
 impl RunningMembership {
-    fn order(&self, command: UdpCommand) {
+    fn send_command(&self, command: UdpCommand) {
         // Sending fails only if the thread has ended. Then the command is not needed any more.
         if self.commands.send(command).is_ok() {
             let _ = self.waker.send(&[]);
@@ -184,11 +193,11 @@ impl RunningMembership {
 
 impl Drop for RunningMembership {
     fn drop(&mut self) {
-        self.order(UdpCommand::Stop);
+        self.send_command(UdpCommand::Stop);
         let thread = self.thread.get_mut().take();
         if let Some(thread) = thread {
-            // The datagram that `order` has just sent wakes the thread, so this wait is short. Afterwards the port is
-            // free.
+            // The datagram that `send_command` has just sent wakes the thread, so this wait is short. Afterwards the
+            // port is free.
             let _ = thread.join();
         }
     }
@@ -211,4 +220,4 @@ fn waker(bound: SocketAddr) -> std::io::Result<UdpSocket> {
 }
 
 /// Capacity of the event queue. When it is full, further events are dropped, and the reader gets a snapshot later.
-const EVENTS: usize = 1024;
+const EVENT_QUEUE_CAPACITY: usize = 1024;

@@ -4,6 +4,10 @@
 //! members. The thread makes no decisions. It passes datagrams and the time to the engine, and carries out the
 //! resulting effects.
 //!
+//! The *engine* is the state machine of gossip (see `engine`). A *handle* is a clone of `Membership`, through which the
+//! rest of the node sends commands to this thread and reads the *view*, the current table of members. The *reader* is
+//! the consumer of the `EventStream`, and a *snapshot* is an event that carries the whole view.
+//!
 //! # Invariants
 //!
 //! * Datagrams that have arrived are handled before timers. So a process that was stalled sees the responses to its
@@ -67,11 +71,14 @@ impl PublishedView {
 /// The state of the thread.
 pub(crate) struct UdpDriver {
     pub(crate) socket: UdpSocket,
+    /// Encrypts and decrypts the datagrams, if the node has a secret.
     pub(crate) sealing: Sealing,
     pub(crate) engine: Engine,
+    /// The start of the engine's time.
     pub(crate) clock: Instant,
     pub(crate) commands: Receiver<UdpCommand>,
     pub(crate) events: mpsc::Sender<ViewEvent>,
+    /// The view and the counters that the handles read.
     pub(crate) shown: Arc<PublishedView>,
 }
 
@@ -80,27 +87,27 @@ impl UdpDriver {
     pub(crate) fn run(mut self) {
         let mut effects = GossipEffects::default();
         let mut queue = EventQueue::new(self.events.clone());
-        let mut buffer = [0; BUFFER];
-        let mut waiting = Vec::new();
+        let mut buffer = [0; BUFFER_BYTES];
+        let mut leave_callers = Vec::new();
         loop {
             self.receive(&mut buffer, &mut effects);
-            let is_over = self.handle_commands(&mut waiting, &mut effects);
+            let must_stop = self.handle_commands(&mut leave_callers, &mut effects);
             self.engine.step(self.now(), Input::Time, &mut effects);
             self.send(&mut effects, &mut queue);
             self.publish(&mut effects, &mut queue);
-            if is_over || self.engine.is_gone() {
+            if must_stop || self.engine.is_gone() {
                 break;
             }
         }
         // The port must be free before the callers of `leave` continue.
         drop(self.socket);
-        for done in waiting {
+        for done in leave_callers {
             let _ = done.send(());
         }
     }
 
     /// Waits for a datagram until the next deadline. Then handles all datagrams that have arrived, at most
-    /// [`DRAINED_AT_ONCE`].
+    /// [`DATAGRAMS_PER_ROUND_MAX`].
     fn receive(&mut self, buffer: &mut [u8], effects: &mut GossipEffects) {
         let wait = self.engine.next_deadline().since(self.now()).min(LONGEST_WAIT);
         if !wait.is_zero() {
@@ -113,7 +120,7 @@ impl UdpDriver {
         if self.socket.set_nonblocking(true).is_err() {
             return;
         }
-        for _ in 0..DRAINED_AT_ONCE {
+        for _ in 0..DATAGRAMS_PER_ROUND_MAX {
             if !self.receive_one(buffer, effects) {
                 break;
             }
@@ -123,6 +130,7 @@ impl UdpDriver {
         }
     }
 
+    /// Receives at most one datagram, and passes it to the engine. Returns true if more datagrams may be waiting.
     fn receive_one(&mut self, buffer: &mut [u8], effects: &mut GossipEffects) -> bool {
         match self.socket.recv_from(buffer) {
             // Handles send empty datagrams to wake this thread.
@@ -146,14 +154,14 @@ impl UdpDriver {
             _ => {
                 // A network error may last. The pause keeps this loop from spinning, and the timers still run.
                 debug!(%error, "the gossip socket cannot receive");
-                std::thread::sleep(TROUBLE_PAUSE);
+                std::thread::sleep(ERROR_PAUSE);
                 false
             }
         }
     }
 
     /// Carries out the commands of the handles. Returns true if the thread should end immediately.
-    fn handle_commands(&mut self, waiting: &mut Vec<oneshot::Sender<()>>, effects: &mut GossipEffects) -> bool {
+    fn handle_commands(&mut self, leave_callers: &mut Vec<oneshot::Sender<()>>, effects: &mut GossipEffects) -> bool {
         loop {
             let input = match self.commands.try_recv() {
                 Ok(UdpCommand::Tags(tags)) => Input::Tags(tags),
@@ -161,7 +169,7 @@ impl UdpDriver {
                 Ok(UdpCommand::Master { epoch, node }) => Input::Master { epoch, node },
                 Ok(UdpCommand::Remove(node)) => Input::Remove(node),
                 Ok(UdpCommand::Leave(done)) => {
-                    waiting.push(done);
+                    leave_callers.push(done);
                     Input::Leave
                 }
                 Ok(UdpCommand::Stop) | Err(TryRecvError::Disconnected) => return true,
@@ -229,8 +237,8 @@ impl EventQueue {
     /// Sends a snapshot to a reader that has missed events, as soon as half of the queue is free. With less, the queue
     /// would overflow again immediately, and fill with snapshots.
     fn catch_up(&mut self, shown: &PublishedView) {
-        let is_free = self.events.capacity() * 2 >= self.events.max_capacity();
-        if self.is_behind && is_free && self.events.try_send(ViewEvent::Snapshot(shown.view())).is_ok() {
+        let is_half_free = self.events.capacity() * 2 >= self.events.max_capacity();
+        if self.is_behind && is_half_free && self.events.try_send(ViewEvent::Snapshot(shown.view())).is_ok() {
             self.is_behind = false;
         }
     }
@@ -251,10 +259,10 @@ pub(crate) fn wake_address(bound: SocketAddr) -> SocketAddr {
 }
 
 /// Size of the receive buffer in bytes. It is larger than the longest valid datagram, so that a longer one is detected.
-const BUFFER: usize = 2048;
+const BUFFER_BYTES: usize = 2048;
 
 /// Maximum number of datagrams that are handled before the timers.
-const DRAINED_AT_ONCE: usize = 512;
+const DATAGRAMS_PER_ROUND_MAX: usize = 512;
 
 /// Maximum time to wait for a datagram. A command waits this long if the datagram that should wake the thread is lost.
 const LONGEST_WAIT: Duration = Duration::from_millis(500);
@@ -263,7 +271,7 @@ const LONGEST_WAIT: Duration = Duration::from_millis(500);
 const SHORTEST_WAIT: Duration = Duration::from_micros(100);
 
 /// Pause after an error of the socket.
-const TROUBLE_PAUSE: Duration = Duration::from_millis(5);
+const ERROR_PAUSE: Duration = Duration::from_millis(5);
 
 #[cfg(test)]
 mod tests {

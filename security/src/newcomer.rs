@@ -1,5 +1,9 @@
 //! The handshake between a member and a worker that has no valid certificate yet, or needs a new one.
 //!
+//! Suppose that a worker starts with only a join token. It does not know the cluster's secret, so it cannot issue its
+//! own certificate as a *member*, a node with the secret, does. It must ask a member for one, over a TLS connection
+//! with the special checks in this module.
+//!
 //! The member shows its certificate together with the certificate of its authority. The worker knows the fingerprint of
 //! the authority, from its join token or from its earlier credentials. The worker signs a certificate for itself, which
 //! proves that it has the private key.
@@ -35,6 +39,7 @@ use crate::worker::{IssuedCredentials, KeyPair, fingerprint};
 pub struct Newcomer {
     cluster: String,
     connector: TlsConnector,
+    /// The last handshake that failed because a certificate had expired or was not valid yet.
     date_failures: HandshakeFailures,
 }
 
@@ -108,6 +113,7 @@ impl Newcomer {
     }
 }
 
+/// Returns the settings with which a newcomer connects. `known` has the fingerprints of the authorities that it trusts.
 fn client(own: Certified, known: Vec<[u8; 32]>) -> Result<ClientConfig, Error> {
     let provider = provider();
     let algorithms = provider.signature_verification_algorithms;

@@ -1,4 +1,8 @@
 //! Removal of credentials from messages. An error may quote one that a user has put in the wrong place.
+//!
+//! For example, a user passes a token where a file name is expected, and the error says that there is no such file.
+//! Every credential is a fixed prefix, such as `tenure-token-`, followed by a random part, so it can be found in any
+//! message.
 
 use crate::{join_token, proof, secret, token};
 
@@ -12,9 +16,10 @@ pub fn without_secrets(text: &str) -> String {
 fn redacted(text: String, prefix: &str) -> String {
     let Some((first, others)) = text.split_once(prefix) else { return text };
     others.split(prefix).fold(first.to_owned(), |shown, part| {
-        let rest = part.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+        let rest =
+            part.trim_start_matches(|character: char| character.is_ascii_alphanumeric() || "-_".contains(character));
         let word = &part[..part.len() - rest.len()];
-        if word.len() >= WHOLE_MIN || looks_random(word) {
+        if word.len() >= RANDOM_PART_MIN || looks_random(word) {
             shown + prefix + "..." + rest
         } else {
             shown + prefix + part
@@ -25,14 +30,14 @@ fn redacted(text: String, prefix: &str) -> String {
 /// Returns true if a word may be the random part of a credential, or most of it. Names that people choose, for example
 /// file names, are short or have no capital letters.
 pub(crate) fn looks_random(word: &str) -> bool {
-    word.len() >= DAMAGED_MIN && word.bytes().any(|byte| byte.is_ascii_uppercase())
+    word.len() >= TRUNCATED_PART_MIN && word.bytes().any(|byte| byte.is_ascii_uppercase())
 }
 
 /// Minimum length of the random part of a credential, in characters.
-const WHOLE_MIN: usize = 32;
+const RANDOM_PART_MIN: usize = 32;
 
 /// Minimum length at which a word with a capital letter is taken for a truncated credential, in characters.
-const DAMAGED_MIN: usize = 20;
+const TRUNCATED_PART_MIN: usize = 20;
 
 #[cfg(test)]
 mod tests {

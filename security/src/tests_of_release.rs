@@ -1,4 +1,6 @@
 //! Tests with the files that release 0.3.0 has made from the secret [`FIXED`], for the cluster `photos`.
+//!
+//! They check that the certificates, join tokens and credentials which users already have still work with this build.
 
 use std::sync::Arc;
 
@@ -39,6 +41,8 @@ async fn a_join_token_and_the_credentials_of_the_release_recognise_a_member() {
 
 #[tokio::test]
 async fn a_worker_of_the_release_keeps_its_links() {
+    // The clock of both sides. It stands at the time at which the certificate was issued, so the certificate never
+    // expires.
     let issued = || KeyPair::parse(WORKER).unwrap().1.unwrap().since;
     let (pair, grant) = KeyPair::parse(WORKER).unwrap();
     let name = CertificateName::new("photos", format!("{:016x}", pair.node()), "worker");

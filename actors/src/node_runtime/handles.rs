@@ -1,4 +1,9 @@
 //! Handles through which other threads reach the actors of a running node.
+//!
+//! The actors run on one thread of their own. The rest of the node, such as the HTTP server and the self-check, holds
+//! these cheap, cloneable handles. `Traces` reads the links and the worker's session; it is unrelated to distributed
+//! tracing. `StatusReader` talks to the election actor, `MembershipFeed` to the connector, and `WorkerFeed` to the
+//! worker.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,7 +30,7 @@ pub struct Traces {
 }
 
 impl Traces {
-    /// Returns the nodes that are linked.
+    /// Returns the nodes that are linked, without the workers that have joined with a token.
     #[must_use]
     pub fn peers(&self) -> Vec<NodeId> {
         let peers = self.outbound.links().peers();

@@ -1,5 +1,8 @@
 //! File access for the journal. Data that was read is dropped from the page cache.
 //!
+//! The journal is the small file to which the store writes each commit (see `journal`). It accesses the file through
+//! redb's trait `StorageBackend`, and this is the implementation for a real disk.
+//!
 //! The kernel keeps a file in memory in blocks that are as large as the reads and writes that loaded them. It writes a
 //! block as a whole, even if only one byte has changed. So after a read of the whole file, a commit of 400 bytes could
 //! write 1 MiB.
@@ -39,6 +42,7 @@ impl StorageBackend for JournalFile {
 
     fn sync_data(&self) -> io::Result<()> {
         let begun = Instant::now();
+        // This does nothing unless a slow disk is being simulated.
         platform::conditions::delay_log_sync();
         self.0.sync_data()?;
         metrics::histogram!("tenure_store_sync_seconds").record(begun.elapsed());

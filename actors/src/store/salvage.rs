@@ -1,8 +1,12 @@
 //! Salvage: reads the undamaged parts of damaged logs, for a recovery that has nothing better.
 //!
+//! Suppose that the only surviving node of a cluster has found its log damaged, and has set the files aside under new
+//! names. The module `recovery` then calls this one, to save as much as possible.
+//!
 //! A log is a redb file and a journal of the commits after it. The redb file is read as a whole or not at all. The
-//! journal is read up to the first damaged record. Each of its records names its node, round and offset. So every
-//! journal in the directory can be tried, and only the records that continue the redb file count.
+//! journal is read up to the first damaged record. Each of its records names its node, its offset and its *round*, the
+//! series of commits between two writes of the redb file. So every journal in the directory can be tried, and only the
+//! records that continue the redb file count.
 //!
 //! # Invariants
 //!
@@ -23,8 +27,9 @@ pub(super) fn databases(directory: &Path) -> Vec<PathBuf> {
     files(directory, FILE, DAMAGED)
 }
 
-/// Repairs the copy of a damaged log in `draft`, so that it can be opened. Combines the redb file there with the
-/// journal in `directory` that continues it, and returns the path of that journal, if there is one.
+/// Repairs the copy of a damaged log in the scratch directory `draft`, so that it can be opened. Combines the redb file
+/// there with the journal in the data directory `directory` that continues it furthest, and returns the path of that
+/// journal, if there is one.
 pub(super) fn mend(draft: &Path, directory: &Path) -> Result<Option<PathBuf>, StoreError> {
     let database = draft.join(FILE);
     let (node, round) = disk::guarded(&database, || {
@@ -52,13 +57,13 @@ pub(super) fn mend(draft: &Path, directory: &Path) -> Result<Option<PathBuf>, St
     Ok(source)
 }
 
-/// Returns the file `own`, if it exists, and those that were moved away under `name` and a number, the highest number
-/// first.
-fn files(directory: &Path, own: &str, name: &str) -> Vec<PathBuf> {
+/// Returns the file `current`, if it exists, and those that were moved away under `aside_prefix` and a number, the
+/// highest number first.
+fn files(directory: &Path, current: &str, aside_prefix: &str) -> Vec<PathBuf> {
     let names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let number = |file: &std::ffi::OsStr| file.to_str()?.strip_prefix(name)?.parse::<u64>().ok();
+    let number = |file: &std::ffi::OsStr| file.to_str()?.strip_prefix(aside_prefix)?.parse::<u64>().ok();
     let mut numbers: Vec<u64> = names.filter_map(|file| number(&file)).collect();
     numbers.sort_unstable_by(|a, b| b.cmp(a));
-    let aside = numbers.into_iter().map(|number| directory.join(format!("{name}{number}")));
-    Some(directory.join(own)).filter(|own| own.exists()).into_iter().chain(aside).collect()
+    let aside = numbers.into_iter().map(|number| directory.join(format!("{aside_prefix}{number}")));
+    Some(directory.join(current)).filter(|current| current.exists()).into_iter().chain(aside).collect()
 }

@@ -1,5 +1,9 @@
 //! The thread that owns the store, and its queue.
 //!
+//! The election actor must never wait for the disk. So it queues each *batch*, a numbered set of writes such as new log
+//! entries or a vote, and gets an event when the batch is durable. A *commit* here is one durable write of the store,
+//! and is unrelated to the commit of an entry in consensus.
+//!
 //! The thread takes everything in the queue as one commit. So a slow disk makes larger commits, not a longer queue.
 //! Events are passed on directly from this thread.
 //!
@@ -121,7 +125,13 @@ impl StoreHandle {
     /// per commit. The response is [`ImageWorkDone::Saved`] when the snapshot is durable.
     pub fn save(&self, meta: SnapMeta, chunks: impl Iterator<Item = Bytes> + Send + 'static) {
         let chunks: Box<dyn Iterator<Item = Bytes> + Send> = Box::new(chunks);
-        self.shared.push(StoreJob::Save(Saving { meta, chunks: chunks.peekable(), place: 0, written: 0, log: 0 }));
+        self.shared.push(StoreJob::Save(Saving {
+            meta,
+            chunks: chunks.peekable(),
+            place: 0,
+            written: 0,
+            log_bytes: 0,
+        }));
     }
 
     /// Allows the store to remove the snapshot before the current one, if it ends with `last`.
@@ -209,15 +219,16 @@ impl StoreJob {
 struct Saving {
     meta: SnapMeta,
     chunks: Peekable<Box<dyn Iterator<Item = Bytes> + Send>>,
+    /// The index of the next chunk.
     place: u32,
     /// The size of the chunks that were written, in bytes.
     written: usize,
     /// The size of the log entries that were written since the first chunk, in bytes.
-    log: usize,
+    log_bytes: usize,
 }
 
 impl Saving {
-    /// Returns the next chunk.
+    /// Returns the write of the next chunk. The last one carries the description of the snapshot in `whole`.
     fn next(&mut self) -> StoreChange {
         let chunk = self.chunks.next().expect("an image has a chunk, and is done with its last");
         let place = self.place;
@@ -226,9 +237,9 @@ impl Saving {
         StoreChange::Save { place, chunk, whole: self.chunks.peek().is_none().then(|| self.meta.clone()) }
     }
 
-    /// Returns true if the log grows too fast for pauses.
-    fn is_late(&self) -> bool {
-        self.written < self.log.saturating_mul(PACE)
+    /// Returns true if the snapshot is not written `PACE` times as fast as the log grows, so that it must not pause.
+    fn lags_behind_log(&self) -> bool {
+        self.written < self.log_bytes.saturating_mul(PACE)
     }
 }
 
@@ -371,7 +382,7 @@ impl StoreThreadState {
                     }
                     batches += 1;
                     if let Some(saving) = self.saving.front_mut() {
-                        saving.log += payload_bytes(&batch);
+                        saving.log_bytes += payload_bytes(&batch);
                     }
                     persisted = persisted.max(Some(batch.seq));
                     changes.push(StoreChange::Batch(batch));
@@ -396,7 +407,7 @@ impl StoreThreadState {
         for chunks_added in 0..CHUNKS_MAX {
             let Some(saving) = self.saving.front_mut() else { break };
             // Usually a commit gets one chunk, and only after the pause. A snapshot that lags behind the log gets more.
-            if !saving.is_late() && (chunks_added > 0 || !has_pause_ended) {
+            if !saving.lags_behind_log() && (chunks_added > 0 || !has_pause_ended) {
                 break;
             }
             let change = saving.next();

@@ -1,4 +1,9 @@
 //! Parses one method of an actor.
+//!
+//! `#[actor]` is applied to the `impl` block of a durable actor, and calls this for each function in it. In `pub fn
+//! add(&self, state: &mut Cart, item: String)`, for example, `state` is the stored state of the actor, and `item` is an
+//! argument that travels in the message. A private function without attributes of this macro is a *helper*, which
+//! messages cannot reach.
 
 use proc_macro2::Span;
 use quote::ToTokens;
@@ -30,9 +35,13 @@ pub(super) enum MethodVisibility {
     Answer(Box<Type>),
 }
 
+/// The role of a parameter.
 pub(super) enum MethodParameter {
+    /// `&mut Turn<Self>`, the context of the current turn.
     Turn(Span),
+    /// Any other reference, which receives the state of the actor.
     State(Span),
+    /// A parameter with `#[answer]`, which receives the response to an earlier call.
     Answer(Box<Type>),
     Argument(Box<Argument>),
 }
@@ -41,6 +50,7 @@ pub(super) enum MethodParameter {
 pub(super) struct Argument {
     pub(super) name: Ident,
     pub(super) ty: Type,
+    /// The `#[serde]` attributes of the parameter.
     pub(super) serde: Vec<Attribute>,
 }
 
@@ -66,7 +76,7 @@ impl ParsedMethod {
         }
         let answer =
             parameters.iter().find_map(|it| if let MethodParameter::Answer(ty) = it { Some(ty.clone()) } else { None });
-        let copy = |word| function.attrs.iter().filter(|it| named(word)(it)).cloned().collect();
+        let attributes_named = |word| function.attrs.iter().filter(|it| named(word)(it)).cloned().collect();
         Ok(Some(Self {
             name: function.sig.ident.clone(),
             reach: answer.map_or(
@@ -79,8 +89,8 @@ impl ParsedMethod {
                 ReturnType::Type(_, returned) => (**returned).clone(),
                 ReturnType::Default => parse_quote!(()),
             },
-            docs: copy("doc"),
-            conditions: copy("cfg"),
+            docs: attributes_named("doc"),
+            conditions: attributes_named("cfg"),
         }))
     }
 
@@ -92,6 +102,8 @@ impl ParsedMethod {
 }
 
 impl MethodParameter {
+    /// Determines the role of a parameter, and removes its `#[answer]` and `#[serde]` attributes. `earlier` has the
+    /// parameters before it.
     fn take_from(input: &mut PatType, earlier: &[Self]) -> Result<Self> {
         let (is_answer, serde) = (!take(&mut input.attrs, "answer").is_empty(), take(&mut input.attrs, "serde"));
         let is = |ty: &Type, name| last_name(ty).is_some_and(|it| it == name);
@@ -150,6 +162,7 @@ fn text_of(code: &impl ToTokens) -> String {
     code.to_token_stream().to_string().replace(' ', "")
 }
 
+/// Removes and returns the attributes with this name.
 fn take(attributes: &mut Vec<Attribute>, word: &'static str) -> Vec<Attribute> {
     attributes.extract_if(.., |it| named(word)(it)).collect()
 }

@@ -3,6 +3,10 @@
 //! The table is divided into [`PARTS`] by the hashes of the node ids, and keeps a checksum of each part. Two nodes
 //! compare these checksums to find the parts in which their tables differ (see `digest`).
 //!
+//! A member is *active* if it is alive or suspected, and *absent* if it is down or has left. A *holder* is a member
+//! that stores the replicated log. *Push-pull* is the exchange in which two nodes send each other the parts that
+//! differ.
+//!
 //! # Invariants
 //!
 //! * The indexes and the checksums agree with the members, because only `insert` and `remove` change what they cover.
@@ -26,6 +30,7 @@ use crate::member::{LOG_TAG, Member, MemberState, Tags};
 pub(super) struct MemberTable {
     /// The members by the hash of their node, so that a part is a range.
     peers: BTreeMap<u64, MemberRecord>,
+    /// The active members, in no particular order.
     active: Vec<NodeId>,
     /// The members that store the log, active or absent.
     holders: BTreeSet<NodeId>,
@@ -54,7 +59,7 @@ pub(super) struct MemberRecord {
     /// Its checksum, if it is active.
     sum: u32,
     /// Its index in `MemberTable::active`, if it is active.
-    slot: u16,
+    active_index: u16,
 }
 
 /// The kind of an absent member, which decides how long it stays listed.
@@ -88,7 +93,7 @@ impl MemberTable {
             self.absent[absence as usize].insert((peer.since, node));
         } else {
             peer.sum = checksum(&peer.id, peer.generation, peer.state, tags_version);
-            peer.slot = u16::try_from(self.active.len()).expect("the engine limits the active members");
+            peer.active_index = u16::try_from(self.active.len()).expect("the engine limits the active members");
             self.sums[part_of(node)] ^= peer.sum;
             self.active.push(node);
         }
@@ -102,9 +107,9 @@ impl MemberTable {
             self.absent[absence as usize].remove(&(peer.since, node));
         } else {
             self.sums[part_of(node)] ^= peer.sum;
-            self.active.swap_remove(usize::from(peer.slot));
-            if let Some(moved) = self.active.get(usize::from(peer.slot)) {
-                self.peers.get_mut(&mix(moved.0)).expect("an active member is listed").slot = peer.slot;
+            self.active.swap_remove(usize::from(peer.active_index));
+            if let Some(moved) = self.active.get(usize::from(peer.active_index)) {
+                self.peers.get_mut(&mix(moved.0)).expect("an active member is listed").active_index = peer.active_index;
             }
         }
         Some(peer)
@@ -155,7 +160,17 @@ impl MemberTable {
 
 impl MemberRecord {
     pub(super) fn new(id: Arc<Identity>, generation: u16, state: MemberState, tags: Arc<Tags>, since: Nanos) -> Self {
-        Self { id, generation, state, since, rtt_us: None, tags, was_active: state.is_active(), sum: 0, slot: 0 }
+        Self {
+            id,
+            generation,
+            state,
+            since,
+            rtt_us: None,
+            tags,
+            was_active: state.is_active(),
+            sum: 0,
+            active_index: 0,
+        }
     }
 
     pub(super) fn member(&self) -> Member {
@@ -192,8 +207,8 @@ impl MemberRecord {
     }
 }
 
-/// Returns the checksum of an active member. A suspicion changes it, so that push-pull brings a suspicion that gossip
-/// has lost to the member, which refutes it.
+/// Returns the checksum of an active member. A suspicion changes the checksum. So if gossip fails to tell a member that
+/// it is suspected, push-pull still does, and the member can refute the suspicion.
 pub(super) fn checksum(id: &Identity, generation: u16, state: MemberState, tags_version: u64) -> u32 {
     let is_suspect = state == MemberState::Suspect;
     let words = [id.node.0, id.incarnation.0, id.bump.into(), generation.into(), is_suspect.into(), tags_version];
@@ -207,4 +222,5 @@ pub(super) fn part_of(node: NodeId) -> usize {
 /// Number of parts of a table. Releases before 0.9 send a checksum for each.
 pub(super) const PARTS: usize = 256;
 
+/// The part of a node is the highest bits of its hash. This shift removes the other bits.
 const PART_SHIFT: u32 = u64::BITS - PARTS.ilog2();

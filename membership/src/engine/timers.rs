@@ -1,11 +1,15 @@
 //! One queue for all timers, in the order of their deadlines: foca's timers, and the engine's own for suspected
 //! members. foca is the library that implements SWIM.
 //!
+//! A suspected member *refutes* the suspicion by gossiping that it is alive. A member that was declared down must
+//! instead *renew* its identity, that is, join again.
+//!
 //! # Invariants
 //!
 //! * Timers expire in the order of their deadlines, and equal ones in the order in which they were set. foca requires
 //!   it.
-//! * A stall delays all timers by the same duration, so their order and distances stay the same.
+//! * After a stall of this process, the engine delays all timers by the length of the stall (`shift`), so their order
+//!   and distances stay the same.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -47,7 +51,9 @@ pub(crate) enum DueTimer {
 /// The queue of timers.
 #[derive(Debug, Default)]
 pub(crate) struct Timers {
+    /// The timers by their deadline, and then by the order in which they were set.
     queue: BTreeMap<(Nanos, u64), DueTimer>,
+    /// The sequence number of the next timer.
     next: u64,
 }
 

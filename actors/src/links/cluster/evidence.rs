@@ -4,6 +4,10 @@
 //! Suppose that the leader's process is killed. Its kernel closes its links and refuses new connections to its port. A
 //! follower that sees both can start the election early, without waiting for the whole timeout.
 //!
+//! When a peer closes its link, the link's monitor (`link_monitor`) makes the first connection attempt with `ask`, and
+//! passes the result to `gather`. In this module, to *ask* an address means to try to connect to it, and a *suspect* is
+//! a peer that has closed its link and may be dead.
+//!
 //! # Invariants
 //!
 //! * This node saw both signs, and did not close the link itself.
@@ -58,27 +62,28 @@ impl Suspects {
 
     /// Removes a peer. Returns false if this incarnation and link are not in the list.
     fn remove(&mut self, peer: Peer) -> bool {
-        let is_this = self.0.get(&peer.node) == Some(&peer);
-        if is_this {
+        let is_listed = self.0.get(&peer.node) == Some(&peer);
+        if is_listed {
             self.0.remove(&peer.node);
         }
-        is_this
+        is_listed
     }
 }
 
 /// Connects once and returns the result.
 pub(super) async fn ask(addr: SocketAddr) -> DialEvidence {
-    match timeout(ASK_DEADLINE, partition::connect(addr)).await {
+    match timeout(CONNECT_TIMEOUT, partition::connect(addr)).await {
         Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => DialEvidence::Refused,
         _ => DialEvidence::Otherwise,
     }
 }
 
-/// Reports evidence about `peer` if its address refused a connection. Otherwise tries again for a while.
+/// Records `peer` as a suspect. If its address has already refused a connection (`is_refused`), reports the evidence.
+/// Otherwise keeps connecting in the background for a while.
 pub(super) fn gather(shared: &Arc<SharedLinkState>, peer: Peer, is_refused: bool) {
     shared.suspects.lock().add(peer);
     if is_refused {
-        conclude(shared, peer);
+        report_evidence(shared, peer);
     } else {
         ask_for_a_while(shared.clone(), peer);
     }
@@ -96,7 +101,7 @@ pub(super) fn ask_for_a_while(shared: Arc<SharedLinkState>, peer: Peer) {
                 return;
             }
             if ask(peer.addr).await == DialEvidence::Refused {
-                return conclude(&shared, peer);
+                return report_evidence(&shared, peer);
             }
             sleep(Duration::from_millis(pause_ms)).await;
         }
@@ -104,7 +109,7 @@ pub(super) fn ask_for_a_while(shared: Arc<SharedLinkState>, peer: Peer) {
 }
 
 /// Reports the evidence, unless it was reported already or the peer has a link again.
-fn conclude(shared: &SharedLinkState, peer: Peer) {
+fn report_evidence(shared: &SharedLinkState, peer: Peer) {
     if shared.suspects.lock().remove(peer) && shared.table.link(peer.node).is_none() {
         let Peer { node, incarnation, .. } = peer;
         shared.table.report(LinkEvent::Evidence { node, incarnation });
@@ -115,6 +120,6 @@ fn conclude(shared: &SharedLinkState, peer: Peer) {
 const PAUSES_MS: [u64; 10] = [1, 2, 5, 10, 20, 50, 100, 200, 500, 1000];
 
 /// Limit for one connection attempt.
-const ASK_DEADLINE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 const MAX_SUSPECTS: usize = protocol::state::bounds::MAX_NODES;

@@ -1,6 +1,10 @@
 //! The gate for workers that have joined with a token: only admitted workers get links, and only to members that know
 //! them.
 //!
+//! A *member* is a node with the cluster's secret. A worker with a join token has only a certificate, which stays valid
+//! after an operator removes the worker. So a member looks up each worker in the list of the replicated state: when a
+//! link opens (`refuse_role`), and again when the list changes (`open_gate`).
+//!
 //! # Invariants
 //!
 //! * The link to a worker ends as soon as the replicated state of this node says that the worker was removed.

@@ -111,8 +111,8 @@ impl Handshakes {
             // connections ranks lower. But an address may use an eighth of the capacity (8 of 64, for example) without
             // ranking below an address with one connection. Otherwise a few nodes behind one address would be evicted
             // in favour of idle callers with one address each.
-            let crowd = std::cmp::Reverse(Arc::strong_count(&pending.source).max(self.capacity / 8));
-            (spares_targets && pending.is_target, crowd, spares_begun && pending.has_begun())
+            let connections_of_address = std::cmp::Reverse(Arc::strong_count(&pending.source).max(self.capacity / 8));
+            (spares_targets && pending.is_target, connections_of_address, spares_begun && pending.has_begun())
         };
         (0..self.pending.len()).min_by_key(rank)
     }

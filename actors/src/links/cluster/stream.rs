@@ -5,6 +5,10 @@
 //! gets a reader and a writer of ours. TLS is above the guard, which therefore sees what the network does to the
 //! stream.
 //!
+//! ractor_cluster is the library that carries the frames of a link, and a *session* is its actor for one connection.
+//! The *monitor* (`link_monitor`) is our task that watches a link, and closes it if it is silent or stalled. A
+//! `PartitionGate` holds back the traffic while a test simulates a network partition.
+//!
 //! # Invariants
 //!
 //! * Only the first reason why a stream ended is reported.
@@ -269,13 +273,13 @@ impl AsyncWrite for StreamWriter {
 }
 
 /// Sets the socket options of a link. Data is sent without delay, the kernel notices a silent connection loss, and lost
-/// data is sent again within the time of a heartbeat and not of an election.
+/// data is retransmitted soon, so that one lost packet does not cause an election.
 pub(super) fn tune(stream: &TcpStream) -> io::Result<()> {
     let socket = SockRef::from(stream);
     socket.set_tcp_nodelay(true)?;
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE).with_retries(KEEPALIVE_RETRIES);
     socket.set_tcp_keepalive(&keepalive)?;
-    platform::system().tune_retransmission(stream, UNACKNOWLEDGED)
+    platform::system().tune_retransmission(stream, UNACKNOWLEDGED_MAX)
 }
 
 /// Time without data after which the kernel checks whether the peer's kernel answers, and the interval between such
@@ -284,4 +288,4 @@ const KEEPALIVE: Duration = Duration::from_secs(1);
 const KEEPALIVE_RETRIES: u32 = 4;
 
 /// The longest time that sent data may stay unacknowledged by the peer's kernel.
-const UNACKNOWLEDGED: Duration = Duration::from_secs(5);
+const UNACKNOWLEDGED_MAX: Duration = Duration::from_secs(5);

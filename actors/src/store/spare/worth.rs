@@ -1,4 +1,8 @@
 //! The order in which the files of tasks are evicted from a nearly full disk (O6 in `docs/internals/rules.md`).
+//!
+//! The files of tasks share a disk with the replicated log, and a failed write of that log stops the node. So when
+//! space is short, the module `spare` removes files, beginning with the ones whose loss matters least. `Worth::Log` and
+//! `Worth::FailedLog` are what attempts have printed, not the replicated log.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -34,7 +38,7 @@ pub enum Worth {
 pub(super) enum Urgency {
     /// The free space is below a reserve.
     Short,
-    /// A write of the log has failed.
+    /// A write of the replicated log has failed.
     Full,
 }
 
@@ -59,10 +63,10 @@ impl Worth {
         }
     }
 
-    /// Returns true if the directory has a disk of its own, so that its files take no space from the log.
+    /// Returns true if the directory has a disk of its own, so that its files take no space from the replicated log.
     #[must_use]
     pub fn is_elsewhere(self, data: &Path) -> bool {
-        let device = |path: &Path| fs::metadata(path).map(|about| about.dev());
+        let device = |path: &Path| fs::metadata(path).map(|metadata| metadata.dev());
         matches!((device(data), device(&data.join(self.folder()))), (Ok(own), Ok(other)) if own != other)
     }
 
@@ -79,7 +83,7 @@ impl Worth {
         }
         let directory = data.join(self.folder());
         let files = self.candidates(&directory, urgency);
-        let (min_count, mut count) = (if self < Self::History { files.len() / BATCH_SHARE } else { 0 }, 0);
+        let (min_count, mut count) = (if self < Self::History { files.len() / BATCH_DIVISOR } else { 0 }, 0);
         for file in files {
             if (shortage.exists() || count < min_count) && file.remove() {
                 shortage.bytes = shortage.bytes.saturating_sub(file.space);
@@ -136,8 +140,8 @@ impl Worth {
 
 impl RemovableFile {
     fn at(path: PathBuf) -> Option<Self> {
-        let about = fs::symlink_metadata(&path).ok()?;
-        Some(Self { path, written: about.modified().ok()?, space: about.blocks() * BLOCK })
+        let metadata = fs::symlink_metadata(&path).ok()?;
+        Some(Self { path, written: metadata.modified().ok()?, space: metadata.blocks() * BLOCK })
     }
 
     /// Returns the path of a segment without its number.
@@ -163,6 +167,6 @@ fn is_piece(name: &str) -> bool {
     name.strip_prefix('t').is_some_and(|rest| rest.split('-').map(is_number).eq([true; 3]))
 }
 
-/// An eviction from a directory of little worth removes at least the number of its files divided by this. So the
-/// directory need not be listed for each write to a nearly full disk.
-const BATCH_SHARE: usize = 16;
+/// An eviction of spare outputs or task logs removes at least the number of files in their directory divided by this.
+/// So the directory need not be listed again for each write to a nearly full disk.
+const BATCH_DIVISOR: usize = 16;
