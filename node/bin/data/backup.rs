@@ -1,5 +1,9 @@
 //! `tenure backup`: saves the data of a running cluster in a file, checks such a file, and makes a new cluster from it.
 //!
+//! A backup has a description, the chunks of a snapshot, and the files of the archive. It may lack some archived
+//! results. These are *lost* if the cluster had no intact copy, and *unexplained* if the backup does not say why they
+//! are missing.
+//!
 //! # Invariants
 //!
 //! * A file gets its name only when the backup is whole, checked and durable. An earlier file of that name stays until
@@ -103,7 +107,7 @@ async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut target = BackupDestination::new(file, output)?;
     let mut download = frame.cluster()?.open(&status::BACKUP.path(())).await?;
     let (mut decoder, mut description, mut actors) = (Decoder::for_copy(), None, 0);
-    let mut archive = BackupCheck::default();
+    let mut archive_check = BackupCheck::default();
     while let Some(bytes) = download.next().await? {
         decoder.add(&bytes);
         while let Some(piece) = decoder.next_piece().map_err(|error| damaged_backup_error(&download.node, &error))? {
@@ -112,7 +116,7 @@ async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
                 // The description has a fixed format without a count of actors, so they are counted here.
                 Piece::Chunk(chunk) => actors += actors_in_chunk(&chunk),
                 Piece::Archive(part) => {
-                    drop(archive.add(&part).map_err(|why| incomplete_backup_error(&download.node, why))?)
+                    drop(archive_check.add(&part).map_err(|why| incomplete_backup_error(&download.node, why))?)
                 }
                 Piece::End(_) => {}
             }
@@ -120,7 +124,7 @@ async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         target.write(&bytes, output)?;
     }
     let len = decoder.finish().map_err(|error| damaged_backup_error(&download.node, &error))?;
-    let lost = archive.lost();
+    let lost = archive_check.lost();
     let file = &target.finish(file, lost == 0)?;
     let description = description.expect("a whole backup has a description");
     let report = BackupReport {
@@ -184,7 +188,7 @@ fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
         cluster: ClusterId(rand::random_range(1..=u128::MAX)),
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
-    restoration.finish(&saved, new, name, actors::unix_ms()).map_err(|error| refusal(&error))?;
+    restoration.finish(&saved, new, name, actors::unix_ms()).map_err(|error| restore_error(&error))?;
     let folder = args.data.display().to_string();
     let in_doubt = InDoubtWork::of(saved.state());
     let restored = Restored {
@@ -214,7 +218,7 @@ fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
 }
 
 /// Returns the error for a backup that was not restored, with a hint.
-fn refusal(error: &RestoreError) -> Diagnostic {
+fn restore_error(error: &RestoreError) -> Diagnostic {
     let diagnostic = Diagnostic::new(Code::DataFolder, error.to_string());
     match error {
         RestoreError::NotEmpty { .. } => diagnostic.hint("choose an empty or a new directory with --data"),
@@ -223,14 +227,14 @@ fn refusal(error: &RestoreError) -> Diagnostic {
     }
 }
 
-/// Reads and checks a whole backup, and passes each file of its archive to `keep`.
-fn read(file: &Path, keep: impl FnMut(FileName, &[u8])) -> Result<Backup, Diagnostic> {
+/// Reads and checks a whole backup, and passes each file of its archive to `on_archive_file`.
+fn read(file: &Path, on_archive_file: impl FnMut(FileName, &[u8])) -> Result<Backup, Diagnostic> {
     let source: Box<dyn Read> = if file == "-" {
         Box::new(io::stdin().lock())
     } else {
-        Box::new(File::open(file).map_err(|error| unusable("read", file, &error))?)
+        Box::new(File::open(file).map_err(|error| file_error("read", file, &error))?)
     };
-    Backup::read_with(source, keep).map_err(|error| {
+    Backup::read_with(source, on_archive_file).map_err(|error| {
         let diagnostic = Diagnostic::new(Code::Invalid, format!("{}: {error}", file.display()));
         match error {
             BackupError::Format { .. } => diagnostic.hint("use the release that saved it, or a later release"),
@@ -265,7 +269,7 @@ impl BackupDestination {
             return Err(Diagnostic::new(Code::Usage, format!("{} is not a regular file", file.display()))
                 .hint("name a file, or use `-` and send stdout there"));
         }
-        let draft = Draft::beside(&path, PRIVATE).map_err(|error| unusable("create", file, &error))?;
+        let draft = Draft::beside(&path, PRIVATE).map_err(|error| file_error("create", file, &error))?;
         Ok(Self::File { draft: Some(draft), path })
     }
 
@@ -273,7 +277,7 @@ impl BackupDestination {
         match self {
             Self::File { draft, path } => {
                 let draft = draft.as_mut().expect("it gets its name only at the end");
-                draft.write_all(bytes).map_err(|error| unusable("write", path, &error))
+                draft.write_all(bytes).map_err(|error| file_error("write", path, &error))
             }
             Self::Stdout => {
                 output.bytes(bytes);
@@ -290,16 +294,16 @@ impl BackupDestination {
             path.as_mut_os_string().push(".incomplete");
         }
         let draft = draft.take().expect("it is finished once");
-        draft.replace_durably(path).map_err(|error| unusable("write", path, &error))?;
+        draft.replace_durably(path).map_err(|error| file_error("write", path, &error))?;
         Ok(if must_keep_earlier { path.clone() } else { file.to_owned() })
     }
 }
 
-fn unusable(doing: &str, file: &Path, error: &io::Error) -> Diagnostic {
+fn file_error(doing: &str, file: &Path, error: &io::Error) -> Diagnostic {
     Diagnostic::new(Code::Usage, format!("cannot {doing} {}: {error}", file.display()))
 }
 
-/// The origin and the content of a backup, for programs.
+/// The origin and the content of a backup. The fields are the JSON output, and the other formats print a part of them.
 #[derive(Serialize)]
 struct BackupReport {
     file: String,

@@ -1,4 +1,7 @@
-//! The limits of this machine: open files, memory, and the neighbour (ARP) table.
+//! The part of `tenure doctor` that checks the limits of this machine: open files, memory, and the neighbour (ARP)
+//! table.
+//!
+//! Each `judge_` function compares a limit with what a node needs, and returns a `Finding`, one result of the report.
 
 use sdk::os::open_files;
 
@@ -31,16 +34,16 @@ fn not_linux() -> Finding {
 fn judge_files(limit: u64) -> Finding {
     let level = match limit {
         0..FILES_MIN => FindingLevel::Warning,
-        FILES_MIN..FILES_FULL => FindingLevel::Note,
-        FILES_FULL.. => FindingLevel::Ok,
+        FILES_MIN..FILES_RECOMMENDED => FindingLevel::Note,
+        FILES_RECOMMENDED.. => FindingLevel::Ok,
     };
     Finding::new(level, "open-files", "open files of a node", limit.to_string())
-        .should_be(format!("at least {FILES_FULL}, for 16384 HTTP connections"))
+        .should_be(format!("at least {FILES_RECOMMENDED}, for 16384 HTTP connections"))
         .remedy("raise `ulimit -n`, or set `LimitNOFILE=` in the systemd unit")
 }
 
 fn judge_memory(memory: u64, quota: u64) -> Finding {
-    let needed = (quota / 4).saturating_mul(MEMORY_QUARTERS).saturating_add(MEMORY_BESIDE);
+    let needed = (quota / 4).saturating_mul(MEMORY_QUARTERS).saturating_add(MEMORY_OVERHEAD);
     let level = if memory < needed { FindingLevel::Warning } else { FindingLevel::Ok };
     Finding::new(level, "memory", "memory for a node", size(memory))
         .should_be(format!("at least {}, for a quota of {}", size(needed), size(quota)))
@@ -61,7 +64,7 @@ fn judge_neighbours(setting: &str, limit: u64, nodes: u64) -> Option<Finding> {
 }
 
 /// Open files with which a node serves the greatest number of HTTP connections, as in `docs/reference/limits.md`.
-const FILES_FULL: u64 = 22_528;
+const FILES_RECOMMENDED: u64 = 22_528;
 
 /// The usual limit of a process. With fewer files, few clients can wait at a node.
 const FILES_MIN: u64 = 1_024;
@@ -71,7 +74,7 @@ const FILES_MIN: u64 = 1_024;
 const MEMORY_QUARTERS: u64 = 7;
 
 /// Memory that a node needs in addition to the data: 64 MiB for stored replies, and the same for everything else.
-const MEMORY_BESIDE: u64 = 128 * 1024 * 1024;
+const MEMORY_OVERHEAD: u64 = 128 * 1024 * 1024;
 
 #[cfg(test)]
 mod tests {

@@ -1,4 +1,9 @@
 //! The export of traces from `tenure node`, with the environment variables of OpenTelemetry.
+//!
+//! Suppose that an operator sets `OTEL_EXPORTER_OTLP_ENDPOINT`. The node then sends the spans of its attempts to that
+//! *collector*, over OTLP, the protocol of OpenTelemetry. This needs the Cargo feature `otel`, so `SpanExport` has two
+//! implementations, and the one without the feature only warns. Functions take the look-up of variables as an argument,
+//! so that tests can replace it.
 
 use api::diagnostic::Diagnostic;
 use tenure::Builder;
@@ -49,7 +54,7 @@ impl SpanExport {
 
     /// Sends the last spans.
     pub(crate) fn end(self) {
-        if let Some(Err(error)) = self.provider.map(|provider| provider.shutdown_with_timeout(LAST_SPANS)) {
+        if let Some(Err(error)) = self.provider.map(|provider| provider.shutdown_with_timeout(SHUTDOWN_TIMEOUT)) {
             tracing::warn!(%error, "the last spans were not exported");
         }
     }
@@ -82,7 +87,7 @@ fn variable(name: &str) -> Option<String> {
 /// Returns true if the variables ask for an export by OTLP, or name a collector and no other exporter.
 fn is_wanted(variable: impl Fn(&str) -> Option<String>) -> bool {
     let is_disabled = variable("OTEL_SDK_DISABLED").is_some_and(|value| value.eq_ignore_ascii_case("true"));
-    let has_collector = || of_traces(&variable, "ENDPOINT").is_some();
+    let has_collector = || exporter_setting(&variable, "ENDPOINT").is_some();
     let has_otlp = |exporters: String| api::parse::list(&exporters).any(|name| name.eq_ignore_ascii_case("otlp"));
     !is_disabled && variable("OTEL_TRACES_EXPORTER").map_or_else(has_collector, has_otlp)
 }
@@ -91,7 +96,7 @@ fn is_wanted(variable: impl Fn(&str) -> Option<String>) -> bool {
 /// library would choose JSON.
 #[cfg(feature = "otel")]
 fn protocol(variable: impl Fn(&str) -> Option<String>) -> opentelemetry_otlp::Protocol {
-    match of_traces(variable, "PROTOCOL").map(|name| name.to_ascii_lowercase()).as_deref() {
+    match exporter_setting(variable, "PROTOCOL").map(|name| name.to_ascii_lowercase()).as_deref() {
         Some("http/json") => return opentelemetry_otlp::Protocol::HttpJson,
         Some("http/protobuf") | None => {}
         Some(other) => {
@@ -111,14 +116,14 @@ fn attributes(text: &str) -> impl Iterator<Item = opentelemetry::KeyValue> {
 
 /// Returns a setting of the exporter: the setting for traces, or else the general setting, which also covers metrics
 /// and logs.
-fn of_traces(variable: impl Fn(&str) -> Option<String>, setting: &str) -> Option<String> {
+fn exporter_setting(variable: impl Fn(&str) -> Option<String>, setting: &str) -> Option<String> {
     variable(&format!("OTEL_EXPORTER_OTLP_TRACES_{setting}"))
         .or_else(|| variable(&format!("OTEL_EXPORTER_OTLP_{setting}")))
 }
 
 /// The longest time for which a node that stops waits for the collector.
 #[cfg(feature = "otel")]
-const LAST_SPANS: std::time::Duration = std::time::Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(2);
 
 #[cfg(test)]
 mod tests {

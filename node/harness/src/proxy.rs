@@ -1,4 +1,8 @@
 //! A TCP proxy between one copy of a program and a service that it uses, such as its database.
+//!
+//! Suppose that a test wants to know what a program does if its write to the database arrives late, or if the response
+//! is lost. The harness gives the program the address of this proxy in place of the address of the database (see
+//! `wiring`). It injects the fault by changing the `ProxyState`, which applies to open connections, too.
 
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -30,7 +34,8 @@ pub enum ProxyState {
 /// A running proxy. Dropping it closes its connections.
 #[derive(Debug)]
 pub(crate) struct Proxy {
-    /// The address or the URL that the proxy was created for, with the address of the proxy in it.
+    /// The address or the URL that the program must use: the target, with its host and port replaced by the address of
+    /// the proxy.
     pub(crate) location: String,
     listener: AbortHandle,
 }
@@ -44,7 +49,7 @@ impl Proxy {
         listener.set_nonblocking(true)?;
         let mut location = target.to_owned();
         location.replace_range(authority.clone(), &listener.local_addr()?.to_string());
-        let _inside = crate::runtime().enter();
+        let _runtime_guard = crate::runtime().enter();
         let accepting = accept(TcpListener::from_std(listener)?, target[authority].to_owned(), state);
         Ok(Self { location, listener: tokio::spawn(accepting).abort_handle() })
     }

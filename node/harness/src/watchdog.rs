@@ -1,5 +1,7 @@
 //! A process that kills the process groups of all children when this process ends, for any reason.
 //!
+//! Suppose that a test has started three nodes, and is then killed with SIGKILL. The nodes must not keep running.
+//!
 //! The kernel can kill a child whose parent has ended, but only on Linux, and not the processes that the child has
 //! started. The watchdog is a shell script, because this process may be any test program.
 
@@ -33,6 +35,7 @@ pub(crate) fn forget(group: Pid) {
     tell("forget", group);
 }
 
+/// Sends the script a line such as `watch -1234`. The minus sign makes `kill` treat the number as a process group.
 fn tell(order: &str, group: Pid) {
     if let Some(pipe) = WATCHDOG.lock().as_mut().and_then(|watchdog| watchdog.stdin.as_mut()) {
         // This fails only if the watchdog was killed.
@@ -42,7 +45,8 @@ fn tell(order: &str, group: Pid) {
 
 static WATCHDOG: Mutex<Option<Child>> = Mutex::new(None);
 
-/// The loop ends when the pipe closes, which it does when this process ends.
+/// The watchdog. Its first loop keeps `groups`, a list that is separated by spaces. That loop ends when the pipe
+/// closes, which happens when this process ends. The second loop then kills the groups that are left.
 const SCRIPT: &str = r#"
 trap '' HUP INT TERM
 groups=' '

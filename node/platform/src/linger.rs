@@ -1,7 +1,8 @@
 //! The grace period for the processes that a command leaves behind.
 //!
 //! Suppose that a script redirects its output with `exec > >(sort)`. When the script ends, `sort` has not written
-//! anything yet. So the remaining processes get some time to finish.
+//! anything yet. So the remaining processes get some time to finish. The caller waits for them in steps of half a
+//! second, and asks `Linger::step` after each one if it should keep waiting.
 
 use std::time::Duration;
 
@@ -23,15 +24,15 @@ impl Linger {
     pub fn step(&mut self, has_filter: bool) -> bool {
         self.waited += Self::STEP;
         self.without_filter = if has_filter { Duration::ZERO } else { self.without_filter + Self::STEP };
-        self.waited < FILTER_MAX && self.without_filter < OTHERS_MAX
+        self.waited < TOTAL_MAX && self.without_filter < WITHOUT_FILTER_MAX
     }
 }
 
 /// Time limit while no filter runs. It is two steps, because the last output of an ended filter may still be in a pipe.
-const OTHERS_MAX: Duration = Duration::from_secs(1);
+const WITHOUT_FILTER_MAX: Duration = Duration::from_secs(1);
 
 /// Time limit of the whole wait.
-const FILTER_MAX: Duration = Duration::from_secs(10);
+const TOTAL_MAX: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {

@@ -44,19 +44,19 @@ pub fn decode(file: &[u8]) -> Result<RenderedFrame, String> {
 #[must_use]
 pub fn contact_sheet(frames: &[Option<RenderedFrame>]) -> Vec<u8> {
     let rows = (FRAMES as usize).div_ceil(COLUMNS);
-    let (wide, high) = (COLUMNS * (THUMB.0 + GAP) + GAP, rows * (THUMB.1 + GAP) + GAP);
-    let mut sheet = vec![0; wide * high];
+    let (sheet_width, sheet_height) = (COLUMNS * (THUMB.0 + GAP) + GAP, rows * (THUMB.1 + GAP) + GAP);
+    let mut sheet = vec![0; sheet_width * sheet_height];
     for (place, frame) in frames.iter().enumerate().take(FRAMES as usize) {
         let Some(frame) = frame else { continue };
         let (left, top) = (GAP + place % COLUMNS * (THUMB.0 + GAP), GAP + place / COLUMNS * (THUMB.1 + GAP));
         for y in 0..THUMB.1 {
             for x in 0..THUMB.0 {
                 // Palette indexes have no average, so one of sixteen pixels stands for all.
-                sheet[(top + y) * wide + left + x] = frame.pixels()[y * SCALE * WIDTH + x * SCALE];
+                sheet[(top + y) * sheet_width + left + x] = frame.pixels()[y * SCALE * WIDTH + x * SCALE];
             }
         }
     }
-    png(wide, high, &sheet)
+    png(sheet_width, sheet_height, &sheet)
 }
 
 fn png(width: usize, height: usize, pixels: &[u8]) -> Vec<u8> {
@@ -74,6 +74,7 @@ fn png(width: usize, height: usize, pixels: &[u8]) -> Vec<u8> {
 /// Returns the palette: from night blue over white to amber and back, so that it is a ring. It is computed with
 /// integers only.
 fn palette() -> Vec<u8> {
+    // Index 0 is the dark background. Each further colour lies between two neighbouring stops, `part / 255` of the way.
     let mut colours = vec![8, 8, 16];
     for index in 0..255usize {
         let (stop, part) = (index * STOPS.len() / 255, index * STOPS.len() % 255);
@@ -92,13 +93,16 @@ const STOPS: [[u8; 3]; 6] = [[0, 7, 100], [32, 107, 203], [237, 255, 255], [255,
 /// Frames per row of the contact sheet.
 pub const COLUMNS: usize = 8;
 
+/// The factor by which a frame is reduced on the contact sheet.
 const SCALE: usize = 4;
 
 /// The width and the height of one frame on the contact sheet, in pixels.
 const THUMB: (usize, usize) = (WIDTH / SCALE, HEIGHT / SCALE);
 
+/// The space around each frame on the contact sheet, in pixels.
 const GAP: usize = 4;
 
+/// The memory limit of the decoder, in bytes.
 const DECODE_MAX: usize = 4 * 1024 * 1024;
 
 #[cfg(test)]

@@ -1,5 +1,9 @@
 //! Reachability: which other nodes this node can reach over its links. Gossip uses UDP and the links use TCP, so either
 //! may fail while the other works.
+//!
+//! A node uses this to explain a missing quorum. If the other two of three voters refuse connections, they have
+//! stopped. If they do not respond at all, this node may be the one that is cut off, and they may still be working
+//! without it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -36,13 +40,14 @@ impl Reachability {
 
     /// Returns true if the voters that are out of reach are a majority, so that they may be working without this node.
     pub(crate) fn may_be_cut_off(&self, voters: &[NodeId], members: &[Member]) -> bool {
-        let silent =
+        let out_of_reach =
             voters.iter().filter(|voter| !self.answers(**voter, members) && !self.has_stopped(**voter, members));
         // After a restart, this node knows some voters only by the addresses of its join list. Each refusing address
         // that belongs to no known member is therefore taken for one such voter that has stopped.
-        let unseen = silent.clone().filter(|voter| find(members, **voter).is_none()).count();
-        let unclaimed = self.refusing.iter().filter(|addr| members.iter().all(|member| member.link != **addr)).count();
-        silent.count() - unseen.min(unclaimed) > voters.len() / 2
+        let unknown_voters = out_of_reach.clone().filter(|voter| find(members, **voter).is_none()).count();
+        let unknown_refusing =
+            self.refusing.iter().filter(|addr| members.iter().all(|member| member.link != **addr)).count();
+        out_of_reach.count() - unknown_voters.min(unknown_refusing) > voters.len() / 2
     }
 
     /// Returns the state of a node for display. A node with a working link is alive, whatever gossip says.

@@ -1,7 +1,8 @@
 //! The handlers that an application gives to a builder, and the rules for two of them with one name.
 //!
-//! A `#[task]` function is named without its module, so two of them may collide by accident. That is refused. A handler
-//! that is given as a value may be meant as a replacement, for example in a test. There the last one runs, with a
+//! A `#[task]` function is named without its module, so two of them may collide by accident. Such functions are given
+//! as types, with `task::<H>()`, and a collision between two of them is refused. A handler that is given as a value,
+//! with `register`, may be meant as a replacement, for example in a test. In that case the last handler runs, with a
 //! warning.
 
 use std::any::{TypeId, type_name};
@@ -18,10 +19,11 @@ pub(crate) struct Registry {
     handlers: BTreeMap<String, Arc<dyn RawHandler>>,
     /// The origins of all handlers but the built-in ones, which an application may replace freely.
     origins: BTreeMap<String, HandlerOrigin>,
+    /// The message for the first refused collision. The methods of a builder cannot fail, so `check` reports it later.
     collision: Option<String>,
 }
 
-/// The code of a handler.
+/// The Rust type of a handler, and the way in which it was given.
 #[derive(Clone, Copy)]
 struct HandlerOrigin {
     id: TypeId,

@@ -1,7 +1,8 @@
-//! The route from a command to a protected node on its own machine: a node that requires HTTPS or a token.
+//! The route from a command of the CLI to a protected node on its own machine: a node that requires HTTPS or a token.
 //!
-//! A loopback address stands for plain HTTP, which such a node refuses. Its [signpost](crate::signpost) names two other
-//! ways: the Unix socket, and HTTPS.
+//! Suppose that an operator runs `tenure status` on the machine of such a node. A loopback address stands for plain
+//! HTTP, which the node refuses. So the client first reads the node's [signpost](crate::signpost), a small local socket
+//! that names two other ways: the node's Unix socket, and HTTPS.
 //!
 //! # Invariants
 //!
@@ -47,6 +48,7 @@ impl LocalNodes {
                 read
             }
         };
+        // Prefer the Unix socket, within the two invariants of this module, if it admits this process.
         if !credentials.has_token() && (self.is_default || !directions.needs_token) && admits(&directions, user) {
             return Some(format!("{UNIX}{}", directions.socket.to_str()?));
         }

@@ -1,4 +1,7 @@
 //! The conversion of a [`NewTask`] into the definition that the cluster records.
+//!
+//! A `NewTask` is the JSON of a submission, with flat and optional fields. A `TaskDefinition` has three parts: the
+//! `spec` (type, input and delivery), the `plan` (start, deadline, dependencies and limits), and the `options`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,11 +91,12 @@ fn plan(task: &NewTask) -> Result<TaskPlan, Diagnostic> {
         .map(|id| parse::task(id))
         .collect::<Result<_, _>>()
         .map_err(|why| Diagnostic::new(Code::Usage, why))?;
-    // `any_end` starts the task even if its dependencies fail, so it means nothing without dependencies.
     let limits = TaskLimits { names: task.limits.iter().cloned().collect(), one_per: task.one_per.clone() };
+    // `any_end` starts the task even if its dependencies fail, so it means nothing without dependencies.
     Ok(TaskPlan { start, deadline, any_end: task.any_end && !after.is_empty(), after, limits })
 }
 
+/// Converts the fields `NAME_in_ms` and `NAME_at`, of which at most one may be given.
 fn when(name: &str, span_ms: Option<u64>, date: Option<&str>) -> Result<Option<When>, Diagnostic> {
     match (span_ms, date) {
         (Some(_), Some(_)) => Err(invalid(format!("give only one of `{name}_in_ms` and `{name}_at`"))),
@@ -121,15 +125,15 @@ fn payload(task: &NewTask) -> Result<Vec<u8>, Diagnostic> {
         (None, None, None) => Ok(Vec::new()),
         (Some(json), None, None) => Ok(json.get().as_bytes().to_vec()),
         // Clients that always send every field use `null` for an empty one.
-        (payload, Some(text), None) if is_nothing(payload) => Ok(text.clone().into_bytes()),
-        (payload, None, Some(text)) if is_nothing(payload) => {
+        (payload, Some(text), None) if is_absent_or_null(payload) => Ok(text.clone().into_bytes()),
+        (payload, None, Some(text)) if is_absent_or_null(payload) => {
             from_base64(text).map_err(|why| Diagnostic::new(Code::Invalid, format!("`payload_base64` is {why}")))
         }
         _ => Err(Diagnostic::new(Code::Invalid, "give only one of `payload`, `payload_text` and `payload_base64`")),
     }
 }
 
-fn is_nothing(payload: &Option<Box<RawValue>>) -> bool {
+fn is_absent_or_null(payload: &Option<Box<RawValue>>) -> bool {
     payload.as_ref().is_none_or(|json| json.get() == "null")
 }
 

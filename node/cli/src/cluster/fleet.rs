@@ -1,5 +1,6 @@
 //! Long lists of nodes or external workers: their counts, their filters, and the rows that need attention. On a
 //! terminal, a list of 1,000 nodes shows only the counts, the voters, and a few nodes in each troubled state.
+//! A state is *troubled* if it needs the attention of an operator, such as `unreachable` or `drained`.
 //!
 //! # Invariants
 //!
@@ -42,7 +43,8 @@ impl<T> FleetRow<'_, T> {
         TROUBLES.iter().position(|state| self.states.contains(state))
     }
 
-    /// Returns a key that sorts troubled rows first, then voters, and nodes that have left last.
+    /// Returns a key that sorts troubled rows first, then voters, and nodes that have left last. `false` sorts first,
+    /// so the parts mean: is healthy, is no voter, the index of the worst state, and has left.
     pub(crate) fn rank(&self) -> (bool, bool, Option<usize>, bool) {
         let trouble = self.trouble();
         (trouble.is_none(), !self.is_voter, trouble, self.states.contains(&"left"))
@@ -51,7 +53,7 @@ impl<T> FleetRow<'_, T> {
 
 /// Returns the rows of all nodes of a cluster.
 pub(crate) fn nodes<'a, T: Borrow<Member>>(members: &'a [T]) -> Vec<FleetRow<'a, T>> {
-    // Without a master, the sessions may be unknown.
+    // Without a master, the sessions may be unknown. So a node counts as `no-session` only if some other node has one.
     let has_sessions = members.iter().any(|item| Borrow::<Member>::borrow(item).session.is_some());
     let row = |item: &'a T| {
         let member: &'a Member = Borrow::<Member>::borrow(item);
@@ -148,7 +150,8 @@ pub(crate) struct FleetFilterArgs {
 }
 
 impl FleetFilterArgs {
-    /// Returns the rows that match the flags and one of `states`. Without either, a person gets a shortened list.
+    /// Returns the rows that match the flags and one of `states`. If the user has given no flag and no state, a long
+    /// list for a person is shortened instead.
     pub(crate) fn select<'a, T>(
         &self,
         mut rows: Vec<FleetRow<'a, T>>,
@@ -156,8 +159,8 @@ impl FleetFilterArgs {
         is_for_person: bool,
     ) -> RowSelection<'a, T> {
         let total = rows.len();
-        let is_chosen = self.all || self.name.is_some() || !self.label.is_empty() || !states.is_empty();
-        let counts = (is_for_person && !is_chosen && total > SMALL_MAX).then(|| counts(&rows));
+        let has_selecting_flag = self.all || self.name.is_some() || !self.label.is_empty() || !states.is_empty();
+        let counts = (is_for_person && !has_selecting_flag && total > SMALL_MAX).then(|| counts(&rows));
         if counts.is_some() {
             shorten(&mut rows);
         } else {
@@ -184,7 +187,7 @@ pub(crate) fn node_state() -> impl TypedValueParser<Value = String> {
         .map(|state: String| if state == "down" { "unreachable".to_owned() } else { state })
 }
 
-/// Keeps the voters, and the first rows of each trouble.
+/// Keeps only the voters and the first few rows in each troubled state, and sorts them for display.
 fn shorten<T>(rows: &mut Vec<FleetRow<'_, T>>) {
     let mut seen = [0_usize; TROUBLES.len()];
     rows.retain(|row| match row.trouble() {

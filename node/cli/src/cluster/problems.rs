@@ -1,4 +1,7 @@
 //! The problems of a cluster, as `status` and `top` show them.
+//!
+//! `read` fetches them from a node. `lines` formats all of them for `tenure status`, `summary` formats the most urgent
+//! ones for `tenure top`, and `verdict` decides the exit code of `status --check`.
 
 use std::time::Duration;
 
@@ -11,8 +14,8 @@ use serde_json::json;
 use crate::shell::exit::Exit;
 use crate::shell::output::{Output, Paint};
 
-/// Asks a node for the problems. If it does not tell them, they count as unchecked, so that silence never reads as
-/// health.
+/// Asks a node for the problems. If the request fails, the result lists that as an unchecked item, so that a missing
+/// response never looks like a healthy cluster.
 pub(super) async fn read(cluster: &Cluster) -> Document<ClusterProblems> {
     let why = match cluster.clone().timeout(TIMEOUT).fetch(problems::LIST.document().at(())).await {
         Ok(found) => return found,
@@ -59,7 +62,8 @@ pub(super) fn verdict(found: &ClusterProblems, output: &Output) -> Exit {
     Exit::OK
 }
 
-/// Leaves out a missing master, which both views report with its causes.
+/// Returns the problems to list. It leaves out a missing master, because `status` and `top` report that separately,
+/// with its causes.
 fn shown(found: &ClusterProblems) -> impl Iterator<Item = &ClusterProblem> {
     found.problems.iter().filter(|problem| problem.code != ProblemCode::NoMaster)
 }

@@ -1,6 +1,9 @@
 //! Retries of an operation that consists of several requests, or that must reach one particular node.
 //!
-//! The HTTP client itself repeats a single request, at any node.
+//! The HTTP client itself repeats a single request, at any node. The two functions here repeat a *step*, which is any
+//! async operation of a command. `retrying` is silent, and its timeout counts from the first try. `reconnecting` is for
+//! commands that may wait for hours: its limit is optional and counts from the first failure, and it tells the user
+//! that it retries.
 
 use std::time::{Duration, Instant};
 

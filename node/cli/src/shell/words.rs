@@ -1,6 +1,9 @@
 //! Normalises arguments and environment variables, so that small differences are forgiven: blanks around list entries,
 //! a `~` that no shell has expanded, or a byte order mark from a file.
 //!
+//! This happens before clap parses the command line. `forgiving` changes clap's definition of the arguments, and
+//! `arguments` rewrites the *words*, the strings that the shell has passed. A *verb* is a subcommand.
+//!
 //! # Invariants
 //!
 //! * The arguments after `--` are never changed, nor the arguments of a program that a subcommand takes without `--`.
@@ -49,11 +52,12 @@ fn with_environment(arg: Arg) -> Arg {
     // The values `1` and `yes` also switch a flag on.
     let is_flag = matches!(arg.get_action(), ArgAction::SetTrue);
     let arg = if is_flag { arg.value_parser(BoolishValueParser::new()) } else { arg };
-    let Some(set) = std::env::var_os(name).and_then(|value| value.into_string().ok()) else { return arg };
-    let normalised = value_of_variable(&arg, &set);
+    let Some(raw_value) = std::env::var_os(name).and_then(|value| value.into_string().ok()) else { return arg };
+    let normalised = value_of_variable(&arg, &raw_value);
+    // An empty variable is ignored, except for the join list (see the invariants).
     if normalised.is_empty() && arg.get_id() != "join" {
         arg.env(Resettable::Reset)
-    } else if normalised.is_empty() || normalised == set {
+    } else if normalised.is_empty() || normalised == raw_value {
         arg
     } else {
         arg.env(Resettable::Reset).default_value(normalised)
@@ -62,20 +66,23 @@ fn with_environment(arg: Arg) -> Arg {
 
 /// Returns true if the environment sets this argument.
 pub fn is_in_environment(arg: &Arg) -> bool {
-    let set = arg.get_env().and_then(std::env::var_os);
-    set.is_some_and(|set| {
-        set.to_str().is_none_or(|set| !value_of_variable(arg, set).is_empty() || arg.get_id() == "join")
+    let raw_value = arg.get_env().and_then(std::env::var_os);
+    raw_value.is_some_and(|raw_value| {
+        raw_value
+            .to_str()
+            .is_none_or(|raw_value| !value_of_variable(arg, raw_value).is_empty() || arg.get_id() == "join")
     })
 }
 
 /// Returns the value that a variable of the environment gives to an argument.
-fn value_of_variable(arg: &Arg, set: &str) -> String {
-    if arg.get_value_delimiter().is_some() { list(set) } else { bare(set).to_owned() }
+fn value_of_variable(arg: &Arg, raw_value: &str) -> String {
+    if arg.get_value_delimiter().is_some() { list(raw_value) } else { bare(raw_value).to_owned() }
 }
 
 /// Returns the arguments of this process, with lists as clap understands them: without blanks, line ends and empty
 /// entries between the commas. It also inserts the subcommand that `worker jobs.py` omits.
 pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
+    // The innermost subcommand that the words have named so far.
     let mut verb = command;
     // `is_value`: the next word is the value of a flag. `is_list_value`: that value is a list. `is_literal`: all
     // remaining words stay unchanged.
@@ -110,6 +117,8 @@ fn with_python_verb(command: &Command, mut words: Vec<OsString>) -> Vec<OsString
     let texts = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
     let is_positional = |at: &usize| !texts[*at].starts_with('-') && !awaits_value(&texts[at - 1], [command; 2]);
     let mut positionals = (1..texts.len()).filter(is_positional);
+    // `verb` is the index of the word `worker`, and `first` is the index of the next word that is not a flag or its
+    // value.
     let (Some(verb), Some(first)) = (positionals.next().filter(|at| texts[*at] == "worker"), positionals.next()) else {
         return words;
     };

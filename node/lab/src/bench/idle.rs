@@ -17,27 +17,28 @@ use super::figure::{Figure, median_and_max};
 use super::rig::Rig;
 use super::usage::{ProcessUsage, own_mib, resident_mib};
 
-/// Measures all figures. The start is measured `rounds` times.
+/// Measures all figures. The start is measured `rounds` times, and the idle cluster is observed for `length`.
 pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-    let mut spans = Vec::new();
+    let mut start_times = Vec::new();
     for round in 1..=rounds {
         let begin = Instant::now();
         let rig = Rig::spawn().await?;
         rig.client.kv().put("bench/first", "write").await?;
-        spans.push(begin.elapsed());
-        output.note(format!("{START} {round}/{rounds}: {:.0} ms", ms(spans[spans.len() - 1])));
+        start_times.push(begin.elapsed());
+        output.note(format!("{START_FIGURE} {round}/{rounds}: {:.0} ms", ms(start_times[start_times.len() - 1])));
     }
-    let mut figures = Vec::from(median_and_max(START, &spans));
+    let mut figures = Vec::from(median_and_max(START_FIGURE, &start_times));
     figures.extend(at_rest(length).await?);
     Ok(figures)
 }
 
 /// Measures a cluster that has worked a little, and is then idle.
 async fn at_rest(length: Duration) -> Result<Vec<Figure>, Diagnostic> {
+    // A `Rig` is a cluster of processes with a client. Here each node has one slot for tasks.
     let rig = Rig::start(1).await?;
     rig.client.kv().put("bench/idle", "begins").await?;
     // After this pause, the cluster has finished all work that belongs to its start.
-    tokio::time::sleep(length.min(SETTLED)).await;
+    tokio::time::sleep(length.min(SETTLING_TIME)).await;
     let pids: Vec<u32> = (0..rig.own()?.len()).filter_map(|index| rig.own().ok()?.pid(index)).collect();
     let before: Vec<ProcessUsage> = pids.iter().map(|&pid| ProcessUsage::of(pid)).collect();
     let begin = Instant::now();
@@ -45,17 +46,17 @@ async fn at_rest(length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let seconds = begin.elapsed().as_secs_f64();
     let used: Vec<ProcessUsage> =
         pids.iter().zip(&before).map(|(&pid, &before)| ProcessUsage::of(pid).since(before)).collect();
-    let greatest = |of: &dyn Fn(&ProcessUsage) -> f64| used.iter().map(of).fold(f64::NAN, f64::max);
-    let largest = |mib: fn(u32) -> Option<f64>| pids.iter().copied().filter_map(mib).fold(f64::NAN, f64::max);
+    let max_usage = |of: &dyn Fn(&ProcessUsage) -> f64| used.iter().map(of).fold(f64::NAN, f64::max);
+    let max_memory = |mib: fn(u32) -> Option<f64>| pids.iter().copied().filter_map(mib).fold(f64::NAN, f64::max);
     Ok(vec![
-        Figure::new("node.rss_idle", largest(resident_mib), "MiB"),
-        Figure::new("node.rss_own_idle", largest(own_mib), "MiB"),
+        Figure::new("node.rss_idle", max_memory(resident_mib), "MiB"),
+        Figure::new("node.rss_own_idle", max_memory(own_mib), "MiB"),
         // 10,000 microseconds per second are one percent.
-        Figure::new("node.cpu_idle", greatest(&|used| used.cpu_us) / seconds / 1e4, "%"),
-        Figure::new("node.disk_idle", greatest(&|used| used.disk) / seconds, "B/s"),
+        Figure::new("node.cpu_idle", max_usage(&|used| used.cpu_us) / seconds / 1e4, "%"),
+        Figure::new("node.disk_idle", max_usage(&|used| used.disk) / seconds, "B/s"),
     ])
 }
 
-const START: &str = "node.start_to_first_write";
+const START_FIGURE: &str = "node.start_to_first_write";
 
-const SETTLED: Duration = Duration::from_secs(2);
+const SETTLING_TIME: Duration = Duration::from_secs(2);

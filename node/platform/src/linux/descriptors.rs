@@ -11,8 +11,8 @@ use std::sync::LazyLock;
 use nix::libc;
 use rustix::fs::{Mode, OFlags, RawDir, open};
 
-/// Returns the descriptors above stderr that programs inherit, as after `3>file`, in ascending order. They are listed
-/// once.
+/// Returns the descriptors above stderr that programs inherit, as after `3>file`, in ascending order. The list is
+/// computed at the first call, and then reused.
 pub(super) fn inherited() -> &'static [RawFd] {
     static INHERITED: LazyLock<Vec<RawFd>> = LazyLock::new(|| {
         let mut inherited = Vec::new();
@@ -31,6 +31,7 @@ pub(super) fn inherited() -> &'static [RawFd] {
 #[expect(unsafe_code, reason = "it closes descriptors that it does not own")]
 pub(super) unsafe fn close_except(kept: &[RawFd]) {
     let mut first = FIRST;
+    // Close each gap between two kept descriptors, and then everything above the last one.
     for &end in kept.iter().chain(&[RawFd::MAX]) {
         // SAFETY: The call takes no pointer, and the caller gives up the descriptors.
         if first < end && unsafe { libc::syscall(libc::SYS_close_range, first, end - 1, 0 as c_uint) } != 0 {

@@ -22,12 +22,15 @@ pub(super) fn sample(leader: Pid, mark: Option<ProcessMark>) -> ProcessSample {
     let ids = census::with_inner(leader, mark).into_iter().flat_map(|(_, members)| members);
     let members: BTreeMap<Pid, ProcessCounters> =
         ids.filter_map(|id| Some((id, ProcessCounters::numbered(id)?))).collect();
-    let mut known = members.keys().copied().flat_map(proc::children_of).chain([leader]);
-    let has_hidden = known.any(|id| !members.contains_key(&id) && is_hidden(id));
+    // The leader and the children of the members are known to exist. If `/proc` hides one of them, the sample is
+    // incomplete.
+    let mut known_ids = members.keys().copied().flat_map(proc::children_of).chain([leader]);
+    let has_hidden = known_ids.any(|id| !members.contains_key(&id) && is_hidden(id));
     let mut sample = ProcessSample { has_hidden, ..ProcessSample::default() };
     for (id, member) in &members {
         sample.cpu_time += member.cpu_time;
-        // After `vfork`, a child shows the memory of its parent until it runs its program.
+        // After `vfork`, a child shows the memory of its parent until it runs its program. Such a child has the same
+        // sizes as its parent, and its memory is not counted again.
         if members.get(&member.parent).is_none_or(|parent| parent.sizes != member.sizes) {
             sample.memory_of_largest = sample.memory_of_largest.max(member.anonymous);
             sample.memory_max += member.anonymous + member.shared;
@@ -60,7 +63,9 @@ pub(super) fn final_processor_time(child: Pid) -> Option<Duration> {
 struct ProcessCounters {
     parent: Pid,
     cpu_time: Duration,
+    /// The resident private memory that no file backs, such as the heap, in bytes.
     anonymous: u64,
+    /// The resident shared memory, in bytes.
     shared: u64,
     /// Sizes that are equal for two processes in the same address space.
     sizes: [Option<u64>; 4],
@@ -86,6 +91,8 @@ impl ProcessCounters {
 
 /// Returns the sum of `utime`, `stime`, `cutime` and `cstime` in the text of a file `stat`.
 fn cpu_time(stat: &str) -> Option<Duration> {
+    // The second field is the name of the program in parentheses, and may contain any character. The times are the
+    // fields 14 to 17.
     let times = stat.rsplit_once(')')?.1.split_whitespace().skip(11).take(4);
     let ticks: u64 = times.filter_map(|ticks| ticks.parse::<u64>().ok()).sum();
     Some(Duration::from_millis(ticks * TICK_MS))

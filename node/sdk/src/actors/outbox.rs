@@ -30,12 +30,12 @@ struct OutboxGroup {
 }
 
 enum GroupStage {
-    Open(Vec<Keyed>),
+    Open(Vec<KeyedMessage>),
     Sent(OutboxRequest),
 }
 
 /// A message with the key of its actor.
-type Keyed = (Arc<str>, NewMessage);
+type KeyedMessage = (Arc<str>, NewMessage);
 type Results = Arc<[Result<Sent, Refused>]>;
 type OutboxRequest = Shared<BoxFuture<'static, Result<Results, Error>>>;
 
@@ -50,7 +50,7 @@ impl Outbox {
         if client.seen_version().unwrap_or_default() < ActorAction::SEND_EACH_SINCE {
             return Ok(None);
         }
-        let is_small = to.key.len() + message.size() <= GATHERED_MAX;
+        let is_small = to.key.len() + message.size() <= GROUPED_MESSAGE_MAX;
         let keyed = || (to.key.clone(), message.clone());
         if let Some(group) = self.newest(&to.kind) {
             if is_small
@@ -59,7 +59,8 @@ impl Outbox {
             {
                 return group.result(index).await.map(Some);
             }
-            // One poll starts the request, so that this message does not overtake it.
+            // This message cannot join the group. Close the group and poll its request once, which starts it, so that
+            // this message does not overtake the group's messages.
             group.close().now_or_never();
         }
         if is_small { self.open(client, &to.kind, keyed()).result(0).await.map(Some) } else { Ok(None) }
@@ -69,7 +70,7 @@ impl Outbox {
         self.0.lock().get(kind)?.upgrade()
     }
 
-    fn open(&self, client: &Client, kind: &SetId, first: Keyed) -> Arc<OutboxGroup> {
+    fn open(&self, client: &Client, kind: &SetId, first: KeyedMessage) -> Arc<OutboxGroup> {
         let stage = Mutex::new(GroupStage::Open(vec![first]));
         let group = Arc::new(OutboxGroup { client: client.clone(), kind: kind.clone(), stage });
         self.0.lock().insert(kind.clone(), Arc::downgrade(&group));
@@ -79,7 +80,7 @@ impl Outbox {
 
 impl OutboxGroup {
     /// Adds a message and returns its index, unless the group is closed or full.
-    fn join(&self, message: Keyed) -> Option<usize> {
+    fn join(&self, message: KeyedMessage) -> Option<usize> {
         match &mut *self.stage.lock() {
             GroupStage::Open(messages) if messages.len() < MAX_BATCH_MESSAGES => {
                 messages.push(message);
@@ -119,11 +120,12 @@ impl Drop for OutboxGroup {
     }
 }
 
-async fn write(client: Client, kind: SetId, messages: Vec<Keyed>) -> Result<Results, Error> {
+async fn write(client: Client, kind: SetId, messages: Vec<KeyedMessage>) -> Result<Results, Error> {
+    // The request also confirms the replies that this client has received, so that the cluster can delete them.
     let action = ActorAction::SendEach { messages, received: client.received().take(&kind) };
     let results: Vec<_> = client.write(Operation::Actors(ActorOperation { kind, action })).await?.try_into()?;
     Ok(results.into())
 }
 
 /// The size of the largest message that joins a group, in bytes. A full group then fits into the window of a link.
-const GATHERED_MAX: usize = 1_024;
+const GROUPED_MESSAGE_MAX: usize = 1_024;

@@ -1,18 +1,19 @@
 //! Clearer wordings for the rejections that are stored as strings. Other rejections are stored as codes, and their
 //! messages are in `refusal`.
 //!
-//! The message of a rejection is part of the replicated state, so all releases must produce exactly the same string. To
-//! improve such a message, add a replacement here.
+//! The message of a rejection is part of the replicated state, so all releases must produce exactly the same string.
+//! The client therefore rewords the message when it converts the rejection into an `Error`. To improve such a message,
+//! add a replacement here.
 
 use protocol::text::{MAX_REFUSAL, abridged};
 
 /// Returns a refusal as users read it.
 pub(crate) fn reworded(stored: &str) -> String {
-    let better = |(old, new): &(&str, &str)| {
+    let replacement = |(old, new): &(&str, &str)| {
         let Some((head, tail)) = old.split_once("{}") else { return (stored == *old).then(|| (*new).to_owned()) };
         Some(new.replace("{}", stored.strip_prefix(head)?.strip_suffix(tail)?))
     };
-    abridged(WORDINGS.iter().find_map(better).as_deref().unwrap_or(stored), MAX_REFUSAL).into_owned()
+    abridged(WORDINGS.iter().find_map(replacement).as_deref().unwrap_or(stored), MAX_REFUSAL).into_owned()
 }
 
 /// Whole stored messages with their replacements. `{}` stands for a part that is kept.

@@ -1,4 +1,8 @@
 //! The ids of the GPUs that a node or an external worker offers.
+//!
+//! Each attempt that requests GPUs gets some of these ids in `CUDA_VISIBLE_DEVICES`, so that two attempts never share a
+//! GPU. The operator names the ids, or only their number. The worker itself may be restricted by the same variable, for
+//! example under Slurm, and then *inherits* the ids from it.
 
 /// The variable that restricts a process to some GPUs.
 pub const VARIABLE: &str = "CUDA_VISIBLE_DEVICES";
@@ -88,14 +92,14 @@ fn is_id(text: &str) -> bool {
     (1..=ID_MAX).contains(&text.len())
         && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_./:".contains(&byte))
         && !text.starts_with('-')
-        && !NO_IDS.iter().any(|word| word.eq_ignore_ascii_case(text))
+        && !NON_ID_WORDS.iter().any(|word| word.eq_ignore_ascii_case(text))
 }
 
 /// The greatest length of an id, in bytes.
 const ID_MAX: usize = 128;
 
 /// Words of Slurm and of container runtimes that name no single device.
-const NO_IDS: [&str; 4] = ["NoDevFiles", "none", "void", "all"];
+const NON_ID_WORDS: [&str; 4] = ["NoDevFiles", "none", "void", "all"];
 
 #[cfg(test)]
 mod tests {

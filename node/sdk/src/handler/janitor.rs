@@ -3,13 +3,13 @@
 //! The kernel kills a child whose parent has ended, if the child has asked for it. That does not reach the processes
 //! that the child has started. It also does not reach a program that runs as another user (set-user-id), because the
 //! kernel then forgets the request. So the node tells a separate process, the janitor, which process groups run. When
-//! the node ends, the pipe to the janitor closes, and the janitor kills the groups that are left. If the leader of
-//! a group also leads a session, as a command does, the janitor kills the whole session.
-//! Without Linux, the janitor also ends the children themselves.
+//! the node ends, the pipe to the janitor closes, and the janitor kills the groups that are left. If the leader of a
+//! group also leads a session, as a command does, the janitor kills the whole session. Systems other than Linux cannot
+//! kill a child with its parent, so there the janitor also ends the commands themselves.
 //!
-//! A command with resources must also lose its processes in other sessions. The janitor cannot find them by their
-//! parents, because the kernel has already killed the command. So such a command has a [`ProcessMark`], and the janitor
-//! kills all processes that have inherited it.
+//! If a command has requested resources, its descendants in other Unix sessions must be killed, too. The janitor cannot
+//! find them by their parents, because the kernel has already killed the command. So such a command has a
+//! [`ProcessMark`], a number that all its descendants inherit, and the janitor kills all processes with that mark.
 //!
 //! A message is the id of a process group that runs, or the negated id of a group that has ended: an `i32` in this
 //! machine's byte order. Or it is a zero and then a mark as a `u64`, sent once before its command starts and once after

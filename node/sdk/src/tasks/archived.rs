@@ -1,5 +1,8 @@
 //! The removal of archived tasks. The replicated state knows neither their task types nor their children, so the client
 //! looks them up, and lists the id of each task to remove.
+//!
+//! Purges and erasures use this. Suppose that a user purges a finished workflow that has moved to the archive. Its
+//! children must go with it, so the client first searches for its *family*: the task and all its descendants.
 
 use std::time::Duration;
 
@@ -68,14 +71,14 @@ pub async fn remove(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
 /// Removes each given task that is archived and is not a child, together with its descendants. Returns the number of
 /// removed tasks, without the descendants.
 pub(super) async fn remove_families(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
-    let (mut count, mut single) = (0, Vec::new());
+    let (mut count, mut childless) = (0, Vec::new());
     for TaskFamily { root, descendants } in families(client, tasks, |task| !task.definition.options.is_child).await? {
         if descendants.is_empty() {
-            single.push(root);
+            childless.push(root);
         } else if remove(client, &[root]).await? > 0 {
             count += 1;
             remove(client, &descendants).await?;
         }
     }
-    Ok(count + remove(client, &single).await?)
+    Ok(count + remove(client, &childless).await?)
 }

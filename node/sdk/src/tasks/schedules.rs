@@ -1,4 +1,7 @@
 //! Schedules in the library: tasks that the cluster submits again and again.
+//!
+//! The methods of `Client` are the API for applications. The free functions below them use the complete form of a
+//! schedule, with all options of its task, and also serve the HTTP server.
 
 use std::time::SystemTime;
 
@@ -167,6 +170,7 @@ pub async fn runs(client: &Client) -> Result<RunSurvey, Error> {
 /// Returns the next scheduled times of a schedule, at most `count`, as milliseconds since 1970.
 pub fn next_ticks(schedule: &ScheduleDetails, count: usize) -> Vec<UnixTime> {
     let after = |date: &UnixTime| schedule.schedule.timing.after(*date, cron::next);
+    // `u64::MAX` means that the schedule has no further scheduled time.
     let first = Some(schedule.next).filter(|next| !schedule.is_paused && next.0 < u64::MAX);
     std::iter::successors(first, after).take(count).collect()
 }

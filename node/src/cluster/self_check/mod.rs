@@ -3,7 +3,8 @@
 //! Suppose that each commit on a voter's disk takes 700 ms. Gossip still lists the node as alive, so other nodes cannot
 //! tell why writes are slow. The self-check notices the slow commits, logs them, and publishes them as a gossip tag.
 //!
-//! While the disk hangs, the check also keeps commands away from the node, because they need files there.
+//! While the disk hangs, the node also stops accepting tasks that run a program (*commands*), because they need files
+//! on that disk.
 //!
 //! # Invariants
 //!
@@ -35,6 +36,7 @@ use crate::cluster::symptoms::{SlowDisk, Symptoms};
 /// The parts of a node that the check reads and writes.
 pub(crate) struct SelfCheck {
     pub(crate) profile: Profile,
+    /// Reads the node's status in consensus.
     pub(crate) probe: StatusReader,
     /// The current links of this node, and their recent faults.
     pub(crate) traces: Traces,
@@ -42,6 +44,7 @@ pub(crate) struct SelfCheck {
     /// Passes an input to the node's worker.
     pub(crate) tell_worker: Box<dyn Fn(Input) + Send + Sync>,
     pub(crate) membership: Membership,
+    /// The alarms of this node, through which the symptoms reach its gossip tags.
     pub(crate) alarms: watch::Sender<Alarms>,
     /// The linked nodes that gossip does not reach. Gossip cannot carry this finding, so only this node reports it.
     pub(crate) without_gossip: watch::Sender<WithoutGossip>,
@@ -51,7 +54,7 @@ impl SelfCheck {
     /// Checks at intervals, as long as the node runs.
     pub(crate) async fn run(self) {
         let (mut slowness, mut network) = (SlownessCheck::new(&self.profile), NetworkCheck::new(self.profile));
-        let mut published: Option<Instant> = None;
+        let mut published_at: Option<Instant> = None;
         let mut stops_commands = false;
         loop {
             let due = Instant::now() + INTERVAL;
@@ -68,7 +71,8 @@ impl SelfCheck {
             symptoms.disk = disk.filter(|disk| has_log || *disk == SlowDisk::Hangs);
             symptoms.late_ms = late_ms.filter(|_| has_log);
             if slowness.needs_probe() || (has_log && slowness.needs_commit()) {
-                // Orders an empty commit, whose duration the next check sees.
+                // The store is idle, so only an empty commit can show the state of the disk. The next check sees its
+                // duration.
                 drop(self.store.sign());
             }
             if std::mem::replace(&mut stops_commands, slowness.stops_commands()) != stops_commands {
@@ -78,8 +82,8 @@ impl SelfCheck {
             }
             self.note_without_gossip(without_gossip);
             let before = self.alarms.borrow().symptoms;
-            if symptoms != before && published.is_none_or(|at| at.elapsed() >= PUBLISH_PAUSE) {
-                published = Some(Instant::now());
+            if symptoms != before && published_at.is_none_or(|at| at.elapsed() >= PUBLISH_PAUSE) {
+                published_at = Some(Instant::now());
                 self.alarms.send_modify(|alarms| alarms.symptoms = symptoms);
                 self.log(before, symptoms);
             }

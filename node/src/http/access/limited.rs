@@ -4,6 +4,10 @@
 //! Suppose that a token is restricted to the prefix `photos/`, and its client cancels `t42`. That request names no task
 //! type, so this backend first reads the task's type, and passes the request on only if the type begins with `photos/`.
 //! [`Unnamed`] stands for such an object, whose name must be looked up.
+//!
+//! A *backend* is the part of a `Client` that delivers its calls, and this one wraps the node's own backend. The
+//! *holder* has the permissions of the token, and knows if the token has *ended*: expired, or been revoked (see
+//! `holder`).
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -49,7 +53,8 @@ impl Limited {
     /// missing.
     async fn check_with(&self, object: Unnamed, consistency: Consistency, timeout: Duration) -> Result<(), Error> {
         let (access, client) = (&self.holder()?.access, self.client.clone().timeout(timeout));
-        // The name of an object never changes, so the one in an old state is correct.
+        // The name of an object never changes, so a cheap stale read is tried first. If that does not find the object,
+        // the object may be too new for this node, and a linearizable read decides.
         let name = match name_of(&client.clone().stale(), object).await {
             Err(Error::NotFound | Error::NoSession(_)) if consistency != Consistency::Stale => {
                 name_of(&client, object).await?
@@ -59,6 +64,7 @@ impl Limited {
         if access.covers(&name) { Ok(()) } else { Err(Error::Denied(object.refusal(access))) }
     }
 
+    /// Executes a read. It checks the token's permissions, and removes from the response what the token may not see.
     async fn read(&self, query: Query, consistency: Consistency, timeout: Duration) -> Result<Answer, Error> {
         let (holder, begun) = (self.valid_holder()?, Instant::now());
         if consistency != Consistency::Stale {
@@ -175,6 +181,7 @@ impl Limited {
         self.holder.as_deref().ok_or_else(no_token)
     }
 
+    /// Returns the holder, or an error if this node knows that the token has ended.
     fn valid_holder(&self) -> Result<&TokenHolder, Error> {
         let holder = self.holder()?;
         holder.end().map_or(Ok(holder), Err)
@@ -209,8 +216,8 @@ impl Backend for Limited {
         self.client.backend().host()
     }
 
-    fn ask_stored(&self, holder: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
-        self.client.backend().ask_stored(holder, question)
+    fn ask_stored(&self, node: NodeId, question: StoredQuestion) -> BoxFuture<'_, StoredAnswer> {
+        self.client.backend().ask_stored(node, question)
     }
 
     fn calls(&self) -> usize {

@@ -1,5 +1,9 @@
 //! Ends requests and streams whose token is revoked or expires. This wraps all routes.
 //!
+//! Suppose that a client waits for a change of a key, and an operator revokes its token meanwhile. The check at the
+//! beginning of the request is then not enough. A token has *ended* when it is revoked or has expired. The
+//! `TokenHolder` watches for that, and a variable `end` is the error that tells why.
+//!
 //! # Invariants
 //!
 //! * A handler that waits is dropped when the node learns that its token has ended. The response is 401.
@@ -42,6 +46,7 @@ pub(crate) async fn while_valid(
     };
     match end {
         Some(end) => refuse(end),
+        // A body of known size is complete. Any other body is a stream, which may outlive the token.
         None if response.body().size_hint().exact().is_some() => response,
         None => ending_with_token(holder, response),
     }

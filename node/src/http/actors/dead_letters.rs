@@ -1,4 +1,5 @@
-//! The routes under `/v1/dead-letters`.
+//! The routes under `/v1/dead-letters`. A *dead letter* is a message for a durable actor that was set aside because it
+//! kept failing. An operator can list dead letters, and retry or remove them.
 
 use api::actors::dead_letters;
 use api::endpoint::{Name, UnparsedBody};
@@ -47,6 +48,7 @@ async fn remove(
     Ok(ChangedDeadLetters { schema: Schema, count })
 }
 
+/// Parses the ids of the messages in the body of a request.
 fn ids(body: UnparsedBody<WantedDeadLetters>) -> HandlerResult<Vec<MessageId>> {
     let wanted = parsed(counted(body, &shapes::DEAD_LETTERS)?, r#"{"ids": ["m42"]}"#)?;
     wanted.ids.iter().map(|text| id(text)).collect()

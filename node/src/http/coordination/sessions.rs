@@ -53,7 +53,7 @@ async fn open(
         session: id.to_string(),
         ttl_ms: millis(ttl),
         valid_for_ms: valid_for(ttl),
-        // A process on the same machine may let this node watch it.
+        // A client on the same machine can ask this node to watch its process, and to end the session when it dies.
         node: state.node.identity().node.to_string(),
     };
     let cluster = state.cluster_id().await.map(|cluster| [(CLUSTER_ID, cluster)]);
@@ -76,11 +76,11 @@ async fn show(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Handler
 }
 
 async fn renew(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> HandlerResult<Session> {
-    let (asked, id) = (Instant::now(), parse(&id)?);
+    let (received_at, id) = (Instant::now(), parse(&id)?);
     state.answer(state.client(&headers).renew_session(id)).await?;
     let view = read_session(&state, &headers, id).await?;
     // The renewal is confirmed before it is in the log, so the view may still have the previous deadline.
-    let left_ms = millis(view.left.max(view.ttl.saturating_sub(asked.elapsed())));
+    let left_ms = millis(view.left.max(view.ttl.saturating_sub(received_at.elapsed())));
     let valid_for_ms = Some(valid_for(view.ttl));
     Ok(Session { left_ms, valid_for_ms, ..session(view, &*state.node) })
 }
@@ -95,13 +95,14 @@ async fn end(state: HttpState, headers: HeaderMap, id: Name, query: EndSessionQu
 async fn read_session(state: &HttpState, headers: &HeaderMap, id: SessionId) -> Result<SessionView, Diagnostic> {
     // The query lists the sessions after an id, so this session comes first if it exists.
     let (client, before) = (state.client(headers), SessionId(id.0.saturating_sub(1)));
-    // A list leaves out the session of another team, which would look as if it had ended.
+    // The list would leave out a session outside the token's prefix, which would look as if the session had ended. So
+    // check the permission first, to return an accurate error.
     state.answer(admission::allow_session(state.node.client().timeout(client.call_timeout()), id)).await?;
     let found = state.answer(client.sessions(before, 1)).await?;
     found.into_iter().find(|view| view.id == id).ok_or_else(|| Error::NoSession(id).into())
 }
 
-fn session(view: SessionView, own: &dyn NodeAccess) -> Session {
+fn session(view: SessionView, node_access: &dyn NodeAccess) -> Session {
     let kind = kind(&view.about);
     let host = view.about.host.map(|host| host.node);
     Session {
@@ -112,7 +113,7 @@ fn session(view: SessionView, own: &dyn NodeAccess) -> Session {
         ttl_ms: millis(view.ttl),
         left_ms: millis(view.left),
         host: host.map(|node| node.to_string()),
-        host_label: host.map(|node| own.name_of(node)),
+        host_label: host.map(|node| node_access.name_of(node)),
         fast_release: view.about.fast_release,
         keys: view.keys,
         claims: view.claims,
@@ -130,7 +131,7 @@ fn kind(about: &About) -> SessionKind {
 /// request.
 fn valid_for(ttl: Duration) -> u64 {
     // `shortened` subtracts the margin for clocks that run at different rates.
-    millis(shortened(ttl).saturating_sub(TICK))
+    millis(shortened(ttl).saturating_sub(TIME_RESOLUTION))
 }
 
 /// Reads the id of a session, such as `s42`.
@@ -145,4 +146,4 @@ const UNLABELLED: &str = "http";
 const PAGE: u32 = 1_000;
 
 /// The resolution of cluster time.
-const TICK: Duration = Duration::from_millis(1);
+const TIME_RESOLUTION: Duration = Duration::from_millis(1);

@@ -3,6 +3,10 @@
 //! A handler gets the state, the headers, the parameters of the path, and the query or body. The compiler checks the
 //! last two and the response against the declaration.
 //!
+//! When the server starts, each file of handlers calls `Routes::add` for its endpoints, and `Routes::finish` builds the
+//! router. In the type parameters, `P` is the parameters of the path, `I` the query or body, `A` the declared response,
+//! and `R` the value that the handler returns.
+//!
 //! # Invariants
 //!
 //! * Each declared endpoint has exactly one handler. Otherwise the server does not start.
@@ -27,7 +31,9 @@ use crate::http::HttpState;
 /// The routes that have a handler so far.
 #[derive(Default)]
 pub(crate) struct Routes {
+    /// Each path, with one target for each of its methods.
     paths: Vec<(String, Vec<RouteTarget>)>,
+    /// The endpoints that were added, which `finish` compares with the declared ones.
     served: Vec<Route>,
 }
 

@@ -9,7 +9,8 @@
 //! # Invariants
 //!
 //! * The kernel reports the user of each client, so the file mode of the socket does not matter.
-//! * The socket has its own connections. So an administrator can use it even if all others are in use.
+//! * The socket has its own limit on connections. So an administrator can use it even if the TCP port has reached its
+//!   limit.
 
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::os::unix::net;
@@ -111,7 +112,7 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
     // Another node may take the path as soon as this one stops listening, so the file must be removed first. Locals are
     // dropped in reverse order, so this binding is dropped before `listener`.
     let _file = file;
-    let semaphore = Arc::new(Semaphore::new(CONNECTIONS));
+    let semaphore = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     let mut connections = JoinSet::new();
     if let Some(signpost) = signpost {
         let stop = stop.clone();
@@ -122,8 +123,8 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
             () = stop.cancelled() => break,
             Some(_) = connections.join_next() => {}
             accepted = accept(&listener, &semaphore) => match accepted {
-                Ok((stream, capacity)) if is_trusted(&stream) => {
-                    connections.spawn(serve_stream(stream, app.clone(), ConnectionPermit::new(capacity), stop.clone()));
+                Ok((stream, permit)) if is_trusted(&stream) => {
+                    connections.spawn(serve_stream(stream, app.clone(), ConnectionPermit::new(permit), stop.clone()));
                 }
                 Ok(_) => tracing::debug!("a process of another user was refused at the Unix socket"),
                 Err(error) => {
@@ -138,9 +139,9 @@ pub(crate) async fn serve(socket: Socket, app: App, stop: CancellationToken) {
 
 /// Returns the next connection, as soon as the limit on connections allows it. Cancellation safe.
 async fn accept(listener: &UnixListener, semaphore: &Arc<Semaphore>) -> io::Result<(UnixStream, OwnedSemaphorePermit)> {
-    let capacity = semaphore.clone().acquire_owned().await.map_err(io::Error::other)?;
+    let permit = semaphore.clone().acquire_owned().await.map_err(io::Error::other)?;
     let (stream, _) = listener.accept().await?;
-    Ok((stream, capacity))
+    Ok((stream, permit))
 }
 
 fn is_trusted(stream: &UnixStream) -> bool {
@@ -148,7 +149,7 @@ fn is_trusted(stream: &UnixStream) -> bool {
 }
 
 /// Maximum number of connections.
-const CONNECTIONS: usize = 64;
+const CONNECTIONS_MAX: usize = 64;
 
 /// Pause after a connection could not be accepted.
 const PAUSE: Duration = Duration::from_millis(100);

@@ -1,6 +1,8 @@
 //! Patterns of errors: the words that tasks share if they fail for the same reason with different inputs.
 //!
-//! For example, `no file '/a/1.jpg'` and `no file '/a/2.jpg'` both have the pattern `no file …`.
+//! For example, `no file '/a/1.jpg'` and `no file '/a/2.jpg'` both have the pattern `no file …`. The lists of dead
+//! tasks and of the members of a job group failures by their pattern, so that an operator sees one reason with a count,
+//! and not a thousand messages.
 
 use protocol::text::plain;
 
@@ -11,25 +13,26 @@ pub(super) fn pattern_of(error: &str) -> String {
     let unquoted = without_quoted(&plain(error));
     let mut previous = "";
     let words = unquoted.split_whitespace().map(|word| {
-        let core = word.trim_matches(|sign: char| "()[]{}<>,:;.!?".contains(sign));
-        let is_kept = is_code(std::mem::replace(&mut previous, core), core) || !is_variable(core);
-        if is_kept { word.to_owned() } else { word.replacen(core, GAP, 1) }
+        let bare_word = word.trim_matches(|character: char| "()[]{}<>,:;.!?".contains(character));
+        let is_kept = is_code(std::mem::replace(&mut previous, bare_word), bare_word) || !is_variable(bare_word);
+        if is_kept { word.to_owned() } else { word.replacen(bare_word, ELLIPSIS, 1) }
     });
     words.collect::<Vec<_>>().join(" ")
 }
 
+/// Returns the text with `…` in the place of each quoted string, including its quotes.
 fn without_quoted(mut rest: &str) -> String {
     let mut text = String::new();
-    while let Some(sign) = rest.chars().next() {
-        rest = &rest[sign.len_utf8()..];
+    while let Some(character) = rest.chars().next() {
+        rest = &rest[character.len_utf8()..];
         // An apostrophe within a word begins no quotation.
-        let quotes = QUOTES.iter().find(|(opening, _)| *opening == sign && !text.ends_with(char::is_alphanumeric));
+        let quotes = QUOTES.iter().find(|(opening, _)| *opening == character && !text.ends_with(char::is_alphanumeric));
         match quotes.and_then(|(_, closing)| rest.split_once(*closing)) {
             Some((_, after)) => {
-                text.push_str(GAP);
+                text.push_str(ELLIPSIS);
                 rest = after;
             }
-            None => text.push(sign),
+            None => text.push(character),
         }
     }
     text
@@ -45,10 +48,10 @@ fn is_code(previous: &str, word: &str) -> bool {
 /// exception's type does not, although it may contain dots and digits.
 fn is_variable(word: &str) -> bool {
     let is_type = word.ends_with("Error") || word.ends_with("Exception");
-    !is_type && word.contains(|sign: char| sign.is_ascii_digit() || "/\\@.".contains(sign))
+    !is_type && word.contains(|character: char| character.is_ascii_digit() || "/\\@.".contains(character))
 }
 
-const GAP: &str = "…";
+const ELLIPSIS: &str = "…";
 
 const QUOTES: [(char, char); 5] = [('\'', '\''), ('"', '"'), ('`', '`'), ('‘', '’'), ('“', '”')];
 
@@ -79,9 +82,9 @@ mod tests {
 
     #[test]
     fn the_pattern_of_any_text_is_no_longer_and_has_no_path() {
-        let (signs, mut random) = (Vec::from_iter("aä7 \n/.:('\"‘’…".chars()), StdRng::seed_from_u64(1));
+        let (characters, mut random) = (Vec::from_iter("aä7 \n/.:('\"‘’…".chars()), StdRng::seed_from_u64(1));
         for _ in 0..2_000 {
-            let error: String = (0..20).map(|_| signs[random.random_range(..signs.len())]).collect();
+            let error: String = (0..20).map(|_| characters[random.random_range(..characters.len())]).collect();
             let pattern = pattern_of(&error);
             assert!(pattern.chars().count() <= 20 && !pattern.contains(['/', '7']), "{error:?}: {pattern:?}");
         }

@@ -5,6 +5,9 @@
 //!
 //! The calls of all clients and the attempts of all workers are recorded, and [`TestCluster::history`] checks them.
 //!
+//! This file starts the cluster and gives access to it. The faults are in `faults`, and the clock is in `time`. In this
+//! module, a *schedule* is a seeded sequence of faults, not a schedule of tasks.
+//!
 //! # Invariants
 //!
 //! * After a restart, a killed node has exactly the data that was durable.
@@ -70,6 +73,7 @@ pub struct TestCluster {
     /// The number of nodes in the join list.
     initial_nodes: usize,
     profile: Profile,
+    /// The settings of all nodes, including their handlers.
     common: NodeSettings,
     /// The additional settings of each node.
     own: Vec<NodeSettings>,
@@ -80,8 +84,10 @@ pub struct TestCluster {
     started: SystemTime,
     folder: Arc<TempDir>,
     recorder: Arc<CallRecorder>,
+    /// Warns of waiting tasks for which no handler is registered.
     missing_kinds: MissingKinds,
     timeline: Timeline,
+    /// The panics on the nodes, which may fail the test when the cluster is dropped.
     panics: Panics,
 }
 
@@ -287,6 +293,7 @@ impl TestCluster {
 
 impl Drop for TestCluster {
     fn drop(&mut self) {
+        // Only a placeholder, or a cluster that has failed to start, has no members.
         if self.members.is_empty() {
             return;
         }

@@ -62,12 +62,12 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
         Format::Name => members.iter().for_each(|member| output.line(&member.node)),
         Format::Table | Format::Wide => {
             let is_wide = output.format() == Format::Wide;
-            let mut head = vec!["NAME", "NODE", "BUILD", "LISTEN", "HTTP", "ROLE", "STATE", "TASKS"];
+            let mut headers = vec!["NAME", "NODE", "BUILD", "LISTEN", "HTTP", "ROLE", "STATE", "TASKS"];
             if is_wide {
-                head.extend(["RTT", "INCARNATION", "SESSION", "KINDS"]);
+                headers.extend(["RTT", "INCARNATION", "SESSION", "KINDS"]);
             }
             let shows_resources = is_wide || members.iter().any(|member| !member.used.is_empty());
-            head.extend(shows_resources.then_some("RESOURCES"));
+            headers.extend(shows_resources.then_some("RESOURCES"));
             let rows: Vec<Vec<String>> = members
                 .iter()
                 .map(|member| {
@@ -108,7 +108,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                     row
                 })
                 .collect();
-            output.table(&head, &rows);
+            output.table(&headers, &rows);
             for member in members.iter().filter(|member| member.is_drained) {
                 output.note(format!(
                     "{} is drained: run `tenure worker undrain` to let it receive tasks again",
@@ -127,9 +127,9 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
 /// Returns a message that says which task type fails on a node, since when, and why.
 fn failure(failing: &Failing) -> String {
     let since = failing.for_ms.flatten().map_or(String::new(), |ms| format!(" for {}", times::rounded(ms)));
-    let last = if failing.last_failure.is_empty() { "" } else { "; last failure: " };
+    let separator = if failing.last_failure.is_empty() { "" } else { "; last failure: " };
     format!(
-        "is avoided by some tasks of type `{}`: they have failed there{since} and succeed elsewhere{last}{}",
+        "is avoided by some tasks of type `{}`: they have failed there{since} and succeed elsewhere{separator}{}",
         failing.kind, failing.last_failure
     )
 }

@@ -1,4 +1,5 @@
-//! The format of crontabs, as Debian's cron reads it. `tests/cron` has what that cron does with each rule.
+//! The parser for `tenure schedule import`. It reads a crontab as Debian's cron does, and `tests/cron` records how that
+//! cron behaves for each rule. Some extensions come from cronie, the cron of Red Hat.
 //!
 //! A crontab is bytes, and need not be UTF-8.
 
@@ -19,6 +20,7 @@ pub(super) struct CronJob {
     pub(super) user: Option<String>,
     /// The text for the shell.
     pub(super) command: Vec<u8>,
+    /// The standard input of the command: the text after the first `%`.
     pub(super) input: Option<Vec<u8>>,
     /// The variables that the lines above it set.
     pub(super) variables: BTreeMap<String, OsString>,
@@ -46,7 +48,7 @@ pub(super) fn read(text: &[u8], form: CrontabFormat) -> Crontab {
     let (mut crontab, mut variables) = (Crontab::default(), BTreeMap::new());
     for (line, text) in (1..).zip(text.split(|byte| *byte == b'\n')) {
         let text = text.strip_suffix(b"\r").unwrap_or(text).trim_ascii_start();
-        if hides_lines(text) {
+        if has_lines_after_cr(text) {
             crontab
                 .problems
                 .push((line, "it has lines that end with CR, and other lines end with LF; use only LF".to_owned()));
@@ -81,8 +83,9 @@ impl CronJob {
     }
 }
 
-/// Returns true if a job, a variable or a comment follows a CR within a line. Any other CR is a part of its command.
-fn hides_lines(line: &[u8]) -> bool {
+/// Returns true if a job, a variable or a comment follows a CR within a line. Such a file mixes two kinds of line ends,
+/// and the later entries would be lost silently. Any other CR is a part of its command.
+fn has_lines_after_cr(line: &[u8]) -> bool {
     line.split(|byte| *byte == b'\r').skip(1).map(<[u8]>::trim_ascii_start).any(|rest| {
         rest.starts_with(b"# ")
             || variable(rest).is_some()

@@ -1,4 +1,8 @@
 //! Measures calls to durable actors while their hosts are killed or restarted.
+//!
+//! `kills` measures how long an actor is unavailable after a crash of its node. `rolling_restarts` restarts the nodes
+//! gracefully, one after another, and counts the calls that fail meanwhile. A `Rig` is the benchmark's cluster of
+//! processes, with a client.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,21 +22,21 @@ use crate::bench::rig::{NODES, Rig};
 pub(super) async fn kills(rig: &mut Rig, rounds: u32, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
     for (name, offset_from_master) in [("actors.host_killed", 1), ("actors.master_killed", 0)] {
-        let mut spans = Vec::new();
+        let mut durations = Vec::new();
         for round in 1..=rounds {
             let host = (rig.master().await? + offset_from_master) % NODES;
-            let span = to_next_reply(rig, host).await?;
-            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(span)));
-            spans.push(span);
+            let duration = kill_and_await_reply(rig, host).await?;
+            output.note(format!("{name} {round}/{rounds}: {:.0} ms", ms(duration)));
+            durations.push(duration);
             bring_back(rig, host).await?;
         }
-        figures.extend(median_and_max(name, &spans));
+        figures.extend(median_and_max(name, &durations));
     }
     Ok(figures)
 }
 
 /// Kills a node, and returns the time until one of its actors replies.
-async fn to_next_reply(rig: &mut Rig, host: usize) -> Result<Duration, Diagnostic> {
+async fn kill_and_await_reply(rig: &mut Rig, host: usize) -> Result<Duration, Diagnostic> {
     let actor = hosted_by(rig, host).await?;
     // After this call, the client has found the master. So only the failover is measured.
     call(&rig.client, actor).await?;
@@ -46,12 +50,12 @@ async fn to_next_reply(rig: &mut Rig, host: usize) -> Result<Duration, Diagnosti
 pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output) -> Result<[Figure; 3], Diagnostic> {
     let mut all = CallOutcomes::default();
     for round in 1..=rounds {
-        let tally = rolling_restart(rig).await?;
+        let outcomes = rolling_restart(rig).await?;
         output.note(format!(
             "actors.rolling_restart {round}/{rounds}: the slowest call took {:.0} ms",
-            ms(tally.slowest)
+            ms(outcomes.slowest)
         ));
-        all = all.merge(tally);
+        all = all.merge(outcomes);
     }
     if let Some(error) = all.error {
         output.note(format!("a call failed during a rolling restart: {error}"));
@@ -75,13 +79,14 @@ async fn rolling_restart(rig: &mut Rig) -> Result<CallOutcomes, Diagnostic> {
 }
 
 async fn keep_calling(client: Client, is_done: Arc<AtomicBool>) -> CallOutcomes {
-    let mut tally = CallOutcomes::default();
+    let mut outcomes = CallOutcomes::default();
     while !is_done.load(Ordering::Relaxed) {
         let begin = Instant::now();
         let error = call(&client, rand::random_range(0..ACTORS)).await.err();
-        tally = tally.merge(CallOutcomes { calls: 1, failed: error.is_some().into(), slowest: begin.elapsed(), error });
+        outcomes =
+            outcomes.merge(CallOutcomes { calls: 1, failed: error.is_some().into(), slowest: begin.elapsed(), error });
     }
-    tally
+    outcomes
 }
 
 /// Sends SIGTERM to a node, and waits until it has ended.

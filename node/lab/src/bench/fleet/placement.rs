@@ -1,4 +1,7 @@
-//! The part `placement`: the master's CPU time for a task, beside idle workers for another task type.
+//! The part `placement` of the fleet benchmark: the master's CPU time for a task, with and without many idle workers.
+//!
+//! The idle workers offer another task type, so the master should never look at them when it places a task. If it does,
+//! the ratio of the two measurements grows with their number.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -28,15 +31,15 @@ pub(super) async fn measure(
     let alone = task_cpu_us(&fleet.rig.client, pid, length).await?;
     output.note(format!("fleet.placement: {alone:.0} us per task; registering {idle} workers"));
     register(&fleet, idle).await?;
-    let beside = task_cpu_us(&fleet.rig.client, pid, length).await?;
+    let beside_idle = task_cpu_us(&fleet.rig.client, pid, length).await?;
     if fleet.epoch().await? != epoch {
         let changed = Diagnostic::new(Code::Fatal, "the master changed while its CPU time was measured");
         return Err(changed.hint("stop other programs on this machine, and try again"));
     }
     Ok([
         Figure::new("fleet.placement.alone", alone, "us/op"),
-        Figure::new("fleet.placement.beside_idle", beside, "us/op"),
-        Figure::new("fleet.placement.ratio", beside / alone, ""),
+        Figure::new("fleet.placement.beside_idle", beside_idle, "us/op"),
+        Figure::new("fleet.placement.ratio", beside_idle / alone, ""),
     ])
 }
 

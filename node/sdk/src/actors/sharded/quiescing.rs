@@ -4,6 +4,10 @@
 //! The host refuses new work from other processes, so that no further handler begins. If the kind has other hosts, it
 //! does so only briefly: a slow handler must not hold up the other keys, and two hosts that stop together must take
 //! each other's messages.
+//!
+//! The loop of the host (`hosting`) waits for `next_input`, and passes the result to its state machine: `Quiesce` to
+//! begin refusing, and `Reopen` to accept work again. When the handlers have finished, it takes the node's request and
+//! drops it, which lets the shutdown continue.
 
 use std::time::Duration;
 
@@ -33,11 +37,13 @@ impl Quiescing {
     /// Waits until the host must begin or cease to refuse new work. Cancellation safe.
     pub(super) async fn next_input(&mut self) -> ShardHostInput {
         match (self.began, &mut self.request) {
+            // The shutdown has not begun. Wait for it, and then refuse new work.
             (None, Some(request)) => {
                 // The sender lives as long as the host.
                 let _ = request.wait_for(|is_requested| *is_requested).await;
                 self.began = Some(Instant::now());
             }
+            // Other hosts exist, so reopen after a short time.
             (Some(began), _) if self.is_refusing && !self.is_only_host => sleep_until(began + REFUSAL_MAX).await,
             // The host had reopened, and has since become the only host. It refuses new work again.
             _ if !self.is_refusing && self.is_only_host => {}

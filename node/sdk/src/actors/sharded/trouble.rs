@@ -16,7 +16,9 @@ use crate::client::ClientInternals as _;
 
 /// The reports of one host.
 pub(super) struct TroubleReporter {
+    /// The actor type, the node and the client of this host.
     member: HostSession,
+    /// The number of running actors.
     instances: Gauge,
     starts: Counter,
     failures: Counter,
@@ -24,9 +26,9 @@ pub(super) struct TroubleReporter {
     lines: u32,
     omitted: u64,
     /// Tells when the next second begins.
-    second: Throttle,
+    log_window: Throttle,
     /// The time at which the cluster was last told of a stuck actor, while there is one.
-    reported: Option<Instant>,
+    reported_at: Option<Instant>,
 }
 
 impl TroubleReporter {
@@ -39,8 +41,8 @@ impl TroubleReporter {
             failures: metrics::counter!("tenure_sharded_failures_total", &labels),
             lines: 0,
             omitted: 0,
-            second: Throttle::default(),
-            reported: None,
+            log_window: Throttle::default(),
+            reported_at: None,
         }
     }
 
@@ -70,7 +72,7 @@ impl TroubleReporter {
     /// Logs what has happened to an actor. When a database is down, thousands of actors fail at the same time, so only
     /// the first lines of each second are written.
     pub(super) fn warn(&mut self, key: &str, event: &str) {
-        if self.second.is_due(Instant::now(), Duration::from_secs(1)) {
+        if self.log_window.is_due(Instant::now(), Duration::from_secs(1)) {
             self.lines = 0;
         }
         if self.lines >= LINES_PER_SECOND {
@@ -88,17 +90,18 @@ impl TroubleReporter {
         );
     }
 
-    /// Tells the cluster that an actor is stuck, or that none is any more.
+    /// Tells the cluster that an actor is stuck, or that none is any more. The host calls this at each of its ticks.
     pub(super) fn report(&mut self, stuck: Option<&(Arc<str>, Trouble)>, jobs: &mut HostFutures) {
         // There is nothing to send if no actor was or is stuck, or if an actor is still stuck and the last report is
         // recent.
-        if self.reported.map_or(stuck.is_none(), |at| stuck.is_some() && at.elapsed() < REPORT_INTERVAL) {
+        if self.reported_at.map_or(stuck.is_none(), |at| stuck.is_some() && at.elapsed() < REPORT_INTERVAL) {
             return;
         }
-        self.reported = stuck.map(|_| Instant::now());
+        self.reported_at = stuck.map(|_| Instant::now());
         let node = &self.member.node;
         let failure =
             stuck.map(|(key, trouble)| format!("`{}` on {node} {}", truncated(key, KEY_MAX), in_words(trouble)));
+        // Despite its name, `NoteStart` records any problem of an actor type, and clears it with `None`.
         let operation = ActorOperation { kind: self.member.kind.clone(), action: ActorAction::NoteStart { failure } };
         let client = self.member.client.clone().timeout(REPORT_INTERVAL);
         jobs.spawn(async move {

@@ -1,4 +1,8 @@
 //! Reads the entries of an untrusted archive, and checks their names, types and sizes.
+//!
+//! The archive is a tar file with the files that were sent to a command, or that a command has returned. Another
+//! machine has packed it, so it may contain a name such as `../../.bashrc`, a symbolic link, or a header of any length.
+//! The modules `unpack` and `staging` both read it through `for_each`, which refuses such entries.
 
 use std::cell::Cell;
 use std::io::{self, BufReader, ErrorKind, Read};
@@ -33,18 +37,20 @@ pub(super) struct EntryContent<'a> {
     bytes: u64,
 }
 
-/// Passes each entry to `visit`, and adds the name of the entry to any error. Returns the unread rest.
+/// Passes each entry to `visit`, and adds the name of the entry to any error. Returns the reader, positioned behind the
+/// last entry.
 pub(super) fn for_each<R: Read>(
     archive: R,
     mut visit: impl FnMut(TarEntry<'_>) -> io::Result<()>,
 ) -> io::Result<BufReader<R>> {
     // `allowance` is the number of bytes that the tar reader may still read. It is reset for each entry.
-    let (allowance, mut count) = (Cell::new(HEADERS_MAX), 0);
+    let (allowance, mut visited_entries) = (Cell::new(HEADERS_MAX), 0);
     let mut archive =
         Archive::new(LimitedReader { inner: BufReader::with_capacity(READ_BYTES, archive), remaining: &allowance });
     for (number, entry) in archive.entries()?.enumerate() {
         let mut entry = entry?;
         let (path, kind, bytes) = (entry.path()?.into_owned(), entry.header().entry_type(), entry.size());
+        // A global header at the very beginning may name a path that this archive replaces.
         if kind == EntryType::XGlobalHeader && number == 0 {
             let mut content = Vec::new();
             entry.read_to_end(&mut content)?;
@@ -56,9 +62,9 @@ pub(super) fn for_each<R: Read>(
             let (name, mode, note) =
                 (checked_name(&path)?, entry.header().mode()? & MODE_BITS, EntryNote::parse(entry.header()));
             allowance.set(bytes.saturating_add(HEADERS_MAX));
-            count += 1;
+            visited_entries += 1;
             let visited = match kind {
-                _ if count > ENTRIES_MAX => Err(invalid("the archive has too many files")),
+                _ if visited_entries > ENTRIES_MAX => Err(invalid("the archive has too many files")),
                 EntryType::Directory => visit(TarEntry::Directory { name, mode, note }),
                 EntryType::Regular if name.as_os_str().is_empty() => Err(invalid("a file needs a name")),
                 EntryType::Regular => {

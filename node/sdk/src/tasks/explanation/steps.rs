@@ -1,4 +1,8 @@
 //! The reasons that come from the steps of a task: it sleeps, it pauses, or it has ended and is still closing.
+//!
+//! This is a part of `tenure explain`, which tells a user why a task has not finished. For example, a workflow may wait
+//! for a signal that was never sent. The `read_` methods first fetch the facts from the cluster, and the other methods
+//! turn them into sentences. A `one_per` key is a concurrency key: of all tasks with that key, only one runs at a time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,7 +35,7 @@ pub(super) struct StepFacts {
     pub(super) is_behind_sleeper: bool,
 }
 
-/// The undo of a step that has no result.
+/// A step whose undo task has ended without a result.
 #[derive(Clone, Debug)]
 pub(super) struct FailedUndo {
     step: String,
@@ -94,7 +98,7 @@ impl ExplanationFacts {
     /// Returns the reason why the task sleeps, if it does.
     pub(super) fn asleep(&self) -> Option<Reason> {
         let (step, id) = (self.awaited_step()?, self.task.id);
-        let (name, word) = (step.name.escape_debug(), argument(&step.name));
+        let (name, step_argument) = (step.name.escape_debug(), shell_argument(&step.name));
         let end =
             step.until.map_or_else(|| "at a fixed time".to_owned(), |until| format!("in {}", self.time_until(until)));
         let (code, mut text) = match step.kind {
@@ -105,17 +109,17 @@ impl ExplanationFacts {
                 (ReasonCode::Later, text)
             }
             StepKind::Signal => {
-                let send = format!("send it with `tenure task signal {id} {word} VALUE`");
+                let send = format!("send it with `tenure task signal {id} {step_argument} VALUE`");
                 (ReasonCode::Later, format!("it waits for the signal `{name}`, which times out {end}; {send}"))
             }
             StepKind::Run => {
                 let (tries, error) = (step.tries, step.last_error.as_deref().unwrap_or_default());
-                let next = format!("the next one begins {end}, or now with `tenure task skip {id} {word}`");
+                let next = format!("the next one begins {end}, or now with `tenure task skip {id} {step_argument}`");
                 (ReasonCode::Later, format!("try {tries} of its step `{name}` has failed: {error}; {next}"))
             }
             StepKind::Children => (ReasonCode::After, format!("it waits for {}", self.children_of(step))),
             _ => {
-                let skip = format!("`tenure task skip {id} {word}` ends it now");
+                let skip = format!("`tenure task skip {id} {step_argument}` ends it now");
                 (ReasonCode::Later, format!("its sleep `{name}` ends {end}; {skip}"))
             }
         };
@@ -134,7 +138,8 @@ impl ExplanationFacts {
         Some(reason(code, text))
     }
 
-    /// Returns the cause and the remedy of the pause of the task, if it pauses until `not_before`.
+    /// Returns two reasons if the task is paused: the cause, and the remedy. `not_before` is the earliest time of its
+    /// next attempt.
     pub(super) fn paused(&self, not_before: ClusterTime) -> Vec<Reason> {
         let Some(known) = &self.details else { return Vec::new() };
         let Some(pause) = &known.pause else { return Vec::new() };
@@ -269,7 +274,7 @@ fn counts_text(JobCounts { pending, running, done, failed, cancelled, lost, .. }
 }
 
 /// Returns the name of a step as a word of a command, or a placeholder if a shell or the command could misread it.
-fn argument(name: &str) -> &str {
+fn shell_argument(name: &str) -> &str {
     if quoted(name) == name && !name.starts_with('-') { name } else { "NAME" }
 }
 

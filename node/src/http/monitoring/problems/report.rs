@@ -1,4 +1,8 @@
 //! The report into which all checks write their problems.
+//!
+//! For `GET /v1/problems`, the node creates one report, and runs each of its checks through `ProblemReport::check`. A
+//! check adds the problems that it finds, such as a nearly full quota. A check that fails or times out is listed as
+//! *unchecked*, so that an empty list of problems never hides it.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +25,7 @@ struct FoundProblems {
     counts: ProblemCounts,
 }
 
-/// The numbers of all problems, including those that a list omits.
+/// The number of problems for each severity and code, including the problems that the list omits.
 pub(in crate::http::monitoring) type ProblemCounts = BTreeMap<(Severity, ProblemCode), u64>;
 
 impl ProblemReport {
@@ -29,7 +33,7 @@ impl ProblemReport {
         Self { found: Mutex::default(), timeout }
     }
 
-    /// Runs a check, and notes it if it does not complete.
+    /// Runs a check. If the check fails or times out, lists it as unchecked under the name `what`.
     pub(super) async fn check(&self, what: &str, check: impl Future<Output = Result<(), Error>>) {
         match tokio::time::timeout(self.timeout, check).await {
             Ok(Ok(())) => {}
@@ -42,6 +46,7 @@ impl ProblemReport {
         self.found.lock().list.unchecked.push(format!("{what}: {why}"));
     }
 
+    /// Counts a problem, and lists it unless the list already has enough problems with its severity and code.
     pub(super) fn add(&self, problem: ClusterProblem) {
         let FoundProblems { list, counts } = &mut *self.found.lock();
         let same_kind = counts.entry((problem.severity.clone(), problem.code.clone())).or_default();

@@ -1,4 +1,8 @@
 //! Changes some settings of a stored schedule, and keeps the others.
+//!
+//! This serves `POST /v1/schedules/{name}/settings`, which `tenure schedule set` calls. Suppose that a user changes
+//! only the time zone of a nightly job. The handler reads the schedule, applies an `Edit` to it, and stores it again.
+//! An edit first resets the settings in `clear` to their defaults, and then applies the values in `set`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +22,10 @@ use crate::http::HttpState;
 pub(super) struct Edit {
     set: ScheduleSettings,
     clear: Vec<ScheduleSetting>,
-    /// The kind, the input and the delivery, as far as `set` names them.
+    /// The kind, the input and the delivery from `set`, converted. Only the ones that `set` names are used.
     given: TaskSpec,
     options: TaskChanges,
-    exec: Option<OrderParts>,
+    exec: Option<CommandChanges>,
     hook: Option<Hook>,
 }
 
@@ -29,7 +33,7 @@ pub(super) struct Edit {
 /// that are sent with the command and returned from it.
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
-struct OrderParts {
+struct CommandChanges {
     command: Vec<Word>,
     folder: Option<Word>,
     env: BTreeMap<String, Word>,
@@ -54,14 +58,14 @@ impl Edit {
             None => None,
         };
         let options = options.unwrap_or_default().with_resources(resources)?;
-        let exec = set.exec.as_ref().map(|parts| serde_json::from_str::<OrderParts>(parts.get())).transpose();
+        let exec = set.exec.as_ref().map(|parts| serde_json::from_str::<CommandChanges>(parts.get())).transpose();
         let exec = exec.map_err(|error| Diagnostic::new(Code::Invalid, format!("`exec`: {error}")))?;
         Ok(Self { set, clear, given, options, exec, hook })
     }
 
     pub(super) fn apply_to(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         self.clear.iter().try_for_each(|setting| reset(setting, schedule))?;
-        self.set_dates(schedule)?;
+        self.set_timing(schedule)?;
         self.set_task(&mut schedule.task);
         self.set_commands(schedule)?;
         let task = &mut schedule.task;
@@ -69,7 +73,7 @@ impl Edit {
         Ok(())
     }
 
-    fn set_dates(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
+    fn set_timing(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         let (cron, zone, every_ms) = (self.set.cron.clone(), self.set.zone.clone(), self.set.every_ms);
         schedule.timing = match schedule.timing.clone() {
             old if cron.is_none() && zone.is_none() && every_ms.is_none() => old,
@@ -90,8 +94,9 @@ impl Edit {
     fn set_task(&self, task: &mut TaskDefinition) {
         let Self { set, given, options, .. } = self;
         // If a command becomes another task type, its old input is useless, so it is replaced even without a new one.
-        let ends_command = task.spec.kind == exec::KIND && set.kind.as_ref().is_some_and(|kind| kind != exec::KIND);
-        if ends_command || set.payload.is_some() || set.payload_text.is_some() {
+        let stops_being_command =
+            task.spec.kind == exec::KIND && set.kind.as_ref().is_some_and(|kind| kind != exec::KIND);
+        if stops_being_command || set.payload.is_some() || set.payload_text.is_some() {
             task.spec.payload = given.payload.clone();
         }
         if set.kind.is_some() {
@@ -111,7 +116,7 @@ impl Edit {
 
     /// Changes the command and the hook, which share their environment variables.
     fn set_commands(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
-        if let Some(OrderParts { command, folder, env, send, send_names, returned }) = &self.exec {
+        if let Some(CommandChanges { command, folder, env, send, send_names, returned }) = &self.exec {
             edit_command(&mut schedule.task, |input| {
                 if !command.is_empty() {
                     input.command.clone_from(command);
@@ -154,7 +159,7 @@ impl Edit {
 
 /// Gives a setting the value that it has in a new schedule.
 fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
-    let (task, standard) = (&mut schedule.task, TaskSpec::new("", ""));
+    let (task, defaults) = (&mut schedule.task, TaskSpec::new("", ""));
     match setting {
         ScheduleSetting::Overlap => schedule.overlap = overlap(None)?,
         ScheduleSetting::Missed => schedule.missed = missed(None)?,
@@ -165,21 +170,21 @@ fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result
         ScheduleSetting::Env => edit_variables(schedule, BTreeMap::clear),
         ScheduleSetting::Send => edit_command(task, |input| (input.send, input.send_names) = (Vec::new(), Vec::new())),
         ScheduleSetting::Return => edit_command(task, |input| input.returned.clear()),
-        ScheduleSetting::Delivery => set_delivery(task, standard.delivery),
+        ScheduleSetting::Delivery => set_delivery(task, defaults.delivery),
         ScheduleSetting::Retries => reset_retries(task),
         ScheduleSetting::Backoff => {
-            task.spec.backoff = standard.backoff;
+            task.spec.backoff = defaults.backoff;
             task.choose(|chosen| chosen.backoff = None);
         }
         ScheduleSetting::BackoffMax => task.choose(|chosen| chosen.backoff_max = None),
         ScheduleSetting::Jitter => task.choose(|chosen| chosen.jitter = None),
         ScheduleSetting::Timeout => {
-            task.spec.timeout = standard.timeout;
+            task.spec.timeout = defaults.timeout;
             task.choose(|chosen| chosen.timeout = None);
         }
         ScheduleSetting::Start => task.plan.start = None,
         ScheduleSetting::Deadline => task.plan.deadline = None,
-        ScheduleSetting::Priority => task.spec.priority = standard.priority,
+        ScheduleSetting::Priority => task.spec.priority = defaults.priority,
         ScheduleSetting::Needs => task.spec.needs.clear(),
         ScheduleSetting::Cpus | ScheduleSetting::Memory | ScheduleSetting::Gpus => {
             task.options.resources.set(setting.as_str(), 0)
@@ -194,13 +199,14 @@ fn reset(setting: &ScheduleSetting, schedule: &mut ScheduleDefinition) -> Result
         ScheduleSetting::SurviveOutage => task.options.survive_outage = Duration::ZERO,
         ScheduleSetting::Tenant => task.options.tenant = None,
         ScheduleSetting::Headers => task.options.headers.clear(),
-        ScheduleSetting::Keep => (task.spec.keep, task.options.has_chosen_keep) = (standard.keep, false),
+        ScheduleSetting::Keep => (task.spec.keep, task.options.has_chosen_keep) = (defaults.keep, false),
         ScheduleSetting::OnFailure => schedule.on_failure = None,
         ScheduleSetting::Other(word) => return Err(unknown("clear", word, ScheduleSetting::WORDS)),
     }
     Ok(())
 }
 
+/// Sets the delivery guarantee. If it changes, the retries are reset, because an at-most-once task must have none.
 fn set_delivery(task: &mut TaskDefinition, delivery: Delivery) {
     if std::mem::replace(&mut task.spec.delivery, delivery) != delivery {
         reset_retries(task);
@@ -212,6 +218,7 @@ fn reset_retries(task: &mut TaskDefinition) {
     task.choose(|chosen| chosen.retries = None);
 }
 
+/// Changes the environment variables of the schedule's task and of its hook, as far as they are commands.
 fn edit_variables(schedule: &mut ScheduleDefinition, edit: impl Fn(&mut BTreeMap<String, Word>)) {
     for task in schedule.on_failure.iter_mut().map(|hook| &mut hook.task).chain([&mut schedule.task]) {
         edit_command(task, |input| edit(&mut input.env));
@@ -222,5 +229,5 @@ fn edit_variables(schedule: &mut ScheduleDefinition, edit: impl Fn(&mut BTreeMap
 fn edit_command(task: &mut TaskDefinition, edit: impl FnOnce(&mut ExecPayload)) {
     let Some(mut input) = ExecPayload::of_task(&task.spec.kind, &task.spec.payload) else { return };
     edit(&mut input);
-    task.spec.payload = serde_json::to_vec(&input).expect("an order is plain data").into();
+    task.spec.payload = serde_json::to_vec(&input).expect("the input of a command is plain data").into();
 }

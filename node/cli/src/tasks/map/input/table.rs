@@ -1,5 +1,10 @@
 //! The rows of a CSV or TSV file, as spreadsheets save it.
 //!
+//! `tenure map --csv` runs one task for each row. A *line* is a line of the file, and a *row* spans several lines if a
+//! quoted cell contains line breaks. A malformed row gets a *refusal*, the reason why it must not run, and reading
+//! continues. The input may be several files that were concatenated, so a byte order mark or a *declaration* such as
+//! `sep=;` can also occur in the middle.
+//!
 //! The parser of `csv_core` accepts any input: it drops misplaced quotes, and an open quote takes all later rows into
 //! its cell. So it gets one line at a time, and each row is compared with its text.
 //!
@@ -89,7 +94,9 @@ impl<R: Read> InputTable<R> {
     /// Returns the next row that is not blank.
     pub(super) fn next_row(&mut self) -> Result<Option<InputRow>, Diagnostic> {
         self.lines.is_after_mark = false;
-        while let Some(first) = self.lines.next_filled()? {
+        while let Some(first) = self.lines.next_non_blank()? {
+            // A later declaration counts only if the table began with one, or if a new file begins here. Otherwise it
+            // is an ordinary row.
             match declaration(&first.text).filter(|_| self.declared.is_some() || self.is_at_new_file()) {
                 Some(separator) if separator == self.declared.unwrap_or(self.separator) => continue,
                 Some(_) => return Err(invalid(first.number, "it declares another separator").hint(ONE_BY_ONE)),
@@ -161,6 +168,7 @@ impl<R: Read> InputTable<R> {
                 None => return Err(unclosed(line.number)),
             }
         }
+        // Remove the line end.
         line.text.pop();
         Ok(InputRow { line, cells })
     }
@@ -184,9 +192,9 @@ impl<R: Read> InputTable<R> {
     /// Returns the reason why a row must not run.
     fn refusal(&self, row: &InputRow) -> Result<Option<String>, Diagnostic> {
         let (cells, columns) = (row.cells.len(), self.header.len());
-        let is_wider = columns > 0 && !row.cells.iter().skip(columns).all(|cell| is_blank(cell));
-        let has_rows = |cell: &Vec<u8>| has_line_end(cell) && cell.contains(&self.separator);
-        if self.quoting == Quoting::Assumed && row.cells.iter().any(has_rows) {
+        let has_extra_cells = columns > 0 && !row.cells.iter().skip(columns).all(|cell| is_blank(cell));
+        let may_be_rows = |cell: &Vec<u8>| has_line_end(cell) && cell.contains(&self.separator);
+        if self.quoting == Quoting::Assumed && row.cells.iter().any(may_be_rows) {
             return Err(invalid(row.line.number, "its quotes enclose what may be several rows")
                 .hint("add --no-quotes if quotes are plain text, or --csv if this is one cell"));
         }
@@ -194,7 +202,7 @@ impl<R: Read> InputTable<R> {
             // A quote of a later row has probably closed the cell.
             Some(_) if has_line_end(&row.line.text) => Err(unclosed(row.line.number)),
             Some(index) => Ok(Some(format!("cell {} has text outside its quotes; {QUOTING}", index + 1))),
-            None => Ok(is_wider.then(|| format!("it has {cells} cells, but the header has {columns}"))),
+            None => Ok(has_extra_cells.then(|| format!("it has {cells} cells, but the header has {columns}"))),
         }
     }
 }
@@ -205,6 +213,7 @@ struct DecodedLines<R> {
     encoding: Option<&'static Encoding>,
     /// Lines that were read and put back.
     ahead: VecDeque<InputLine>,
+    /// The number of the last line that was read from the input. The LF of a CRLF does not count.
     number: u64,
     is_after_cr: bool,
     /// True if a byte order mark was skipped since the previous row.
@@ -235,7 +244,7 @@ impl<R: Read> DecodedLines<R> {
 
     /// Reads Excel's first line `sep=;`, if it is there, and returns its separator.
     fn read_declaration(&mut self) -> Result<Option<u8>, Diagnostic> {
-        let Some(first) = self.next_filled()? else { return Ok(None) };
+        let Some(first) = self.next_non_blank()? else { return Ok(None) };
         let declared = declaration(&first.text);
         if declared.is_none() {
             self.ahead.push_back(first);
@@ -274,7 +283,7 @@ impl<R: Read> DecodedLines<R> {
     }
 
     /// Returns the next line that is not blank, without its byte order marks. The next row begins in it.
-    fn next_filled(&mut self) -> Result<Option<InputLine>, Diagnostic> {
+    fn next_non_blank(&mut self) -> Result<Option<InputLine>, Diagnostic> {
         while let Some(mut line) = self.next_line()? {
             self.is_after_mark |= strip_marks(&mut line.text);
             if !is_blank(&line.text) {
@@ -333,6 +342,7 @@ fn misquoted(row: &InputRow) -> Option<usize> {
     })
 }
 
+/// Returns a cell as CSV writes it in quotes: `a"b` becomes `"a""b"`.
 fn in_quotes(cell: &[u8]) -> Vec<u8> {
     // Each part between quotes is enclosed in quotes, so two neighbouring parts get a doubled quote between them.
     cell.split(|byte| *byte == b'"').flat_map(|part| [&b"\""[..], part, &b"\""[..]].concat()).collect()

@@ -1,4 +1,11 @@
 //! `tenure job retry`, and the search for missing outputs.
+//!
+//! Suppose that `tenure map` has run a command for each of 1,000 input lines as a job, and ten lines have failed. `job
+//! retry` runs these ten again. The user may instead name lines, or ask with `--missing` for the lines that have
+//! succeeded but whose output is gone, for example with the disk of a node. `job attach` uses the same search.
+//!
+//! A *line* is a line of the input, as users count it. A *number* is the position of a task in its job. The two differ
+//! if the input has a header or empty lines (see `numbering`).
 
 use std::path::PathBuf;
 
@@ -53,18 +60,19 @@ pub(super) async fn run(args: Retry, frame: &CommandFrame) -> Result<(), Diagnos
     let named = numbering::tasks_of(&handle, &args.lines, files.is_used()).await?;
     let numbers = numbers_to_retry(&named, args.lost)?;
     let send = sent_files::upload_replacements(&files, &named, &handle).await?;
-    let wanted = RetryJob { lost: args.lost, resources, changes, send, ..RetryJob::default() };
+    let request = RetryJob { lost: args.lost, resources, changes, send, ..RetryJob::default() };
     let mut response = RetriedJob { job, ..RetriedJob::default() };
+    // `left_out` is the number of at-most-once tasks that are not retried, because `--lost` was not given.
     let left_out = if args.missing {
         let directory = args.results.as_deref().map(ResultsDirectory::open).transpose()?;
-        let left_out = retry_missing(&handle, &wanted, directory.as_ref(), &mut response).await;
+        let left_out = retry_missing(&handle, &request, directory.as_ref(), &mut response).await;
         left_out
             .map_err(|error| error.cause(format!("retried before this error: {}", counted(response.retried, "task"))))?
     } else if args.lines.is_empty() {
-        response = handle.retry(wanted).await?;
+        response = handle.retry(request).await?;
         if args.lost { 0 } else { response.job.lost }
     } else {
-        response = handle.retry(RetryJob { numbers: Some(numbers), ..wanted }).await?;
+        response = handle.retry(RetryJob { numbers: Some(numbers), ..request }).await?;
         0
     };
     match output.format() {
@@ -113,12 +121,13 @@ fn numbers_to_retry(tasks: &[Task], lost: bool) -> Result<Vec<u64>, Diagnostic> 
     Ok(tasks.iter().filter_map(|task| task.number).collect())
 }
 
-/// Retries the tasks without an output, and adds them to `sum`. Returns the number of those that may not run twice.
+/// Retries the tasks without an output, and adds them to `total`. Returns the number of such tasks that it has left
+/// out, because they must not run twice.
 async fn retry_missing(
     job: &JobHandle,
-    wanted: &RetryJob,
+    request: &RetryJob,
     directory: Option<&ResultsDirectory>,
-    sum: &mut RetriedJob,
+    total: &mut RetriedJob,
 ) -> Result<u64, Diagnostic> {
     let outputs = OutputFetcher::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
     let (mut next, mut left_out) = (Some(1), 0);
@@ -126,15 +135,15 @@ async fn retry_missing(
         let (page, mut tasks) = (job.tasks(from, PAGE).await?, Vec::new());
         job.output.status(&format!("checking the outputs: {from} of {}", page.job.total));
         for task in missing(page.tasks.iter(), &outputs, directory).await? {
-            if wanted.lost || may_run_twice(job, &task.id).await? {
+            if request.lost || may_run_twice(job, &task.id).await? {
                 tasks.push(task);
             } else {
                 left_out += 1;
             }
         }
         if !tasks.is_empty() {
-            let part = job.retry(naming(&tasks, wanted.clone())).await?;
-            *sum = RetriedJob { retried: sum.retried + part.retried, ..part };
+            let part = job.retry(naming(&tasks, request.clone())).await?;
+            *total = RetriedJob { retried: total.retried + part.retried, ..part };
         }
         next = page.next;
     }
@@ -142,9 +151,9 @@ async fn retry_missing(
 }
 
 /// Returns a retry of exactly these tasks. It leaves out a line that another client has retried meanwhile.
-pub(super) fn naming(tasks: &[&Task], wanted: RetryJob) -> RetryJob {
+pub(super) fn naming(tasks: &[&Task], request: RetryJob) -> RetryJob {
     let (numbers, ids) = tasks.iter().filter_map(|task| Some((task.number?, task.id.clone()))).unzip();
-    RetryJob { numbers: Some(numbers), tasks: Some(ids), ..wanted }
+    RetryJob { numbers: Some(numbers), tasks: Some(ids), ..request }
 }
 
 /// Returns the tasks that are done, but whose complete output is neither in the results directory nor on a reachable
@@ -156,6 +165,7 @@ pub(super) async fn missing<'a>(
 ) -> Result<Vec<&'a Task>, Diagnostic> {
     let check = |task: &'a Task| async move {
         let output = CommandOutput::of(task);
+        // A saved result is enough, unless the task has returned files that no client has saved yet.
         if let Some(directory) = directory.filter(|_| !output.has_returned_files() || task.is_delivered)
             && directory.has_result(numbering::line_of(task).number, &output).await
         {
