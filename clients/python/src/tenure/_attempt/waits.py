@@ -1,4 +1,9 @@
-"""The waits of an attempt for other tasks."""
+"""The waits of an attempt for other tasks.
+
+Suppose that a task submits a child and waits for its result, on a worker with one slot. The child could never start. So
+each such wait is noted here, and the *host*, the code that runs the attempt, lends the slot to other tasks meanwhile.
+An attempt can have several waits at a time, for example in several threads.
+"""
 
 from __future__ import annotations
 
@@ -34,6 +39,7 @@ class Waits:
 
     def tasks(self) -> tuple[str, ...]:
         """Return the ids of the awaited tasks, oldest first."""
+        # ``number`` is the 42 of ``t42``, or zero for a wait that names no single task.
         numbers = sorted({wait.number for wait in self._open.copy() if wait.number})
         return tuple(f"t{number}" for number in numbers[:TASKS_MAX])
 

@@ -3,6 +3,9 @@
 The *view* of a task is its JSON document from the HTTP API. A framework such as Django may wrap a result in an
 *envelope*, which the function's ``_shown_result`` removes. *Remarks* are warnings about values that do not match their
 annotations.
+
+A worker calls ``output_of`` and ``effects_of`` when a task function has returned, to build the report for the cluster.
+A client calls ``read_result`` to turn the stored output back into the annotated type.
 """
 
 from __future__ import annotations
@@ -28,9 +31,9 @@ def output_of(attempt: Attempt, result: Any) -> bytes:
         # An empty output stands for no result, as in Rust.
         output = b"" if result is None else dump_result(state_of(attempt).assignment.function, result).encode()
     except Exception as error:
-        raise _refusal(attempt, f"the result cannot be sent: {error}") from error
+        raise _unsendable(attempt, f"the result cannot be sent: {error}") from error
     if len(output) > OUTPUT_MAX:
-        raise _refusal(attempt, f"the result has {len(output)} bytes, more than the {OUTPUT_MAX} allowed")
+        raise _unsendable(attempt, f"the result has {len(output)} bytes, more than the {OUTPUT_MAX} allowed")
     return output
 
 
@@ -81,7 +84,7 @@ def effects_of(attempt: Attempt) -> list[Any]:
     try:
         return json.loads(json.dumps(effects)) if effects else []
     except Exception as error:
-        raise _refusal(attempt, f"the effects cannot be sent: {error}") from error
+        raise _unsendable(attempt, f"the effects cannot be sent: {error}") from error
 
 
 def way_out(task: str) -> str:
@@ -89,8 +92,11 @@ def way_out(task: str) -> str:
     return f"correct that and run `tenure task resume {task}`, or add `--result VALUE` to end the task"
 
 
-def _refusal(attempt: Attempt, why: str) -> Fatal:
-    """Return an error that pauses a task with steps, and fails any other one."""
+def _unsendable(attempt: Attempt, why: str) -> Fatal:
+    """Return the error for a result or effects that cannot be sent.
+
+    It pauses a task with steps, so that an operator can correct the mistake, and fails any other task.
+    """
     return Mistake(why) if state_of(attempt).steps.are_stored else Fatal(why)
 
 

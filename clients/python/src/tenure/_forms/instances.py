@@ -1,7 +1,10 @@
 """The fields of dataclasses and models, compared with the annotations of their classes in this process.
 
-An object travels as its attributes, and no constructor or validator runs again. After a deployment, the receiver's
-class may lack one of them or give it another type. The sender makes the same comparison for its :mod:`.claims`.
+An object travels as its attributes, and no constructor or validator runs again. Suppose that a task with an ``Order``
+as its argument waits during a deployment. The receiver's class ``Order`` may then lack one of the attributes, or give
+it another type. To tell that from an annotation that was always imprecise, the sender compares the object with its own
+class, and sends the mismatches along as *claims* (see :mod:`.claims`). The sender calls ``Layout.claim``, and the
+receiver calls ``Layout.keeps`` and ``Layout.revised``.
 
 A field is converted only if the claims prove that the code has changed. Otherwise it keeps the value that the
 application has put there, whatever the annotation says.
@@ -64,11 +67,13 @@ class Layout:
         text = f"`{self._cls.__name__}` has no field `{name}`"
         # The instances of a dataclass without slots have a `__dict__`, and so can take further attributes.
         has_dict = not self._is_model and self._cls.__dictoffset__
-        # The application may add an attribute to an instance of a class that is the same on both sides.
+        # The application may add an attribute to an instance of a class that is the same on both sides. The claims list
+        # such attributes. Without claims, any attribute counts as added if the class allows that.
         is_added = bool(has_dict) if claims is None else self._claim_key(name) in claims.get("attributes", ())
         if may_refuse and self._extra == "forbid" and not is_added:
             raise ValueError(text)
         is_kept = is_added and bool(has_dict)
+        # Warn if the value is dropped, or if it is kept on a guess and is not a private attribute.
         if not is_kept or (claims is None and not name.startswith("_")):
             remarks.append(f"{text}, so its value {'becomes a plain attribute' if is_kept else 'is dropped'}")
         return is_kept

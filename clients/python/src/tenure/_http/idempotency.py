@@ -1,5 +1,9 @@
 """Makes it safe to retry a write at another node, by giving it a random idempotency key.
 
+Suppose that a node dies after it has received the write of a key, but before it has responded. The write is then *in
+doubt*: it may have been executed. The client tries it again at another node, and the cluster recognises the repetition
+by its idempotency key.
+
 Nodes and clusters of earlier releases ignore the key, and would execute a write twice. So the transport first asks each
 node for a recent revision, which only a node that supports the key returns. The write carries that revision, so that
 the cluster can refuse it with ``compacted`` if it may have forgotten the key since. The command line has the same
@@ -41,6 +45,7 @@ class WriteIdentity:
         if not self.is_in_doubt:
             self._since = recent
         elif recent is None or self._since is None:
+            # An earlier try may have been executed, and either this node or that try knows no idempotency keys.
             raise Unreached("it is too old to repeat a write", sent=False)
         self._was_in_doubt, self.is_in_doubt = self.is_in_doubt, True
         return {} if self._since is None else {"Idempotency-Key": self._key, "Idempotency-Since": str(self._since)}

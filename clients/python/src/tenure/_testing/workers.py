@@ -1,4 +1,9 @@
-"""The workers of a test cluster, and their faults."""
+"""The workers of a test cluster, and their faults.
+
+A test can kill, pause or restart a worker, to see what happens to its tasks. ``ClusterWorker`` is the object that the
+test holds, and it outlives restarts. ``_Process`` is one process of that worker. Its *family* is that process with all
+its descendants, and it is *tied* to the test process, so that it is killed when the test process ends.
+"""
 
 from __future__ import annotations
 
@@ -86,6 +91,7 @@ class ClusterWorker:
         return self.pid is not None and not self._is_paused
 
     def _note(self, verb: str) -> None:
+        """Record a fault in the timeline. Raises :class:`RuntimeError` for a worker inside the test process."""
         if self._settings is None:
             raise RuntimeError(
                 f"cannot {verb} the worker {self.name}, because it runs in threads of the test process; "
@@ -134,6 +140,7 @@ class _Process:
         assert self.popen.stdin is not None
         with suppress(BrokenPipeError), self.popen.stdin as stdin:
             stdin.write(json.dumps(settings).encode() + b"\n")
+        # The worker prints one line of JSON: ``null`` when it has registered, or else the reason why it cannot.
         line = Lines(self.popen.stdout).next(time.monotonic() + TIMEOUT)
         why = json.loads(line) if line else f"it has exited, or has not registered within {TIMEOUT:g} s"
         if why is not None:
@@ -152,7 +159,8 @@ class _Process:
             self._tied.wait(self.family.finish)
 
 
-#: The files of the application must not hide modules of Python while this package is imported.
+#: The program of a worker process. It removes the current directory from ``sys.path``, because the files of the
+#: application must not hide modules of Python while this package is imported.
 _PROGRAM = (
     "import sys; sys.path[:] = [sys.argv[1], *filter(None, sys.path)]; "
     "from tenure._testing.worker_main import main; main()"

@@ -1,7 +1,9 @@
 """Collects the results of short tasks into batches.
 
 A request and a commit cost more CPU time than several short tasks. So the result of a short task waits a moment for
-other results. The master refills all their slots in the same commit, and one poll fetches the next attempts.
+other results. The master refills all their slots in the same commit, and one poll fetches the next attempts. The
+worker's registration adds each result with ``add``, and sends what ``take`` returns. A ``Run`` is an attempt on this
+worker, and ``Done`` is its outcome.
 
 An attempt is *prefetched* if the master has granted it before a slot is free, so that it waits at the node for a poll.
 """
@@ -26,6 +28,7 @@ class Batches:
         #: The next batch is sent when it has ``_wanted`` results, or ``_gathering`` seconds after its first result.
         self._wanted = 1
         self._gathering = GATHERING
+        #: The time at which the first result of the next batch was added.
         self._since = 0.0
         self._is_closed = False
 

@@ -1,4 +1,8 @@
-"""Failure hooks: tasks that the cluster submits when a task, a job or a run of a schedule has failed."""
+"""Failure hooks: tasks that the cluster submits when a task, a job or a run of a schedule has failed.
+
+The user passes a hook as ``on_failure=`` when submitting. This module has the type of that option, and ``Failure``, the
+argument with which the hook is called.
+"""
 
 from __future__ import annotations
 
@@ -10,7 +14,8 @@ from .._submission.foreign import ForeignTask, adapt
 from .._submission.on_failure import Hook as Hook
 from ..tasks import TaskFunction, flattened, task_of
 
-#: A hook, or only its function. Neither has a JSON form, so neither can be meant as the argument of a task.
+#: The type of ``on_failure=``: a hook, or only its function. Neither has a JSON form, so such a value cannot be meant
+#: for a parameter of the task that is also called ``on_failure``.
 OnFailure = Union[Hook, TaskFunction[Any, Any], ForeignTask]
 
 

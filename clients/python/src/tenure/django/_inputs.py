@@ -3,6 +3,9 @@
 An *envelope* is a dict with the arguments and with Django's data about the call, such as its id and queue. *Claims* are
 the caller's statements about which arguments match their annotations (see ``_forms/claims.py``). *Remarks* are warnings
 about mismatches. Django allows only plain JSON, so a value that must keep its types is wrapped in ``Exact``.
+
+Suppose that an application calls ``send_mail.enqueue(7)``. The task's input is then an envelope. A schedule or the CLI
+knows nothing of Django, and passes only the *bare* argument ``7``. The worker must accept both.
 """
 
 from __future__ import annotations
@@ -30,6 +33,7 @@ class Inputs(Parameters):
     """Accepts any envelope, and the bare arguments that fit the function of a task."""
 
     def __init__(self, task: Any) -> None:
+        # The base class gets a signature that accepts any arguments. The methods below check the real function.
         super().__init__(lambda *args, **kwargs: None)
         self._task = task
 
@@ -55,14 +59,17 @@ class Inputs(Parameters):
         if not is_from_code(payload, header):
             parameters_of(self._task).refuse_objects(args, kwargs)
         if (claims := Origin.of(payload, header).claims) is not None:
+            # This only checks the arguments, and raises an error if one is invalid.
             received_arguments(self._task, args, kwargs, claims)
         return args, kwargs
 
     def _names_arguments(self, value: Any) -> bool:
-        """Return true for an object that names a parameter, or that cannot be the only argument.
+        """Return true if a JSON object stands for named arguments, and not for the single argument of the function.
 
-        The failure for a hook is always one argument, although its parameter may be called ``error`` or ``task``.
-        So is an object with further keys, if the function has only one parameter.
+        That is so if its keys name parameters, or if the function cannot be called with one argument. There are two
+        exceptions. The ``Failure`` for a hook is always one argument, even if a parameter has the name of one of its
+        keys, such as ``error``. And for a function with only one parameter, an object with further keys is one
+        argument.
         """
         if not isinstance(value, dict) or not value or value.keys() >= Failure.__required_keys__:
             return False
@@ -118,11 +125,14 @@ class _Unfit(Exception):
 
 
 def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[Any, bool]:
-    """Return a value as Django's plain JSON, unless its annotation could not restore it, and true if it matches."""
-    plain, count = interface_of(task).plain(value), len(remarks)
+    """Return the form in which a value is sent, and true if the value matches its annotation.
+
+    The form is Django's plain JSON. If the annotation could not restore the value from that, it is ``Exact``.
+    """
+    plain, earlier_remarks = interface_of(task).plain(value), len(remarks)
     try:
         sent, matches = expected.sent(value, remarks)
-        is_clean = len(remarks) == count
+        is_clean = len(remarks) == earlier_remarks
         if not isinstance(sent, Exact):
             sent = Exact(value) if is_clean and expected.is_misfit(plain) else plain
         return sent, matches and is_clean
@@ -133,7 +143,7 @@ def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[
 def misfit(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str | None:
     """Return the reason if the function of a task certainly cannot take these arguments."""
     try:
-        _with_context(task.func).check([None, *args] if task.takes_context else args, kwargs)
+        _parameters_with_context(task.func).check([None, *args] if task.takes_context else args, kwargs)
     except TypeError as error:
         return str(error)
     return None
@@ -159,4 +169,5 @@ def _as_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
     return json_text({TAG: "call", "args": to_json(args), "kwargs": to_json(kwargs)})
 
 
-_with_context = cache(Parameters)
+#: Returns all parameters of a function, including the one for Django's task context.
+_parameters_with_context = cache(Parameters)

@@ -1,5 +1,8 @@
 """Lets one poll refill all single-slot processes when tasks are very short.
 
+A worker may run its tasks in a pool of processes with one slot each. Its main process, the *supervisor*, fetches their
+attempts from a node with a request that is called a *poll*.
+
 A poll costs the supervisor and the node more time than such a task. If each process asked for its next task alone, the
 processes would take turns at waiting for a poll. So the next poll waits a moment for all attempts of the last poll,
 which form a *round*.
