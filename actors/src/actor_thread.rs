@@ -35,7 +35,7 @@ impl ActorThread {
         Begin: AsyncFnOnce() -> Result<T, E> + Send + 'static,
         End: AsyncFnOnce(T) + Send + 'static,
     {
-        let (stop, stopped) = oneshot::channel();
+        let (stop, stop_requested) = oneshot::channel();
         let (ready, start_result) = oneshot::channel();
         let (end_sender, ended) = oneshot::channel();
         let thread = thread::Builder::new().name("tenure-control".into()).stack_size(STACK_BYTES).spawn(move || {
@@ -45,11 +45,11 @@ impl ActorThread {
             };
             runtime.block_on(async {
                 match begin().await {
-                    Ok(inside) => {
-                        if ready.send(Ok((inside.outside(), Handle::current()))).is_ok() {
-                            let _ = stopped.await;
+                    Ok(built) => {
+                        if ready.send(Ok((built.outside(), Handle::current()))).is_ok() {
+                            let _ = stop_requested.await;
                         }
-                        end(inside).await;
+                        end(built).await;
                     }
                     Err(error) => drop(ready.send(Err(error))),
                 }

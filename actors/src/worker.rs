@@ -1,5 +1,6 @@
-//! The actor that drives the worker: it decides which attempts run on this node. The application's [`Executor`] runs
-//! them.
+//! The actor that drives the worker's state machine (`protocol::worker`). That state machine decides which attempts run
+//! on this node, and the application's [`Executor`] runs them. This actor passes the decisions to the executor, and a
+//! `ResultReporter` brings each outcome back.
 
 use std::sync::Arc;
 use std::time::Duration;

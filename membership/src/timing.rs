@@ -32,13 +32,14 @@ pub struct GossipTiming {
     pub rejoin: Duration,
     /// Time between two comparisons of the whole member table with a random member.
     pub sync: Duration,
-    /// Time between two attempts to reach a member that is down or a seed without an active member.
+    /// Time between two attempts to reach a member that is down, or a seed (an address to join at) at which no active
+    /// member is known.
     pub sync_down: Duration,
-    /// Time until an absent member with the log is forgotten.
+    /// Time until an absent member that stores the replicated log is forgotten.
     pub forget: Duration,
-    /// Time until a member without the log that is down is forgotten.
+    /// Time until a member that is down is forgotten, if it does not store the log.
     pub forget_down: Duration,
-    /// Time until a member without the log that has left is forgotten.
+    /// Time until a member that has left is forgotten, if it does not store the log.
     pub forget_left: Duration,
 }
 

@@ -55,6 +55,7 @@ fn forms_never_change() {
     for (tag, value) in alarms.tags() {
         forms.add(&format!("tag {tag}"), format!("{tag}={value}").as_bytes());
     }
+    // The first byte of a message is its kind. Trying every value finds all kinds, including new ones.
     for kind in 0..=u8::MAX {
         if let Some(message) = WatchMessage::decode([kind, 0, 0, 0, 0, 0, 0, 1, 2]) {
             forms.add(&format!("{message:?}"), &message.encode());

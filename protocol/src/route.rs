@@ -1,4 +1,8 @@
 //! Routing of messages and link events to the state machines of a node. The actors and the simulator both use it.
+//!
+//! A node has four state machines: the replica, the master, the worker and the client. When a message arrives or a link
+//! changes, the driver calls one of these functions, and delivers the inputs that it returns. *Outside* means an
+//! external worker.
 
 use crate::effects::LocalInput;
 use crate::message::Body;
@@ -21,6 +25,7 @@ pub fn receive(from: NodeId, incarnation: Incarnation, to: NodeId, body: Body) -
         }
         Body::FromOutside(message) => LocalInput::Master(master::Input::Outside { from, incarnation, message }),
         Body::Request(request) => LocalInput::Replica(replica::Input::Request { from, request }),
+        // `to` is this node. A response for another node's client goes to the replica, which had forwarded the request.
         Body::Response(response) if response.origin.node == to => LocalInput::Client(client::Input::Response(response)),
         Body::Response(response) => LocalInput::Replica(replica::Input::Response(response)),
     }

@@ -1,5 +1,9 @@
 //! The keys of a cluster. All nodes derive the same ones from the same secret.
 //!
+//! The secret file may list several secrets while one replaces another. A `KeySet` has the `DerivedKeys` of each of
+//! them, and the `Keyring` holds the current set. *Certificates of an organisation* are those that the operator
+//! provides from their own certificate authority, in place of the derived ones.
+//!
 //! HKDF-SHA256 gives each purpose its own key. The cluster's name is a part of the input, so two clusters with the same
 //! secret have different keys.
 //!
@@ -91,7 +95,7 @@ pub(crate) struct DerivedKeys {
     /// The key from which the keys for datagrams are derived.
     pub(crate) gossip: Prk,
     /// The raw bytes of `gossip`. Workers get them with their credentials, because they cannot derive them.
-    shared: Zeroizing<[u8; 32]>,
+    gossip_bytes: Zeroizing<[u8; 32]>,
     /// The authority for the certificates of nodes. A worker has none.
     pub(crate) authority: Option<CertificateAuthority>,
     /// The authority for the certificates that browsers get. A worker has none.
@@ -218,7 +222,7 @@ impl Keyring {
         let certificate = keys.issuer()?.certify(key, name.as_str(), from, until).ok()?;
         let authorities =
             keys.all.iter().filter_map(|key| key.authority.as_ref()).map(CertificateAuthority::certificate);
-        let gossip = keys.all.iter().map(|key| (key.id, key.shared.clone())).collect();
+        let gossip = keys.all.iter().map(|key| (key.id, key.gossip_bytes.clone())).collect();
         Some(IssuedCredentials { certificate, since, authorities: authorities.collect(), gossip })
     }
 
@@ -301,7 +305,8 @@ impl KeySet {
         self.first().authority.as_ref().filter(|_| self.given.is_none())
     }
 
-    /// Returns true if the certificates come from an organisation's authority, and so need not name a process.
+    /// Returns true if the certificates come from an organisation's authority. Such a certificate need not contain the
+    /// name of the process that presents it.
     pub(crate) fn are_nameless(&self) -> bool {
         self.given.as_ref().is_some_and(|given| given.is_foreign)
     }
@@ -322,9 +327,9 @@ impl KeySet {
 }
 
 impl DerivedKeys {
-    fn new(id: [u8; 4], shared: Zeroizing<[u8; 32]>) -> Self {
-        let gossip = Prk::new_less_safe(HKDF_SHA256, shared.as_slice());
-        Self { id, gossip, shared, authority: None, browsers: None, proof: None }
+    fn new(id: [u8; 4], gossip_bytes: Zeroizing<[u8; 32]>) -> Self {
+        let gossip = Prk::new_less_safe(HKDF_SHA256, gossip_bytes.as_slice());
+        Self { id, gossip, gossip_bytes, authority: None, browsers: None, proof: None }
     }
 
     fn derive(secret: &Secret, cluster: &str) -> Self {

@@ -1,5 +1,8 @@
 //! Client sessions, which make sure that each request is executed once even if it arrives several times.
 //!
+//! Suppose that a client adds to a counter, and the leader dies before it responds. The client sends the request again,
+//! and must get the first result instead of a second addition.
+//!
 //! A client numbers its requests. With each request, it sends the number of its first request that has no response yet.
 //! Replies from that number on are stored here, and a repeated request gets the stored reply. Refusals are stored too.
 //! Otherwise a late duplicate could execute a request that the client believes to be refused.
@@ -32,6 +35,7 @@ use crate::{About, ActorAnswer, Answer, Host, JobAnswer, OpenSession, Refused, S
 /// The live client sessions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Clients {
+    /// The sessions with their deadlines. The field `holder` of each session is its `ReplyWindow`.
     sessions: Sessions<ReplyWindow>,
     /// The sessions that live in a node process.
     hosted: OrdSet<(Host, SessionId)>,
@@ -55,6 +59,7 @@ struct ReplyWindow {
     about: About,
     /// The worker that has opened the session, if it has joined with a token.
     worker: Option<NodeId>,
+    /// The number of the client's first request that has no response yet. Earlier replies are deleted.
     first_incomplete: Seq,
     replies: BTreeMap<Seq, StoredReply>,
 }
@@ -166,7 +171,7 @@ impl Clients {
 
     /// Returns the sessions that live in processes of this node, each with the incarnation of its process.
     pub(super) fn hosted(&self, node: NodeId) -> Vec<(Incarnation, SessionId)> {
-        let host = |run| Host { node, incarnation: Incarnation(run) };
+        let host = |number| Host { node, incarnation: Incarnation(number) };
         let range = (host(0), SessionId(0))..=(host(u64::MAX), SessionId(u64::MAX));
         self.hosted.range(range).map(|&(host, id)| (host.incarnation, id)).collect()
     }
@@ -320,7 +325,7 @@ fn refuse(why: Refused) -> RequestAdmission {
 }
 
 impl Clients {
-    /// Computes hashes, sizes and indexes again from the sessions, and compares them.
+    /// Computes hashes, sizes and indexes again from the sessions, and panics if they differ from the stored ones.
     #[inline]
     pub(super) fn assert_coherent(&self) {
         self.sessions.assert_coherent();

@@ -153,6 +153,7 @@ impl Counters {
         }
         let room = room.checked_sub(bytes).ok_or_else(full)?;
         let counted = self.increase(counter, *by, room, step.upcoming())?;
+        // The addition has succeeded, so it takes the revision that `upcoming` has announced.
         step.grant();
         if let Some(name) = name {
             self.insert_mark(name, Mark { counted, until: step.time + MARK_KEEP });
@@ -247,14 +248,14 @@ impl Counters {
         self.digest.add(fingerprint(Tag::Counter, &(&counter, counted)));
         self.bytes += weight(&counter);
         self.by_prefix.change(&counter, |sum| *sum += weight(&counter));
-        let is_sound = check_key(&counter).is_ok();
-        self.values.insert(counter, counted).is_none() && is_sound
+        let is_valid = check_key(&counter).is_ok();
+        self.values.insert(counter, counted).is_none() && is_valid
     }
 
     /// Adds a mark from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore_mark(&mut self, counter: &str, once: &str, mark: Mark) -> bool {
-        let is_sound = check_key(counter).is_ok() && check_key(once).is_ok();
-        is_sound && self.insert_mark(MarkName::new(counter, once), mark)
+        let is_valid = check_key(counter).is_ok() && check_key(once).is_ok();
+        is_valid && self.insert_mark(MarkName::new(counter, once), mark)
     }
 
     /// Adds a mark. Returns false if there was one of this name.
@@ -341,7 +342,7 @@ fn weight(counter: &str) -> u64 {
 }
 
 impl Counters {
-    /// Computes size, hash and index again from the records, and compares them.
+    /// Computes size, hash and index again from the records, and panics if they differ from the stored ones.
     #[inline]
     pub(super) fn assert_coherent(&self) {
         let mut fresh = Self { by_prefix: self.by_prefix.zeroed(), ..Self::default() };

@@ -1,5 +1,8 @@
 //! Snapshot images: the state as a sequence of byte chunks, and its restoration from them.
 //!
+//! A node writes an image when it takes a snapshot, and restores one when it restarts or receives the leader's
+//! snapshot. `State::image` produces the chunks, and `ImageRestorer` takes them.
+//!
 //! An image is a sequence of records, each after its length. The order is:
 //!
 //! 1. the head, with all counters and the digest;
@@ -418,7 +421,9 @@ impl ImageRestorer {
         if found > known { ImageError::Version { found, known } } else { ImageError::Unreadable(why) }
     }
 
+    /// Adds one record to the state. Each `restore` method returns false for an invalid or duplicate record.
     fn add(&mut self, item: Item) -> Result<(), ImageError> {
+        // The head must be the first record, and no other record may be a head.
         if self.head.is_none() != matches!(item, Item::Head(_)) {
             return Err(ImageError::Misplaced("no head at its beginning, or a second one"));
         }
@@ -554,7 +559,7 @@ impl ImageRestorer {
             }
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
             Item::PromotedVoter(node) => state.former_voters.restore_promoted(node),
-            Item::FormerVoters(stand_in, line) => state.former_voters.restore(&state.roster, stand_in, line),
+            Item::FormerVoters(voter, replaced) => state.former_voters.restore(&state.roster, voter, replaced),
             Item::IdempotencyKey(scope, key, stored) => state.idempotency_keys.restore(&scope, &key, stored),
             Item::IdempotencyFloor(scope, floor) => state.idempotency_keys.raise_floor(scope.as_deref(), floor),
             Item::Actor(item) => state.actors.restore(item, state.revision),
@@ -602,7 +607,7 @@ pub(crate) fn encode(entry: &ImageEntry) -> Vec<u8> {
     }
 }
 
-/// The places of [`Item::Task`] and [`Item::TaskWith`] in their enum.
+/// The variant indexes of [`Item::Task`] and [`Item::TaskWith`], with which their encodings begin.
 const TASK: u8 = 6;
 const TASK_WITH: u8 = 40;
 

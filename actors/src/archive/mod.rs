@@ -1,5 +1,8 @@
 //! The thread that keeps this node's files of the [archive](protocol::archive).
 //!
+//! It drives the archiver's state machine, whose reads and writes of files may block. The replica queues work for it
+//! through an `ArchiveHandle`, and the results leave as messages.
+//!
 //! # Invariants
 //!
 //! * The replica never waits for the thread, and no error of these files stops the node.
@@ -36,7 +39,7 @@ struct SharedWorkQueue {
 struct WorkQueue {
     work: Vec<ArchiveWork>,
     /// The callers that wait until no file contains an erased task.
-    erasers: Vec<oneshot::Sender<Result<(), String>>>,
+    erasure_waiters: Vec<oneshot::Sender<Result<(), String>>>,
     /// True if the thread lacks files, or has not compared them with the newest catalog yet.
     is_behind: bool,
     /// The reason why the thread cannot read or write its files.
@@ -91,7 +94,7 @@ impl ArchiveHandle {
     /// The reason why a file cannot be changed.
     pub async fn await_erasures(&self) -> Result<(), String> {
         let (reply, outcome) = oneshot::channel();
-        self.0.inbox.lock().erasers.push(reply);
+        self.0.inbox.lock().erasure_waiters.push(reply);
         self.0.has_work.notify_one();
         outcome.await.unwrap_or_else(|_| Err("the node is stopping".into()))
     }
@@ -136,18 +139,19 @@ impl ArchiveHandle {
     /// Runs the thread's loop until it is closed: waits for work or a deadline, steps the archiver, and publishes its
     /// health.
     fn serve(&self, mut archiver: Archiver<ArchiveDirectory>, outbound: &Outbound) {
-        let (mut effects, mut published, mut erasers) = (Effects::new(), ArchiveHealth::default(), Vec::new());
+        let (mut effects, mut published, mut erasure_waiters) = (Effects::new(), ArchiveHealth::default(), Vec::new());
         publish_health(&published, &published);
         loop {
             let wait = outbound.clock().until(archiver.next_deadline()).min(WAIT_MAX);
-            let is_idle = |inbox: &mut WorkQueue| inbox.work.is_empty() && inbox.erasers.is_empty() && !inbox.is_closed;
+            let is_idle =
+                |inbox: &mut WorkQueue| inbox.work.is_empty() && inbox.erasure_waiters.is_empty() && !inbox.is_closed;
             let mut inbox = self.0.inbox.lock();
             self.0.has_work.wait_while_for(&mut inbox, is_idle, wait);
             if inbox.is_closed {
-                return inbox.erasers.clear();
+                return inbox.erasure_waiters.clear();
             }
             let work = std::mem::take(&mut inbox.work);
-            erasers.append(&mut inbox.erasers);
+            erasure_waiters.append(&mut inbox.erasure_waiters);
             drop(inbox);
             archiver.step(outbound.clock().now(), work, &mut effects);
             send(&mut effects, outbound);
@@ -165,7 +169,7 @@ impl ArchiveHandle {
             // does, they keep waiting, unless the archive has failed.
             if !health.has_removed_tasks || health.failure.is_some() {
                 let outcome = health.failure.clone().filter(|_| health.has_removed_tasks).map_or(Ok(()), Err);
-                erasers.drain(..).for_each(|reply| drop(reply.send(outcome.clone())));
+                erasure_waiters.drain(..).for_each(|reply| drop(reply.send(outcome.clone())));
             }
         }
     }

@@ -1,5 +1,8 @@
 //! One link: it splits long messages into pieces, reassembles them, and enforces flow control.
 //!
+//! Messages have four classes: control, data, bulk and application (see `MessageClass`). The *consumer* is the code of
+//! this process that takes events and messages from the inbox. A *bundle* is one frame with several small messages.
+//!
 //! Each class of messages has a *window*, which limits the data in flight. Sending a frame takes *credit* from the
 //! window, and the receiver returns the credit when it has handled the message. For example, a message of 1 MiB travels
 //! as pieces of at most 64 KiB, and the sender pauses whenever its credit is used up.
@@ -77,7 +80,7 @@ pub(super) struct Link {
     pub dialler: NodeId,
     /// The time at which both sides agreed on the link.
     pub born: Instant,
-    /// For a process that is in no cluster: the cluster that the frames of the peer have named so far.
+    /// The cluster that the frames of the peer have named so far. It is used only while this process is in no cluster.
     pub peers_cluster: OnceLock<ClusterId>,
     common: Arc<Common>,
     wire: Box<dyn Wire>,
@@ -123,16 +126,16 @@ struct SendState {
     class: MessageClass,
     window: SendWindow,
     /// The part of a long message that waits for credit.
-    rest: Bytes,
+    waiting_bytes: Bytes,
     /// True if a sender got `Busy` and must be told when the window opens again.
-    owes_writable: bool,
+    owes_writable_event: bool,
 }
 
 struct Incoming {
     class: MessageClass,
     window: ReceiveWindow,
     /// The length of the message that is being reassembled, in bytes. Zero if there is none.
-    total: usize,
+    total_len: usize,
     buffer: Vec<u8>,
     /// The credit that the pieces of this message use.
     held: Total,
@@ -177,6 +180,8 @@ impl Link {
         self.report_up_locked(&mut self.state.lock());
     }
 
+    /// Sends a message, in pieces if it is long. If the window of its class is full, a control message is dropped, and
+    /// any other message is refused with `Busy`.
     pub(super) fn send(&self, class: MessageClass, body: Bytes) -> Result<(), SendError> {
         let longest = if class == MessageClass::Control { MAX_CONTROL } else { wire::MAX_ENCODED };
         if body.len() > longest {
@@ -186,23 +191,23 @@ impl Link {
         if state.phase != LinkPhase::Up || (class == MessageClass::Application && !self.wire.takes_application()) {
             return Err(SendError::NoLink);
         }
-        self.put_bundle(&mut state.bundle);
+        self.send_bundle(&mut state.bundle);
         let outgoing = &mut state.outgoing[class as usize];
-        let first = body.len().min(MAX_PIECE);
-        if !outgoing.take(first) {
+        let first_len = body.len().min(MAX_PIECE);
+        if !outgoing.take(first_len) {
             if class == MessageClass::Control {
                 self.common.counters.count(Dropped::ControlFull);
                 return Ok(());
             }
             return Err(outgoing.busy());
         }
-        if first == body.len() {
+        if first_len == body.len() {
             self.put(EnvelopeBody::Whole { class, bytes: body });
             return Ok(());
         }
         let total = u32::try_from(body.len()).expect("a message is shorter than 4 GiB");
-        self.put(EnvelopeBody::Piece { class, total: Some(total), is_last: false, bytes: body.slice(..first) });
-        outgoing.rest = body.slice(first..);
+        self.put(EnvelopeBody::Piece { class, total: Some(total), is_last: false, bytes: body.slice(..first_len) });
+        outgoing.waiting_bytes = body.slice(first_len..);
         self.send_waiting_pieces(outgoing);
         Ok(())
     }
@@ -222,7 +227,7 @@ impl Link {
             return Err(outgoing.busy());
         }
         if bundle.cost + cost(body.len()) > MAX_PIECE as u64 {
-            self.put_bundle(bundle);
+            self.send_bundle(bundle);
         }
         bundle.cost += cost(body.len());
         bundle.messages.push(body);
@@ -231,7 +236,7 @@ impl Link {
 
     /// Sends the gathered messages.
     pub(super) fn flush(&self) {
-        self.put_bundle(&mut self.state.lock().bundle);
+        self.send_bundle(&mut self.state.lock().bundle);
     }
 
     /// Handles the content of an envelope from the peer. On an error the peer broke the rules, and the link must be
@@ -250,7 +255,7 @@ impl Link {
             EnvelopeBody::Piece { class, total, is_last, bytes } => {
                 let incoming = &mut state.incoming[class as usize];
                 if self.receive_piece(incoming, total, is_last, &bytes)? {
-                    self.announce(&mut state, class);
+                    self.announce_credit(&mut state, class);
                 }
             }
             EnvelopeBody::Bundle(messages) => {
@@ -269,9 +274,9 @@ impl Link {
     /// Gives back the credit of a message that the consumer has handled.
     pub(super) fn free(&self, class: MessageClass, held: Total) {
         let mut state = self.state.lock();
-        let is_due = state.incoming[class as usize].window.free(held.messages, held.bytes);
-        if is_due && matches!(state.phase, LinkPhase::Up | LinkPhase::Leaving) {
-            self.announce(&mut state, class);
+        let must_announce = state.incoming[class as usize].window.free(held.messages, held.bytes);
+        if must_announce && matches!(state.phase, LinkPhase::Up | LinkPhase::Leaving) {
+            self.announce_credit(&mut state, class);
         }
     }
 
@@ -290,7 +295,7 @@ impl Link {
     pub(super) fn nudge(&self) {
         let mut state = self.state.lock();
         if state.phase == LinkPhase::Up {
-            self.announce(&mut state, MessageClass::Control);
+            self.announce_credit(&mut state, MessageClass::Control);
         }
     }
 
@@ -301,10 +306,10 @@ impl Link {
         if state.phase != LinkPhase::Up {
             return true;
         }
-        if state.outgoing.iter().any(|outgoing| !outgoing.rest.is_empty()) {
+        if state.outgoing.iter().any(|outgoing| !outgoing.waiting_bytes.is_empty()) {
             return false;
         }
-        self.put_bundle(&mut state.bundle);
+        self.send_bundle(&mut state.bundle);
         self.put(EnvelopeBody::Bye);
         state.phase = LinkPhase::Leaving;
         true
@@ -316,7 +321,7 @@ impl Link {
         let phase = mem::replace(&mut state.phase, LinkPhase::Closed);
         state.bundle = MessageBundle::default();
         for outgoing in &mut state.outgoing {
-            outgoing.rest = Bytes::new();
+            outgoing.waiting_bytes = Bytes::new();
         }
         for incoming in &mut state.incoming {
             incoming.buffer = Vec::new();
@@ -382,9 +387,11 @@ impl Link {
         }
     }
 
+    /// Delivers a message that has arrived in one frame. The peer has broken the rules if the frame arrives between the
+    /// pieces of another message, or exceeds the window.
     fn receive_whole(self: &Arc<Self>, incoming: &mut Incoming, bytes: Bytes) -> Result<(), Closed> {
         let bytes_held = cost(bytes.len());
-        if incoming.total != 0 || !incoming.window.receive(bytes_held) {
+        if incoming.total_len != 0 || !incoming.window.receive(bytes_held) {
             return Err(Closed::Violation);
         }
         self.deliver(incoming.class, bytes, Total { messages: 1, bytes: bytes_held });
@@ -404,29 +411,30 @@ impl Link {
         }
         // Only the first piece has the total length, and it must not arrive in the middle of another message.
         match total {
-            Some(total) if incoming.total == 0 => incoming.begin(total as usize)?,
-            None if incoming.total != 0 => {}
+            Some(total) if incoming.total_len == 0 => incoming.begin(total as usize)?,
+            None if incoming.total_len != 0 => {}
             _ => return Err(Closed::Violation),
         }
         let length = incoming.buffer.len() + piece.len();
-        if length > incoming.total || is_last != (length == incoming.total) {
+        if length > incoming.total_len || is_last != (length == incoming.total_len) {
             return Err(Closed::Violation);
         }
         incoming.buffer.extend_from_slice(piece);
-        let is_due = incoming.hold(cost(piece.len()));
+        let must_announce = incoming.hold(cost(piece.len()));
         if is_last {
-            incoming.total = 0;
+            incoming.total_len = 0;
             let held = mem::take(&mut incoming.held);
             self.deliver(incoming.class, Bytes::from(mem::take(&mut incoming.buffer)), held);
         }
-        Ok(is_due)
+        Ok(must_announce)
     }
 
+    /// Takes the credit that the peer has returned, continues long messages, and tells refused senders to try again.
     fn receive_credit(&self, classes: &mut [SendState], totals: &[Total]) {
         for (outgoing, &freed) in classes.iter_mut().zip(totals) {
             if outgoing.window.credit(freed) {
                 self.send_waiting_pieces(outgoing);
-                if mem::take(&mut outgoing.owes_writable) {
+                if mem::take(&mut outgoing.owes_writable_event) {
                     self.report(LinkEvent::Writable { node: self.peer.node, class: outgoing.class });
                 }
             }
@@ -435,19 +443,19 @@ impl Link {
 
     /// Sends waiting pieces until the credit is used up.
     fn send_waiting_pieces(&self, outgoing: &mut SendState) {
-        while !outgoing.rest.is_empty() {
-            let length = outgoing.rest.len().min(MAX_PIECE);
+        while !outgoing.waiting_bytes.is_empty() {
+            let length = outgoing.waiting_bytes.len().min(MAX_PIECE);
             if !outgoing.window.take(cost(length)) {
                 return;
             }
-            let bytes = outgoing.rest.split_to(length);
-            let is_last = outgoing.rest.is_empty();
+            let bytes = outgoing.waiting_bytes.split_to(length);
+            let is_last = outgoing.waiting_bytes.is_empty();
             self.put(EnvelopeBody::Piece { class: outgoing.class, total: None, is_last, bytes });
         }
     }
 
     /// Sends the credit of a class. The cluster's own three classes share one frame.
-    fn announce(&self, state: &mut LinkState, class: MessageClass) {
+    fn announce_credit(&self, state: &mut LinkState, class: MessageClass) {
         let mut credit = |class: MessageClass| state.incoming[class as usize].window.announce();
         self.put(match class {
             MessageClass::Application => EnvelopeBody::ApplicationCredit(credit(class)),
@@ -459,7 +467,7 @@ impl Link {
         let _ = self.common.events.send(InboxItem::Message { link: self.clone(), class, body, held });
     }
 
-    fn put_bundle(&self, bundle: &mut MessageBundle) {
+    fn send_bundle(&self, bundle: &mut MessageBundle) {
         let MessageBundle { messages, .. } = mem::take(bundle);
         if !messages.is_empty() {
             self.put(EnvelopeBody::Bundle(messages));
@@ -510,31 +518,32 @@ pub(super) enum EnvelopeMeaning {
 
 impl SendState {
     fn new(class: MessageClass) -> Self {
-        Self { class, window: SendWindow::new(class), rest: Bytes::new(), owes_writable: false }
+        Self { class, window: SendWindow::new(class), waiting_bytes: Bytes::new(), owes_writable_event: false }
     }
 
     /// Takes credit for the first frame of a message. Returns false if there is none, or if an earlier message waits.
     fn take(&mut self, len: usize) -> bool {
-        self.rest.is_empty() && self.window.take(cost(len))
+        self.waiting_bytes.is_empty() && self.window.take(cost(len))
     }
 
     /// Returns the error for a full window, and notes that its sender must be told when the window opens again.
     fn busy(&mut self) -> SendError {
-        self.owes_writable = true;
+        self.owes_writable_event = true;
         SendError::Busy
     }
 }
 
 impl Incoming {
     fn new(class: MessageClass) -> Self {
-        Self { class, window: ReceiveWindow::new(class), total: 0, buffer: Vec::new(), held: Total::default() }
+        Self { class, window: ReceiveWindow::new(class), total_len: 0, buffer: Vec::new(), held: Total::default() }
     }
 
+    /// Begins to reassemble a message of `total` bytes. Control messages and short messages never come in pieces.
     fn begin(&mut self, total: usize) -> Result<(), Closed> {
         if self.class == MessageClass::Control || total <= MAX_PIECE || total > wire::MAX_ENCODED {
             return Err(Closed::Violation);
         }
-        self.total = total;
+        self.total_len = total;
         self.buffer = Vec::with_capacity(total);
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! Inspection of a data directory. It changes nothing in the directory.
+//! Inspection of a data directory without starting a node, as `tenure doctor` needs it. It changes nothing in the
+//! directory.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! The check that a file has the same content on the disk as in the page cache, and its repair.
+//! The check that a file has the same content on the disk as in the page cache, and its repair. The store runs it for
+//! the log and the journal when it opens a data directory.
 //!
 //! After a failed fsync, Linux keeps the unwritten pages in its cache and marks them as clean. It reports the error
 //! once, possibly to a process that is killed before it can react. The next process reads data that the disk lacks, and
@@ -88,14 +89,14 @@ fn replace(data: &Path, file: &File, path: &Path) -> Result<File, StoreError> {
 
 /// Writes a durable copy with the same owner, mode and date. [`fs::copy`] could share the blocks of the original.
 fn copy(data: &Path, file: &File, draft: &Path) -> io::Result<File> {
-    let about = file.metadata()?;
+    let metadata = file.metadata()?;
     let new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(draft)?;
     // Root may open the directory of a service. Other users cannot change the owner of a file.
-    let _ = fchown(&new, Some(about.uid()), Some(about.gid()));
-    new.set_permissions(about.permissions())?;
-    new.set_len(about.len())?;
+    let _ = fchown(&new, Some(metadata.uid()), Some(metadata.gid()));
+    new.set_permissions(metadata.permissions())?;
+    new.set_len(metadata.len())?;
     let mut buffer = vec![0; CHUNK];
-    for (at, len) in chunks(about.len()) {
+    for (at, len) in chunks(metadata.len()) {
         let chunk = &mut buffer[..len];
         file.read_exact_at(chunk, at)?;
         // The unused end of a redb file takes no space.
@@ -103,7 +104,7 @@ fn copy(data: &Path, file: &File, draft: &Path) -> io::Result<File> {
             retry_after_eviction(data, || new.write_all_at(chunk, at))?;
         }
     }
-    new.set_modified(about.modified()?)?;
+    new.set_modified(metadata.modified()?)?;
     new.sync_all()?;
     Ok(new)
 }
@@ -117,7 +118,8 @@ fn draft_of(path: &Path) -> PathBuf {
     path.with_added_extension("rewriting")
 }
 
-/// The bytes of one read. The journal is a single chunk, so its copy has no holes.
+/// The bytes of one read. `copy` skips chunks of zeros, which leaves holes. The journal is a single chunk, so its copy
+/// has no holes.
 const CHUNK: usize = 1 << 20;
 
 /// The alignment of memory for a read past the cache, in bytes: the largest usual size of a block.

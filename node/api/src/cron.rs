@@ -106,9 +106,9 @@ impl FromStr for Cron {
 }
 
 impl CronField {
-    /// Returns the values of a field, for example `1,15`, `mon-fri` or `*/5`.
+    /// Parses a field, for example `1,15`, `mon-fri` or `*/5`, into the set of its values, with one bit for each.
     fn values(&self, text: &str) -> Result<u64, String> {
-        let wrong = || {
+        let invalid = || {
             let (name, least, most) = (self.name, self.least, self.most);
             let article = if name == "hour" { "an" } else { "a" };
             format!(
@@ -120,7 +120,7 @@ impl CronField {
         for part in text.split(',') {
             let (range, step) = match part.split_once('/') {
                 Some((range, step)) => {
-                    (range, Some(step.parse::<usize>().ok().filter(|step| *step > 0).ok_or_else(wrong)?))
+                    (range, Some(step.parse::<usize>().ok().filter(|step| *step > 0).ok_or_else(invalid)?))
                 }
                 None => (part, None),
             };
@@ -128,18 +128,18 @@ impl CronField {
                 _ if range == "*" => (self.least, self.most),
                 Some((first, last)) => {
                     let (first, last) = (self.value(first), self.value(last));
-                    let (first, last) = first.zip(last).ok_or_else(wrong)?;
-                    // `fri-sun` ends with the other number of Sunday.
+                    let (first, last) = first.zip(last).ok_or_else(invalid)?;
+                    // Sunday is both 0 and 7. At the end of a range such as `fri-sun`, it is 7.
                     (first, if last == 0 && self.most == 7 && first > 0 { 7 } else { last })
                 }
                 None => {
-                    let value = self.value(range).ok_or_else(wrong)?;
+                    let value = self.value(range).ok_or_else(invalid)?;
                     // `5/15` means from 5 on.
                     (value, if step.is_some() { self.most } else { value })
                 }
             };
             if first > last {
-                return Err(wrong());
+                return Err(invalid());
             }
             let matching = (first..=last).step_by(step.unwrap_or(1));
             values |= matching.fold(0_u64, |values, value| values | 1_u64 << value);
@@ -149,7 +149,7 @@ impl CronField {
 
     fn value(&self, text: &str) -> Option<u8> {
         let named = self.names.iter().position(|name| name.eq_ignore_ascii_case(text));
-        let named = named.and_then(|place| u8::try_from(place).ok()).map(|place| place + self.least);
+        let named = named.and_then(|index| u8::try_from(index).ok()).map(|index| index + self.least);
         let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
         let number = || text.parse().ok().filter(|value| is_number && (self.least..=self.most).contains(value));
         named.or_else(number)
@@ -163,7 +163,7 @@ impl Cron {
         if self.follows_real_time { self.next_minute(after) } else { self.next_wall_clock_time(after) }
     }
 
-    /// Goes through the minutes as they really pass.
+    /// Searches through the minutes as they really pass, for an expression that follows the real time.
     fn next_minute(&self, after: &Zoned) -> Option<Zoned> {
         let minute = Timestamp::from_second(after.timestamp().as_second().div_euclid(60) * 60).ok()?;
         let mut time = minute.to_zoned(after.time_zone().clone()).checked_add(1.minute()).ok()?;
@@ -174,8 +174,8 @@ impl Cron {
             }
             let date = time.date();
             while time.date() == date {
-                let has_hour = has(self.hours, time.hour());
-                if has_hour && has(self.minutes, time.minute()) {
+                let has_hour = has_bit(self.hours, time.hour());
+                if has_hour && has_bit(self.minutes, time.minute()) {
                     return Some(time);
                 }
                 // An hour that does not match is crossed in steps to the next quarter of an hour. Clocks change only at
@@ -187,7 +187,8 @@ impl Cron {
         None
     }
 
-    /// Goes through the times that a clock on the wall shows.
+    /// Searches through the local times that the expression names, and converts each to a moment. So each time counts
+    /// once, even if a change of the clocks skips or repeats it.
     fn next_wall_clock_time(&self, after: &Zoned) -> Option<Zoned> {
         // A time that the clocks skip counts after the change, so the search begins some hours before `after`.
         let begin = after.datetime().checked_sub(3.hours()).ok()?;
@@ -210,16 +211,17 @@ impl Cron {
 
     fn times(&self, date: Date) -> impl Iterator<Item = DateTime> {
         let (hours, minutes) = (self.hours, self.minutes);
-        let hours = (0..24).filter(move |hour| has(hours, *hour));
+        let hours = (0..24).filter(move |hour| has_bit(hours, *hour));
         hours.flat_map(move |hour| {
-            (0..60).filter(move |minute| has(minutes, *minute)).map(move |minute| date.at(hour, minute, 0, 0))
+            (0..60).filter(move |minute| has_bit(minutes, *minute)).map(move |minute| date.at(hour, minute, 0, 0))
         })
     }
 
     fn has_day(&self, date: Date) -> bool {
-        let is_day = has(self.days, date.day());
-        let is_weekday = has(self.weekdays, date.weekday().to_sunday_zero_offset());
-        has(self.months, date.month()) && if self.is_either_day { is_day || is_weekday } else { is_day && is_weekday }
+        let is_day = has_bit(self.days, date.day());
+        let is_weekday = has_bit(self.weekdays, date.weekday().to_sunday_zero_offset());
+        has_bit(self.months, date.month())
+            && if self.is_either_day { is_day || is_weekday } else { is_day && is_weekday }
     }
 }
 
@@ -242,7 +244,7 @@ fn first_moment(time: DateTime, zone: &TimeZone) -> Option<Timestamp> {
 }
 
 /// Returns true if a set of values has this one.
-fn has(values: u64, value: i8) -> bool {
+fn has_bit(values: u64, value: i8) -> bool {
     values >> value & 1 == 1
 }
 

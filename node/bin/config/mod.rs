@@ -4,6 +4,9 @@
 //! of the file are added to the command line as flags before it is parsed. So they are checked like flags, also against
 //! each other.
 //!
+//! The binary calls `EffectiveSettings::load` before it parses its arguments, `complete` to add the values of the file,
+//! and `explain` if parsing fails. A *key* is the name of a setting in the file, which is its flag without the dashes.
+//!
 //! # Invariants
 //!
 //! * The flags of `tenure node` ([`StartArgs`]) define all settings. A new flag needs no change here.
@@ -132,7 +135,7 @@ impl EffectiveSettings {
             if let Some(first) = values.first().filter(|_| !matches!(source, SettingSource::Default)) {
                 sources.given.insert(key(flag).to_owned(), (source.clone(), first.to_string_lossy().into_owned()));
             }
-            rows.push(PrintedSetting { key: key(flag).to_owned(), value: shown(flag, &values), source });
+            rows.push(PrintedSetting { key: key(flag).to_owned(), value: printed_value(flag, &values), source });
         }
         Self { rows, file, arguments, sources }
     }
@@ -157,10 +160,11 @@ impl EffectiveSettings {
 
     /// Names the flags that come from the configuration file in an error about flags that exclude or need each other.
     pub(crate) fn explain(&self, mut error: clap::Error) -> clap::Error {
-        let is_about_several = matches!(error.kind(), ErrorKind::ArgumentConflict | ErrorKind::MissingRequiredArgument);
+        let is_about_flag_combination =
+            matches!(error.kind(), ErrorKind::ArgumentConflict | ErrorKind::MissingRequiredArgument);
         let is_of_file = |row: &&PrintedSetting| matches!(row.source, SettingSource::File { .. }) && row.value != false;
         let flags: Vec<String> = self.rows.iter().filter(is_of_file).map(|row| format!("--{}", row.key)).collect();
-        if let Some(file) = self.file.as_ref().filter(|_| is_about_several && !flags.is_empty()) {
+        if let Some(file) = self.file.as_ref().filter(|_| is_about_flag_combination && !flags.is_empty()) {
             let tip = format!("{} sets {}", file.path.display(), flags.join(", "));
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));
         }
@@ -229,7 +233,8 @@ fn values(flag: &Arg, given: &ArgMatches) -> Vec<OsString> {
     given.get_raw(id).into_iter().flatten().map(OsStr::to_owned).collect()
 }
 
-fn shown(flag: &Arg, values: &[OsString]) -> Value {
+/// Returns the values of a flag as `config show` prints them, with secrets hidden.
+fn printed_value(flag: &Arg, values: &[OsString]) -> Value {
     if is_switch(flag) {
         return (values == ["true"]).into();
     }

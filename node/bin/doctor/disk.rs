@@ -1,4 +1,7 @@
 //! The disk under the data directory: the time of small writes, the free space, and the kind of file system.
+//!
+//! `tenure doctor` checks these, because every write to the cluster waits for an fsync, and a full disk stops a node's
+//! writes.
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -40,11 +43,11 @@ impl DiskMeasurements {
     /// Measures the disk. Writes to a temporary file in the data directory, and removes it.
     pub(super) fn measure(data: &Path) -> Self {
         let directory = nearest_existing(data);
-        let place = directory.canonicalize().unwrap_or_else(|_| directory.clone());
+        let resolved = directory.canonicalize().unwrap_or_else(|_| directory.clone());
         Self {
             writes: data.is_dir().then(|| measure_writes(data)),
             space: space(&directory, data),
-            file_system: platform::system().file_system(&place),
+            file_system: platform::system().file_system(&resolved),
             directory,
         }
     }
@@ -54,7 +57,7 @@ impl DiskMeasurements {
         let directory = self.directory.display().to_string();
         let mut findings = vec![match &self.writes {
             Some(Ok(durations)) => judge_writes(&format!("small writes to {directory}"), durations, profile),
-            Some(Err(error)) => refused(&directory, error),
+            Some(Err(error)) => unwritable(&directory, error),
             None => Finding::new(FindingLevel::Note, "writes", "small writes to the data directory", "not measured")
                 .should_be("known")
                 .remedy("create the data directory for the user of the node, and run this command again"),
@@ -73,7 +76,7 @@ impl DiskMeasurements {
 }
 
 /// Returns the finding for a directory in which no file can be written.
-fn refused(directory: &str, error: &io::Error) -> Finding {
+fn unwritable(directory: &str, error: &io::Error) -> Finding {
     let remedy = match error.kind() {
         io::ErrorKind::PermissionDenied => {
             "make the node's user the owner of the directory, and run this command as that user"
@@ -102,9 +105,9 @@ fn measure_writes(directory: &Path) -> io::Result<Vec<Duration>> {
     disk.sync_all()?;
     let begin = Instant::now();
     let mut durations = Vec::with_capacity(WRITES);
-    for place in 0..WRITES {
+    for page_number in 0..WRITES {
         let started = Instant::now();
-        disk.write_all_at(&[1; PAGE], (place * PAGE) as u64)?;
+        disk.write_all_at(&[1; PAGE], (page_number * PAGE) as u64)?;
         disk.sync_data()?;
         durations.push(started.elapsed());
         if begin.elapsed() >= MEASUREMENT_TIME_MAX {
@@ -177,15 +180,16 @@ fn judge_space(directory: &str, space: FileSystemSpace, quota: u64) -> Vec<Findi
         .remedy("free some space, or lower the quota: `tenure quota SIZE`");
     let mut findings = vec![free];
     if space.files > 0 {
-        let level = if space.files_free < FILES_MIN { FindingLevel::Fault } else { FindingLevel::Ok };
+        let level = if space.files_free < FREE_INODES_MIN { FindingLevel::Fault } else { FindingLevel::Ok };
         let files = Finding::new(level, "inodes", format!("free inodes in {directory}"), space.files_free.to_string());
-        findings.push(files.should_be(format!("at least {FILES_MIN}")).remedy("delete files that are not needed"));
+        findings
+            .push(files.should_be(format!("at least {FREE_INODES_MIN}")).remedy("delete files that are not needed"));
     }
     findings
 }
 
 fn judge_file_system(directory: &str, name: &str) -> Finding {
-    let is_remote = NETWORK.contains(&name) || name.starts_with("fuse.");
+    let is_remote = NETWORK_FILE_SYSTEMS.contains(&name) || name.starts_with("fuse.");
     let (level, remedy) = match name {
         "tmpfs" | "ramfs" => {
             (FindingLevel::Warning, "use a directory on a disk: this file system is erased when the machine restarts")
@@ -218,13 +222,13 @@ const COPIES: u64 = 3;
 const FREE_MIN: u64 = 64 * 1024 * 1024;
 
 /// Free inodes that a node needs. It has few files, but its tasks may create some.
-const FILES_MIN: u64 = 100;
+const FREE_INODES_MIN: u64 = 100;
 
 /// Number of files in the data directory whose size is read.
 const ENTRIES_MAX: usize = 1000;
 
 /// Names of file systems on other machines.
-const NETWORK: [&str; 8] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "lustre"];
+const NETWORK_FILE_SYSTEMS: [&str; 8] = ["nfs", "nfs4", "cifs", "smb3", "ceph", "9p", "afs", "lustre"];
 
 #[cfg(test)]
 mod tests {

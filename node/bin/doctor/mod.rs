@@ -1,6 +1,10 @@
 //! `tenure doctor`: checks this machine before a node starts, and a running cluster. Each finding has its remedy.
 //!
-//! Each subject has a module. It measures, and a function without effects judges the measured values.
+//! It makes two independent examinations: `MachineMeasurements` covers this machine, and `ClusterResponses` the
+//! cluster. Their findings are printed in one report.
+//!
+//! Each subject, such as the disk or the ports, has a module. The module first measures, and a function without side
+//! effects then judges the measured values.
 //!
 //! # Invariants
 //!
@@ -73,21 +77,21 @@ impl Args {
 }
 
 pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
-    let limit = frame.timeout.unwrap_or(LIMIT);
+    let time_limit = frame.timeout.unwrap_or(CHECK_TIMEOUT);
     // A check sends up to three requests, one after the other.
-    let client = frame.cluster()?.timeout(limit / 3);
+    let client = frame.cluster()?.timeout(time_limit / 3);
     // If the user has only named nodes with `--node`, this machine is just a client, and is not checked.
     let checks_this_machine = !frame.names_nodes() || args.names_machine(sources);
     let machine = async {
         if checks_this_machine {
-            Some(MachineMeasurements::measure(&args, sources, &client, limit).await)
+            Some(MachineMeasurements::measure(&args, sources, &client, time_limit).await)
         } else {
             None
         }
     };
-    let (responses, machine) = tokio::join!(timeout(limit, ClusterResponses::ask(&client)), machine);
+    let (responses, machine) = tokio::join!(timeout(time_limit, ClusterResponses::ask(&client)), machine);
     let responses =
-        responses.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {limit:?}"))));
+        responses.unwrap_or_else(|_| Err(Diagnostic::new(Code::Deadline, format!("no answer within {time_limit:?}"))));
     let mut findings = Vec::new();
     let mut checked = Vec::new();
     let profile = args.node.profile.timers();
@@ -102,7 +106,7 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> 
             checked.push(responses.name());
             findings.extend(responses.judge(checks_this_machine, &profile));
         }
-        Err(error) => findings.push(unreached(&error, &client, is_expected(frame))),
+        Err(error) => findings.push(unreached(&error, &client, expects_cluster(frame))),
     }
     let checked = if checked.is_empty() { "no node".to_owned() } else { checked.join(" and ") };
     let report = DoctorReport::new(checked, findings, args.verbose);
@@ -111,16 +115,16 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> 
 }
 
 /// Returns true if the user has named nodes or saved them in a context, so that one should respond.
-fn is_expected(frame: &CommandFrame) -> bool {
+fn expects_cluster(frame: &CommandFrame) -> bool {
     let has_context = || matches!(contexts::find(frame.credentials.context.as_deref()), Ok(Some(_)));
     frame.names_nodes() || std::env::var_os("TENURE_NODES").is_some_and(|nodes| !nodes.is_empty()) || has_context()
 }
 
 /// Returns the finding about a cluster that does not respond. Before the first start, it is normal that no cluster
 /// responds.
-fn unreached(error: &Diagnostic, client: &Cluster, is_expected: bool) -> Finding {
+fn unreached(error: &Diagnostic, client: &Cluster, expects_cluster: bool) -> Finding {
     let level = match error.code {
-        _ if is_expected => FindingLevel::Fault,
+        _ if expects_cluster => FindingLevel::Fault,
         Code::Unreachable => FindingLevel::Ok,
         // A node runs here, and this user has no credentials for it.
         _ if compat::is_protected(error) => FindingLevel::Note,
@@ -148,30 +152,30 @@ struct MachineMeasurements {
 }
 
 impl MachineMeasurements {
-    async fn measure(args: &Args, sources: &Sources, client: &Cluster, limit: Duration) -> Self {
+    async fn measure(args: &Args, sources: &Sources, client: &Cluster, time_limit: Duration) -> Self {
         let node = &args.node;
-        let (data, place) = (node.data.clone(), node.data.clone());
+        let (disk_path, folder_path) = (node.data.clone(), node.data.clone());
         let settings_input = (node.clone(), sources.clone());
         // `rehearse` runs the checks of a node's start without starting the node.
         let settings = tokio::task::spawn_blocking(move || settings_input.0.rehearse(&settings_input.1));
         // A file system that hangs blocks these threads, but not the others.
-        let folder = tokio::task::spawn_blocking(move || DirectoryState::read(&place));
-        let disk = tokio::task::spawn_blocking(move || DiskMeasurements::measure(&data));
+        let folder = tokio::task::spawn_blocking(move || DirectoryState::read(&folder_path));
+        let disk = tokio::task::spawn_blocking(move || DiskMeasurements::measure(&disk_path));
         let files = args.files();
         let certificates = tokio::task::spawn_blocking(|| files.map_or_else(Vec::new, certificates::check));
-        let own: Vec<&str> = std::iter::once(node.listen.as_str()).chain(node.advertise.as_deref()).collect();
+        let own_addresses: Vec<&str> = std::iter::once(node.listen.as_str()).chain(node.advertise.as_deref()).collect();
         let (settings, folder, disk, ports, peers, certificates) = tokio::join!(
-            timeout(limit, settings),
-            timeout(limit, folder),
-            timeout(limit, disk),
-            timeout(limit, ports::check(&node.listen, &node.http, client)),
-            timeout(limit, peers::check(&node.join, &own, client)),
-            timeout(limit, certificates),
+            timeout(time_limit, settings),
+            timeout(time_limit, folder),
+            timeout(time_limit, disk),
+            timeout(time_limit, ports::check(&node.listen, &node.http, client)),
+            timeout(time_limit, peers::check(&node.join, &own_addresses, client)),
+            timeout(time_limit, certificates),
         );
         let mut ports = ports.ok();
         if let Some((ports, address)) = ports.as_mut().zip(node.port.zookeeper.as_deref()) {
             // If the name server hangs, the check of the settings reports that.
-            let _ = timeout(limit, ports.add_zookeeper(address)).await;
+            let _ = timeout(time_limit, ports.add_zookeeper(address)).await;
         }
         let folder = folder.ok().and_then(Result::ok);
         Self {
@@ -190,33 +194,36 @@ impl MachineMeasurements {
     /// Judges the values. `quota` is the quota of the cluster in bytes.
     fn judge(self, quota: u64, profile: &Profile) -> Vec<Finding> {
         let has_node = self.ports.as_ref().is_some_and(|ports| ports.has_node);
-        let late = |check, what: &str, remedy: &str| {
+        let timed_out = |check, what: &str, remedy: &str| {
             vec![Finding::new(FindingLevel::Fault, check, what, "no result in time").should_be("known").remedy(remedy)]
         };
-        let hangs = "check that the disk is mounted, and that it works";
-        let names = "check the name servers in /etc/resolv.conf";
+        let disk_remedy = "check that the disk is mounted, and that it works";
+        let dns_remedy = "check the name servers in /etc/resolv.conf";
         let mut findings = limits::check(quota);
-        findings.extend(self.ports.map_or_else(|| late("listen-tcp", "addresses", names), |ports| ports.findings));
-        findings.extend(self.peers.unwrap_or_else(|| late("join", "addresses in --join", names)));
-        findings.extend(self.certificates.unwrap_or_else(|| late("secret", "secret and certificates", hangs)));
+        findings.extend(
+            self.ports.map_or_else(|| timed_out("listen-tcp", "addresses", dns_remedy), |ports| ports.findings),
+        );
+        findings.extend(self.peers.unwrap_or_else(|| timed_out("join", "addresses in --join", dns_remedy)));
+        findings
+            .extend(self.certificates.unwrap_or_else(|| timed_out("secret", "secret and certificates", disk_remedy)));
         // If a node is already running, and the default directory neither exists nor was named, that node's directory
         // is elsewhere. The default directory is then not judged.
         if !self.is_ephemeral && (self.has_folder || !has_node) {
             let folder = self.folder.map(|folder| folder.judge(has_node));
             let disk = self.disk.map(|disk| disk.judge(quota, profile));
-            findings.extend(folder.unwrap_or_else(|| late("data", "data folder", hangs)));
-            findings.extend(disk.unwrap_or_else(|| late("writes", "disk of the data directory", hangs)));
+            findings.extend(folder.unwrap_or_else(|| timed_out("data", "data folder", disk_remedy)));
+            findings.extend(disk.unwrap_or_else(|| timed_out("writes", "disk of the data directory", disk_remedy)));
         }
-        // A running node may belong to a cluster with any name, so a different name is no fault unless the user gave
-        // one.
+        // A running node may belong to a cluster with any name. So a cluster name that differs from the default is no
+        // fault. It is one only if the user has named the cluster.
         let settings = self.settings.map(|result| settings::judge(result, has_node && !self.has_cluster, &findings));
-        findings.extend(settings.unwrap_or_else(|| late("settings", "settings", names)));
+        findings.extend(settings.unwrap_or_else(|| timed_out("settings", "settings", dns_remedy)));
         findings
     }
 }
 
 /// Time limit for each check.
-const LIMIT: Duration = Duration::from_secs(10);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(10);
 
 #[cfg(test)]
 mod tests {
@@ -226,7 +233,7 @@ mod tests {
     fn a_cluster_must_answer_only_if_it_was_named() {
         let client = Cluster::new(["127.0.0.1:1".to_owned()]);
         let error = Diagnostic::new(Code::Unreachable, "no node was reached");
-        let level = |error: &Diagnostic, is_expected| unreached(error, &client, is_expected).level;
+        let level = |error: &Diagnostic, expects_cluster| unreached(error, &client, expects_cluster).level;
         assert_eq!([level(&error, false), level(&error, true)], [FindingLevel::Ok, FindingLevel::Fault]);
         let frozen = Diagnostic::new(Code::Deadline, "no answer in time");
         assert_eq!(level(&frozen, false), FindingLevel::Fault, "a program listens there");

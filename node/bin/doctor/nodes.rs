@@ -46,13 +46,13 @@ impl NodeSurvey {
         let (alive, skipped) = sample(members);
         let reachable = |member: &&Member| Some((address(member)?, member.node.clone()));
         let targets: Vec<(String, String)> = alive.iter().filter_map(reachable).collect();
-        let known: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect_tree();
-        let others = client.nodes().iter().map(String::as_str).filter(|address| !known.contains(address));
-        let addresses: Vec<&str> = known.iter().copied().chain(others.take(ASKED_MAX)).collect();
-        let asked = join_all(addresses.iter().map(|address| ask(client, address))).await;
+        let member_addresses: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect_tree();
+        let others = client.nodes().iter().map(String::as_str).filter(|address| !member_addresses.contains(address));
+        let addresses: Vec<&str> = member_addresses.iter().copied().chain(others.take(ASKED_MAX)).collect();
+        let results = join_all(addresses.iter().map(|address| ask(client, address))).await;
         let mut errors: Vec<(&str, Diagnostic)> = Vec::new();
         let mut answers: Vec<NodeResponses> = Vec::new();
-        for (address, answer) in addresses.iter().copied().zip(asked) {
+        for (address, answer) in addresses.iter().copied().zip(results) {
             match answer {
                 // Several addresses may lead to the same node.
                 Ok(answer) if answers.iter().any(|other| other.status.node == answer.status.node) => {}
@@ -68,15 +68,16 @@ impl NodeSurvey {
             errors.iter().find(|(other, _)| *other == address.as_str()).map(|(_, error)| error)
         };
         let is_answered = |member: &Member| answers.iter().any(|answer| answer.status.node == member.node);
-        let (mut failed, mut unasked) = (Vec::new(), Vec::new());
+        // A member without a response has either failed to respond, or has no address that this command can use.
+        let (mut failed, mut out_of_reach) = (Vec::new(), Vec::new());
         for member in alive.into_iter().filter(|member| !is_answered(member)) {
             match error_of(member) {
                 Some(error) => failed.push((member.label.as_str(), error)),
-                None => unasked.push(member.label.as_str()),
+                None => out_of_reach.push(member.label.as_str()),
             }
         }
         let mut missing = judge_failed(&failed, members.len());
-        missing.extend(judge_unasked(&unasked));
+        missing.extend(judge_out_of_reach(&out_of_reach));
         missing.extend(judge_skipped(skipped.into_iter().filter(|member| !is_answered(member)).count()));
         Self { answers, missing }
     }
@@ -112,7 +113,8 @@ fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
 }
 
 async fn ask(client: &Cluster, address: &str) -> Result<NodeResponses, Diagnostic> {
-    // This response takes the node the least time, so it is the best one for the clock.
+    // The header `Date` of a response shows the node's clock. The overview takes the node the least time, so its date
+    // is the most exact.
     let sent = actors::unix_ms();
     let reply = client.send_to(address, monitoring::OVERVIEW.at(())).await?;
     let received = actors::unix_ms();
@@ -133,9 +135,9 @@ fn judge_failed(failed: &[(&str, &Diagnostic)], nodes: usize) -> Vec<Finding> {
     match failed.first() {
         Some((_, error)) if nodes > SMALL_MAX => {
             let labels: Vec<&str> = failed.iter().map(|(label, _)| *label).collect();
-            vec![judge_silent(&list(&labels), error)]
+            vec![judge_unresponsive(&list(&labels), error)]
         }
-        _ => failed.iter().map(|(label, error)| judge_silent(label, error)).collect(),
+        _ => failed.iter().map(|(label, error)| judge_unresponsive(label, error)).collect(),
     }
 }
 
@@ -148,7 +150,7 @@ fn judge_skipped(count: usize) -> Option<Finding> {
     (count > 0).then(|| finding.remedy(remedy))
 }
 
-fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
+fn judge_unresponsive(label: &str, error: &Diagnostic) -> Finding {
     let why = error.causes.first().unwrap_or(&error.message);
     Finding::new(FindingLevel::Warning, "http", format!("HTTP of {label}"), why)
         .should_be("an answer")
@@ -156,7 +158,7 @@ fn judge_silent(label: &str, error: &Diagnostic) -> Finding {
 }
 
 /// Returns the finding about living nodes that serve no HTTP for this machine.
-fn judge_unasked(labels: &[&str]) -> Option<Finding> {
+fn judge_out_of_reach(labels: &[&str]) -> Option<Finding> {
     let finding = Finding::new(FindingLevel::Note, "http", "nodes that are unreachable from here", list(labels));
     (!labels.is_empty())
         .then(|| finding.remedy("run `tenure doctor` on their machines, too, or with a context that reaches them"))
@@ -173,7 +175,7 @@ impl Histogram {
     /// Reads the histogram from the metrics of a node. Returns `None` if there are too few writes.
     fn read(metrics: &str) -> Option<Self> {
         let bucket = |line: &str| {
-            let (end, count) = line.strip_prefix(COMMITS)?.split_once("\"} ")?;
+            let (end, count) = line.strip_prefix(COMMIT_BUCKET_PREFIX)?.split_once("\"} ")?;
             Some((end.parse().ok()?, count.trim().parse().ok()?))
         };
         let buckets: Vec<(f64, u64)> = metrics.lines().filter_map(bucket).take(BUCKETS_MAX).collect();
@@ -191,8 +193,8 @@ impl Histogram {
 /// Maximum number of members that are asked, and of other addresses.
 const ASKED_MAX: usize = 64;
 
-/// The metric with the durations of all commits of a node.
-const COMMITS: &str = "tenure_store_commit_seconds_bucket{le=\"";
+/// The beginning of a line of the histogram that has the durations of a node's commits to its disk.
+const COMMIT_BUCKET_PREFIX: &str = "tenure_store_commit_seconds_bucket{le=\"";
 
 /// The number of commits from which the percentiles are meaningful.
 const COMMITS_MIN: u64 = 1_000;
@@ -238,7 +240,7 @@ mod tests {
     #[test]
     fn slow_disks_are_seen_in_the_metrics() {
         let metrics = |fast: u64, slow: u64| {
-            let bucket = |end: &str, count: u64| format!("{COMMITS}{end}\"}} {count}\n");
+            let bucket = |end: &str, count: u64| format!("{COMMIT_BUCKET_PREFIX}{end}\"}} {count}\n");
             let buckets = [("0.001", 0), ("0.01", fast), ("0.25", slow), ("1", 2000), ("+Inf", 2000)];
             let buckets: String = buckets.map(|(end, count)| bucket(end, count)).concat();
             format!("# TYPE tenure_store_commit_seconds histogram\n{buckets}tenure_store_commit_seconds_sum 3\n")

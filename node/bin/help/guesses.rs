@@ -1,5 +1,8 @@
 //! Tips for subcommands and flags that do not exist: names that users know from other tools, such as `sbatch`, and
 //! Tenure's own subcommands at the wrong level.
+//!
+//! When the command line cannot be parsed, the unknown word is treated as the user's *guess*, and is looked up in the
+//! tables below. For example, `tenure sbatch` gets the tip to use `tenure submit exec -- COMMAND`.
 
 use api::client::DEFAULT_NODE;
 use clap::Command;
@@ -10,10 +13,16 @@ pub(super) fn tips(tenure: &Command, before: &[String], word: &str) -> Vec<Strin
     if let Some(tip) = tip_for_other_program(&path, word) {
         return vec![tip];
     }
-    let tips = known(GUESSES, &format!("{path}{word}"));
-    let owners = command.get_subcommands().filter(|inner| inner.find_subcommand(word).is_some());
-    let places: Vec<String> = owners.map(|inner| format!("'tenure {path}{} {word}'", inner.get_name())).collect();
-    if tips.is_empty() && !places.is_empty() { vec![format!("use {}", places.join(" or "))] } else { tips }
+    let tips = tips_from(GUESSES, &format!("{path}{word}"));
+    // The word may exist one level further down, as `replay` does under `tenure task`.
+    let parents = command.get_subcommands().filter(|inner| inner.find_subcommand(word).is_some());
+    let full_commands: Vec<String> =
+        parents.map(|inner| format!("'tenure {path}{} {word}'", inner.get_name())).collect();
+    if tips.is_empty() && !full_commands.is_empty() {
+        vec![format!("use {}", full_commands.join(" or "))]
+    } else {
+        tips
+    }
 }
 
 /// Returns a tip if the guess needs a program other than `tenure`: Python or a browser.
@@ -34,7 +43,7 @@ fn tip_for_other_program(path: &str, word: &str) -> Option<String> {
 pub(super) fn argument_tips(tenure: &Command, words: &[String], argument: &str) -> Vec<String> {
     let (_, path) = innermost(tenure, words);
     let name = if argument.starts_with('-') { argument.trim_start_matches('-') } else { "VALUE" };
-    known(ARGUMENTS, &format!("{path}{name}"))
+    tips_from(ARGUMENTS, &format!("{path}{name}"))
 }
 
 /// Returns the subcommand that the words name, and its path with a blank after each name.
@@ -49,7 +58,7 @@ fn innermost<'a>(tenure: &'a Command, words: &[String]) -> (&'a Command, String)
 }
 
 /// Returns a tip for each row of `table` that lists this guess.
-fn known(table: &[(&str, &str, &str)], guess: &str) -> Vec<String> {
+fn tips_from(table: &[(&str, &str, &str)], guess: &str) -> Vec<String> {
     let rows = table.iter().filter(|(guesses, ..)| guesses.split(", ").any(|known| known == guess));
     rows.map(|(_, purpose, line)| format!("to {purpose}, use '{line}'")).collect()
 }

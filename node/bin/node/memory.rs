@@ -28,7 +28,7 @@ pub(crate) fn return_freed() {
             if before >= COLLECT_FROM_BYTES {
                 mimalloc::collect(true);
             }
-            let is_useful = before.saturating_sub(resident()) > before / USEFUL_PART;
+            let is_useful = before.saturating_sub(resident()) > before / USEFUL_DIVISOR;
             pause = if is_useful { BACKOFF.first } else { BACKOFF.after(pause) };
         }
     });
@@ -50,7 +50,7 @@ const COLLECT_FROM_BYTES: u64 = 48 * 1024 * 1024;
 
 /// If a request to the allocator returns more than the resident memory divided by this number, the next request follows
 /// soon.
-const USEFUL_PART: u64 = 16;
+const USEFUL_DIVISOR: u64 = 16;
 
 /// The shortest and the longest pause between two requests.
 const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), Duration::from_secs(16));

@@ -1,7 +1,7 @@
 //! The faults of a cluster of processes: signals, lost disks and network partitions.
 //!
 //! A partition needs no firewall. Each node has a directory with one empty file for each peer that it must not reach,
-//! named after that peer's port.
+//! named after that peer's port. The nodes of a test cluster read these directories themselves.
 
 use std::io::ErrorKind;
 use std::time::{Duration, Instant};
@@ -14,6 +14,7 @@ use crate::processes::{Node, POLL, Processes};
 impl Processes {
     /// Kills a node with SIGKILL, and waits until it has ended.
     pub fn kill(&mut self, index: usize) {
+        // Dropping the child kills the process, and waits for it.
         (self.nodes[index].child, self.nodes[index].is_paused) = (None, false);
     }
 
@@ -45,12 +46,12 @@ impl Processes {
         while self.nodes.iter_mut().any(Node::is_alive) && begin.elapsed() < timeout {
             tokio::time::sleep(POLL).await;
         }
-        let is_well = |node: &mut Node| {
+        let has_exited_cleanly = |node: &mut Node| {
             node.child.as_mut().is_none_or(|child| child.ended().is_some_and(|status| status.success()))
         };
-        let all_well = self.nodes.iter_mut().all(is_well);
+        let all_exited_cleanly = self.nodes.iter_mut().all(has_exited_cleanly);
         self.kill_all();
-        all_well
+        all_exited_cleanly
     }
 
     /// Freezes a node, whatever it is doing.

@@ -67,7 +67,7 @@ impl Network {
     /// [`NetworkError::Missing`] if this machine or user cannot have one.
     pub fn new(nodes: u8) -> Result<Self, NetworkError> {
         check()?;
-        sweep();
+        remove_abandoned();
         // One thread starts all children. It must be created in the machine's own namespace.
         launcher::start();
         let serial = NETWORKS.fetch_add(1, Ordering::Relaxed);
@@ -84,11 +84,14 @@ impl Network {
         run(&["ip", "-n", &network.router(), "-batch", "-"], &cables)?;
         for (index, name) in network.indexes().zip(&names) {
             let (address, router_address) = (network.address(index), router_address(index));
-            let own = format!("link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\n");
-            run(&["ip", "-n", name, "-batch", "-"], &format!("{own}route add default via {router_address}\n"))?;
+            let node_commands = format!("link set lo up\naddr add {address}/24 dev eth0\nlink set eth0 up\n");
+            run(
+                &["ip", "-n", name, "-batch", "-"],
+                &format!("{node_commands}route add default via {router_address}\n"),
+            )?;
         }
         network.on_router(&["sh", "-c", "echo 1 > /proc/sys/net/ipv4/ip_forward"], "")?;
-        network.rules(RULES)?;
+        network.apply_rules(RULES)?;
         Ok(network)
     }
 
@@ -105,7 +108,7 @@ impl Network {
         if !cut.is_empty() {
             rules += &format!("add element inet tenure cut {{ {} }}\n", cut.join(", "));
         }
-        self.rules(&rules)
+        self.apply_rules(&rules)
     }
 
     /// Ends every cut.
@@ -124,7 +127,7 @@ impl Network {
     /// If the rules could not be set.
     pub fn lose(&self, percent: u8) -> Result<(), NetworkError> {
         let loss = format!("add rule inet tenure loss numgen random mod 100 < {percent} drop\n");
-        self.rules(&format!("flush chain inet tenure loss\n{}", if percent > 0 { &loss } else { "" }))
+        self.apply_rules(&format!("flush chain inet tenure loss\n{}", if percent > 0 { &loss } else { "" }))
     }
 
     /// Runs `work` on a thread in the router's namespace. Threads that it starts stay there, too.
@@ -138,7 +141,7 @@ impl Network {
     /// If `work` panics.
     pub fn inside<T: Send>(&self, work: impl FnOnce() -> T + Send) -> Result<T, NetworkError> {
         let enter = || -> Result<(), NetworkError> {
-            let path = format!("{NAMES}/{}", self.router());
+            let path = format!("{NETNS_DIRECTORY}/{}", self.router());
             let failed = |why: String| NetworkError::Failed { command: format!("enter {path}"), why };
             let file = std::fs::File::open(&path).map_err(|error| failed(error.to_string()))?;
             platform::system().enter_network(&file).map_err(|error| failed(error.to_string()))
@@ -173,7 +176,7 @@ impl Network {
         format!("{}router", self.prefix)
     }
 
-    fn rules(&self, rules: &str) -> Result<(), NetworkError> {
+    fn apply_rules(&self, rules: &str) -> Result<(), NetworkError> {
         self.on_router(&["nft", "-f", "-"], rules)
     }
 
@@ -200,8 +203,8 @@ fn check() -> Result<(), NetworkError> {
         return Err(NetworkError::Missing("not root".into()));
     }
     for (program, version) in [("ip", "-V"), ("nft", "-v")] {
-        let there = Command::new(program).arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
-        if !there.is_ok_and(|status| status.success()) {
+        let status = Command::new(program).arg(version).stdout(Stdio::null()).stderr(Stdio::null()).status();
+        if !status.is_ok_and(|status| status.success()) {
             return Err(NetworkError::Missing(format!("`{program}` is not installed")));
         }
     }
@@ -209,7 +212,7 @@ fn check() -> Result<(), NetworkError> {
 }
 
 /// Removes the namespaces that killed processes have left.
-fn sweep() {
+fn remove_abandoned() {
     for name in names() {
         let owner = name.strip_prefix(PREFIX).and_then(|rest| rest.split('-').next()?.parse().ok());
         if owner.is_some_and(|owner| kill(Pid::from_raw(owner), None) == Err(Errno::ESRCH)) {
@@ -227,7 +230,7 @@ fn remove(name: &str) {
 
 /// Returns the names of all namespaces.
 fn names() -> impl Iterator<Item = String> {
-    let entries = std::fs::read_dir(NAMES).into_iter().flatten();
+    let entries = std::fs::read_dir(NETNS_DIRECTORY).into_iter().flatten();
     entries.filter_map(|entry| entry.ok()?.file_name().into_string().ok())
 }
 
@@ -277,7 +280,7 @@ table inet tenure {
 const PREFIX: &str = "tenure-";
 
 /// The directory in which the system keeps the names of network namespaces.
-const NAMES: &str = "/run/netns";
+const NETNS_DIRECTORY: &str = "/run/netns";
 
 /// Number of networks that this process has created.
 static NETWORKS: AtomicU32 = AtomicU32::new(0);

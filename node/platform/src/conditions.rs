@@ -28,10 +28,10 @@ pub const DISK: &str = "disk";
 /// The file with the number of milliseconds by which each fsync of the log is delayed.
 pub const SYNC_DELAY: &str = "sync-delay";
 
-/// The file that keeps every fsync of the log from beginning.
+/// The file that stalls the log: no fsync begins while it exists.
 pub const STALLED_LOG: &str = "stalled-log";
 
-/// The file that keeps the files of every command from being created.
+/// The file that stalls commands: their files are not created while it exists.
 pub const STALLED_FILES: &str = "stalled-files";
 
 /// The file that orders a sweep. The node removes it when the sweep has ended.

@@ -25,12 +25,12 @@ impl RenderedFrame {
         if number >= FRAMES {
             return None;
         }
-        let step = width_of(number) / WIDTH as f64;
-        let (left, top) = (CENTRE.0 - step * (WIDTH / 2) as f64, CENTRE.1 + step * (HEIGHT / 2) as f64);
+        let pixel_size = width_of(number) / WIDTH as f64;
+        let (left, top) = (CENTRE.0 - pixel_size * (WIDTH / 2) as f64, CENTRE.1 + pixel_size * (HEIGHT / 2) as f64);
         let mut pixels = Vec::with_capacity(WIDTH * HEIGHT);
         for row in 0..HEIGHT {
-            let y = top - step * row as f64;
-            pixels.extend((0..WIDTH).map(|column| shade(left + step * column as f64, y)));
+            let y = top - pixel_size * row as f64;
+            pixels.extend((0..WIDTH).map(|column| shade(left + pixel_size * column as f64, y)));
         }
         Some(Self { pixels })
     }
@@ -85,9 +85,9 @@ fn tint(count: u32, size: f64) -> u8 {
     // |z|^2 has just passed 2^16: the logarithm of its logarithm grows by one with every further step.
     let fraction = log2(log2(size) / 16.0);
     // Near the set, the counts of neighbouring pixels differ a lot. The square root reduces these differences.
-    let place = (f64::from(count) + 1.0 - fraction).sqrt() * 24.0;
+    let palette_position = (f64::from(count) + 1.0 - fraction).sqrt() * 24.0;
     // The cast cuts off the fraction. The index runs from 1 to 255, and then starts again.
-    1 + (place as u64 % 255) as u8
+    1 + (palette_position as u64 % 255) as u8
 }
 
 /// Returns the binary logarithm with an error of about one hundredth, the same on every machine. It is computed from
@@ -95,8 +95,8 @@ fn tint(count: u32, size: f64) -> u8 {
 fn log2(value: f64) -> f64 {
     let bits = value.to_bits();
     let exponent = ((bits >> 52) & 0x7ff) as f64 - 1023.0;
-    let rest = f64::from_bits((bits & ((1 << 52) - 1)) | (1023 << 52));
-    exponent + (2.0 - rest / 3.0) * rest - 5.0 / 3.0
+    let mantissa = f64::from_bits((bits & ((1 << 52) - 1)) | (1023 << 52));
+    exponent + (2.0 - mantissa / 3.0) * mantissa - 5.0 / 3.0
 }
 
 /// Number of frames in the zoom.

@@ -2,6 +2,10 @@
 //! member list that users see. This node's cluster, role and alarms are sent to the other members as tags, which are
 //! pairs of strings that gossip spreads. A node's role in the log is its `Part`: voter, learner, or outside the log.
 //!
+//! The node starts membership with `start`, and then runs three background tasks: `forward_events` for incoming news,
+//! `publish_tags` for outgoing news, and `follow_names` for changes of the join list. The other functions read the
+//! current member list.
+//!
 //! # Invariants
 //!
 //! * Gossip never grants or ends a lock or another primitive. An update can only make a check happen earlier.
@@ -180,7 +184,8 @@ impl MemberEventForwarder {
         }
     }
 
-    /// Reports a complete member list to the actors, including the departures whose events were dropped.
+    /// Reports a complete member list to the actors. Membership sends such a list in place of single events, so this
+    /// also reports the members that have failed, left or been forgotten since they were last reported.
     fn catch_up(&mut self, view: &View) {
         for node in self.reported.clone() {
             match view.members.get(&node) {
@@ -237,8 +242,8 @@ pub(crate) fn foreigners(view: &View, ours: ClusterId) -> BTreeMap<NodeId, Strin
     view.members.values().filter_map(theirs).collect()
 }
 
-/// Returns the name and the alarms of each member of this cluster that has alarms. Of a member that is absent, only
-/// [`Alarms::sole_outputs`] is still reported.
+/// Returns the name and the alarms of each member of this cluster that has alarms. For a member that is absent, only
+/// [`Alarms::sole_outputs`] is still reported: the number of outputs of which it has the only copy.
 pub(crate) fn alarms(view: &View, ours: ClusterId) -> Vec<(String, Alarms)> {
     let others =
         view.members.values().filter(|member| member.node != view.me.node && foreign_cluster(member, ours).is_none());
@@ -262,14 +267,16 @@ pub(crate) async fn publish_tags(
     let mut published = tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
     let mut announced_epoch = None;
     loop {
-        let now = *mastership.borrow_and_update();
-        let mut tags = tags(&identity, now.cluster, now.part, secrets::tag(keys.as_mut()));
-        let is_voter = now.part == Part::Voter;
-        let nodes_down = if is_voter { mass_loss(&membership.members(), now.cluster) } else { None };
-        let own = alarms.borrow_and_update().clone();
-        // Thousands of workers would keep gossip busy with the use of their disks.
-        let disk_use = own.disk_use.filter(|_| now.part != Part::Outside || own.disk_percent.is_some());
-        tags.extend(Alarms { nodes_down, disk_use, ..own }.tags());
+        let known_master = *mastership.borrow_and_update();
+        let mut tags = tags(&identity, known_master.cluster, known_master.part, secrets::tag(keys.as_mut()));
+        let is_voter = known_master.part == Part::Voter;
+        let nodes_down = if is_voter { mass_loss(&membership.members(), known_master.cluster) } else { None };
+        let own_alarms = alarms.borrow_and_update().clone();
+        // Thousands of workers would keep gossip busy with the use of their disks. So a node without the log publishes
+        // it only when its disk is nearly full.
+        let disk_use =
+            own_alarms.disk_use.filter(|_| known_master.part != Part::Outside || own_alarms.disk_percent.is_some());
+        tags.extend(Alarms { nodes_down, disk_use, ..own_alarms }.tags());
         if tags != published {
             published.clone_from(&tags);
             if let Err(error) = membership.set_tags(tags) {
@@ -278,11 +285,13 @@ pub(crate) async fn publish_tags(
         }
         // If this node was down when it was removed, the announcement of the removal named its previous process. So it
         // repeats the announcement for this process.
-        if now.is_removed {
+        if known_master.is_removed {
             membership.remove(identity.node);
         }
-        if now.is_master(identity.node) && announced_epoch.replace(now.epoch) != Some(now.epoch) {
-            membership.announce_master(now.epoch, identity.node);
+        if known_master.is_master(identity.node)
+            && announced_epoch.replace(known_master.epoch) != Some(known_master.epoch)
+        {
+            membership.announce_master(known_master.epoch, identity.node);
         }
         tokio::select! {
             changed = mastership.changed() => {

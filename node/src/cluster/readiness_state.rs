@@ -1,4 +1,7 @@
 //! The state that a node keeps between two checks of its readiness. The conditions are in `readiness`.
+//!
+//! A load balancer or Kubernetes asks a node every few seconds whether it is ready. Most conditions are evaluated anew
+//! each time. This file has the few facts that must be remembered, and a probe that finds a hanging disk.
 
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
@@ -40,7 +43,7 @@ impl Readiness {
     }
 }
 
-/// Health check of the disk under the store. It runs only on request, and at most once per [`DISK_PERIOD`].
+/// Health check of the disk under the store. It runs only on request, and at most once per [`DISK_CHECK_VALIDITY`].
 struct DiskProbe {
     /// `None` in tests of HTTP alone.
     store: Option<StoreHandle>,
@@ -53,33 +56,34 @@ struct DiskChecks {
     /// The time of the last successful check.
     last: Option<Instant>,
     /// The pending check, with the time of its start.
-    next: Option<(Instant, Shared<BoxFuture<'static, bool>>)>,
+    pending: Option<(Instant, Shared<BoxFuture<'static, bool>>)>,
 }
 
 impl DiskProbe {
     /// Returns the problem of the disk, if there is one.
     async fn failure(&self, timeout: Duration) -> Option<Diagnostic> {
         let store = self.store.as_ref()?;
-        let (since, sign) = {
+        let (started, write) = {
             let mut checks = self.checks.lock();
-            if checks.last.is_some_and(|last| last.elapsed() < DISK_PERIOD) {
+            if checks.last.is_some_and(|last| last.elapsed() < DISK_CHECK_VALIDITY) {
                 return None;
             }
             // `sign` asks the store for a sign of life: a commit, which is empty if nothing is queued.
-            let ask = || (Instant::now(), store.sign().map(|sign| sign.is_ok()).boxed().shared());
-            checks.next.get_or_insert_with(ask).clone()
+            let start_write = || (Instant::now(), store.sign().map(|sign| sign.is_ok()).boxed().shared());
+            checks.pending.get_or_insert_with(start_write).clone()
         };
-        let time_left = DISK_MAX.saturating_sub(since.elapsed()).min(timeout);
-        match tokio::time::timeout(time_left, sign).await {
+        let time_left = DISK_MAX.saturating_sub(started.elapsed()).min(timeout);
+        match tokio::time::timeout(time_left, write).await {
             Ok(true) => {
                 let mut checks = self.checks.lock();
-                *checks = DiskChecks { last: Some(Instant::now()), next: None };
+                *checks = DiskChecks { last: Some(Instant::now()), pending: None };
                 None
             }
             Ok(false) => Some(Diagnostic::new(Code::Fatal, "the node has stopped writing to its disk")),
-            Err(_) if since.elapsed() < DISK_MAX => None,
+            // Only the caller's timeout has expired. The write stays pending, and the next check waits for it again.
+            Err(_) if started.elapsed() < DISK_MAX => None,
             Err(_) => {
-                let why = format!("the disk has not finished a write for {:.1} s", since.elapsed().as_secs_f64());
+                let why = format!("the disk has not finished a write for {:.1} s", started.elapsed().as_secs_f64());
                 Some(Diagnostic::new(Code::Fatal, why).hint(SLOW_DISK_HINT))
             }
         }
@@ -90,7 +94,7 @@ impl DiskProbe {
 pub(crate) const DISK_MAX: Duration = Duration::from_secs(2);
 
 /// Time for which a successful check stays valid.
-const DISK_PERIOD: Duration = Duration::from_secs(1);
+const DISK_CHECK_VALIDITY: Duration = Duration::from_secs(1);
 
 #[cfg(test)]
 mod tests {

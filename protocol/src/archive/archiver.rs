@@ -31,8 +31,11 @@ use crate::types::{Nanos, NodeId};
 pub struct Archiver<S> {
     node: NodeId,
     settings: ArchiveSettings,
+    /// The files that this node has.
     copies: LocalCopies<S>,
+    /// Downloads missing files from other nodes.
     fetcher: Fetcher,
+    /// Checks the files for damage, slowly and in the background.
     scrubber: Scrubber,
     /// The latest catalog and list of nodes from the replica. `None` until the first one arrives.
     view: Option<Box<ReplicaView>>,
@@ -46,7 +49,8 @@ pub struct Archiver<S> {
     review_at: Nanos,
     /// The time before which no file is written, because the last write has failed.
     write_at: Nanos,
-    /// The reason why the last fetched file was not written. It lasts until one is written, or none is missing.
+    /// The reason why the last fetched file could not be written. It is kept until a fetched file is written, or until
+    /// no file is missing.
     unwritten_because: Option<String>,
     /// True from a failed write until no stored file is missing. Meanwhile no new file is written. Otherwise the voters
     /// would fill their remaining disk space with different files, and none would have the whole archive.
@@ -56,6 +60,7 @@ pub struct Archiver<S> {
     size_limit: SizeLimit,
     /// `Some` while this node no longer holds the log, and is handing over its files.
     handover: Option<Handover>,
+    /// The last report that was sent to the replica.
     report: Option<Report>,
     health: ArchiveHealth,
 }
@@ -109,11 +114,11 @@ impl<S: ArchiveDisk> Archiver<S> {
             self.try_change(LocalCopies::list);
         }
         let was_fetching = !self.fetcher.is_idle();
-        let mut questions = Vec::new();
+        let mut due_reads = Vec::new();
         for item in work {
             match item {
                 ArchiveWork::Follow(view) => self.follow(view),
-                ArchiveWork::Read(question) => questions.push((question, now + reads::PARKED_FOR)),
+                ArchiveWork::Read(read) => due_reads.push((read, now + reads::PARKED_FOR)),
                 ArchiveWork::Message(from, message) => self.on_message(from, message, effects),
             }
         }
@@ -121,9 +126,9 @@ impl<S: ArchiveDisk> Archiver<S> {
         self.scrub();
         let has_fetch_ended = std::mem::take(&mut self.has_fetch_ended) || (was_fetching && self.fetcher.is_idle());
         let ready = self.parked.extract_if(.., |(_, _, until)| has_fetch_ended || now >= *until);
-        questions.extend(ready.map(|(question, _, until)| (question, until)));
-        for (question, until) in questions {
-            self.answer(question, until, effects);
+        due_reads.extend(ready.map(|(read, _, until)| (read, until)));
+        for (read, until) in due_reads {
+            self.answer(read, until, effects);
         }
         self.fetch_for_readers(effects);
         if has_fetch_ended || now >= self.review_at {
@@ -159,9 +164,13 @@ impl<S: ArchiveDisk> Archiver<S> {
         self.copies.disk.as_mut()
     }
 
+    /// Takes a new catalog and list of nodes from the replica, and schedules a review. A node that is *dismissed* has
+    /// stopped holding the log, and hands its files over.
     fn follow(&mut self, view: Box<ReplicaView>) {
         let handover = self.handover.take().unwrap_or_else(|| Handover::new(self.now));
         self.handover = view.holders.is_dismissed.then_some(handover);
+        // The disk space that the archive may need. *Guaranteed* bundles are those that no size limit may remove, for
+        // example because their tasks are within their retention period.
         let archive = view.catalog.guaranteed_bytes().saturating_add(self.settings.bytes);
         self.copies.demand =
             DiskDemand { quota: view.quota, archive: archive.saturating_add(view.quota / MARGIN_SHARE) };
@@ -201,6 +210,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         }
     }
 
+    /// Lets the scrubber check a file if that is due, and schedules a review if it has found damage.
     fn scrub(&mut self) {
         match self.scrubber.step(self.now, &mut self.copies) {
             Ok(false) => {}
@@ -240,6 +250,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         self.view = Some(view);
     }
 
+    /// The review of a dismissed node: offers its files to the master, and deletes those that are not needed.
     fn hand_over(&mut self, mut handover: Handover, master: Option<NodeId>, effects: &mut Effects) {
         let now = self.now;
         (self.health.missing, self.health.has_removed_tasks) = (0, false);
@@ -255,12 +266,13 @@ impl<S: ArchiveDisk> Archiver<S> {
     fn update_files(&mut self, catalog: &Catalog) {
         let (mut writes, mut outdated) = (0, Vec::new());
         // New files wait while a stored file is missing that another node may still have.
-        let waits = self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());
-        self.fills_gaps_first = waits || (self.fills_gaps_first && !self.may_write());
+        let postpones_new_files =
+            self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());
+        self.fills_gaps_first = postpones_new_files || (self.fills_gaps_first && !self.may_write());
         for (bundle, name) in files(catalog) {
             if self.copies.has_removed_tasks(name) {
                 outdated.push(name);
-            } else if !bundle.is_stored() && !self.copies.has(name) && self.may_write() && !waits {
+            } else if !bundle.is_stored() && !self.copies.has(name) && self.may_write() && !postpones_new_files {
                 if writes == WRITES_AT_ONCE {
                     self.review_at = self.now;
                 } else if let Some(frames) = catalog.frames_of(name.bundle) {
@@ -302,8 +314,9 @@ impl<S: ArchiveDisk> Archiver<S> {
         }
     }
 
-    /// Tells the replica which files this node has, if that has changed. Both serial numbers of the report begin at the
-    /// last sealed bundle, and are lowered to just before the first bundle that the node lacks.
+    /// Tells the replica which files this node has, if that has changed. The report has two serial numbers: `written`
+    /// covers the bundles that still wait for a quorum, and `complete` covers all bundles. Each begins at the last
+    /// sealed bundle, and is lowered to just before the first such bundle that the node lacks.
     fn report(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let (catalog, last) = (&view.catalog, view.catalog.sealed_through());
         let (guaranteed, wanted) = (catalog.guaranteed_bytes(), self.settings.bytes);
@@ -362,6 +375,8 @@ const RETRY: Duration = Duration::from_secs(1);
 /// The longest time between two reviews. Other programs may fill the disk although the catalog does not change.
 const REVIEW_EVERY: Duration = Duration::from_secs(10);
 
-/// The time after which a file that no voter has is reported, and the number of such files that are named.
+/// The time after which a file that no voter has is reported as lost.
 const LOST_AFTER: Duration = Duration::from_secs(30);
+
+/// The greatest number of lost files that are named in that report.
 const NAMED_FILES_MAX: u64 = 5;

@@ -26,6 +26,7 @@ pub(super) struct Handover {
     confirmed: BTreeSet<u64>,
     /// The first bundle that has not been offered in this pass over the files.
     next_bundle: u64,
+    /// The time at which the next file is offered.
     offer_at: Nanos,
 }
 
@@ -44,6 +45,7 @@ impl Handover {
         effects: &mut Effects,
     ) -> Nanos {
         let unconfirmed = |first| copies.files_from(first).find(|file| !self.confirmed.contains(&file.bundle));
+        // After the last file, the next pass begins with the first unconfirmed one.
         let Some((file, master)) = unconfirmed(self.next_bundle).or_else(|| unconfirmed(0)).zip(master) else {
             return if now < self.delete_from && !copies.is_empty() { self.delete_from } else { Nanos::NEVER };
         };
@@ -59,7 +61,8 @@ impl Handover {
         self.offer_at = self.offer_at.min(now + BETWEEN_OFFERS);
     }
 
-    /// Deletes the files that the cluster does not need.
+    /// Deletes the confirmed files, once the grace period has passed. If the cluster is too old for offers (`master` is
+    /// `None`), it deletes all files.
     pub(super) fn delete(
         &mut self,
         now: Nanos,

@@ -1,14 +1,17 @@
 //! Guards for work under a lock or another coordination primitive: they decide whether the next step of the work may
 //! begin.
 //!
+//! A *step* is any short piece of the holder's work that cannot be interrupted, such as one poll of a future. It is
+//! unrelated to the steps of workflows.
+//!
 //! A lock ends with its session, and the holder computes that end by its own clock (F10 in `docs/internals/rules.md`).
-//! The lock ends earlier if another client releases the holder's claim while the session stays alive, and the cluster
-//! reports that. A timer is not enough to detect the end, because it may be late, and it stands still while the machine
+//! The lock ends earlier if another client releases the holder's claim while the session stays alive. The cluster then
+//! tells the holder. A timer is not enough to detect the end: it may be late, and it stands still while the machine
 //! sleeps. So the clock is read before each step of the work.
 //!
 //! # Invariants
 //!
-//! * A step that takes no longer than the margin ends before its lock.
+//! * A step that takes no longer than the margin ends before the lock does.
 //! * A lock that was reported as ended allows no further step, whatever the clock shows.
 
 use std::time::Duration;

@@ -4,6 +4,11 @@
 //! for a *place* in the client's session, that is, for a sequence number. Each step handles its input, then the calls
 //! whose time has come, and then opens, renews or closes the session as needed.
 //!
+//! Two numbers identify a call. The application chooses `call`, and the client chooses the *request number* (`number`),
+//! also for its own calls that open and renew sessions. To *ask* is to send one *try* of a call to one node. A node is
+//! *silent* if it has let a try time out. The client has its *own* session, in which it numbers its writes. It also
+//! renews the *kept* sessions, which the application has opened, for example for its locks.
+//!
 //! # Invariants
 //!
 //! * `wakes` contains every call at exactly the time that [`PendingCall::wake`] returns.
@@ -35,19 +40,20 @@ pub struct Client {
     /// The last leader that a response named.
     leader: Option<NodeId>,
     /// The node that was last chosen in the rotation over all links.
-    turn: NodeId,
+    last_in_rotation: NodeId,
     next_number: u64,
     /// All calls by request number. They are boxed, because the map moves its values whenever one leaves.
-    asked: BTreeMap<u64, Box<PendingCall>>,
+    calls: BTreeMap<u64, Box<PendingCall>>,
     /// The request number of each call of the application, by the number that the application gave the call.
     numbers: BTreeMap<u64, u64>,
     /// The time at which each call next needs attention, with its request number.
     wakes: BTreeSet<(Nanos, u64)>,
     session: ClientSession,
     /// The number of writes that may be in flight in the session.
-    pace: InFlightLimit,
+    write_limit: InFlightLimit,
     /// The sessions that the client keeps alive for the application.
     keepalive: KeepAlive,
+    /// Cheap reads that check whether the nodes at which queries wait, such as watches, are still alive.
     probes: Probes,
     /// Writes that wait for a place in a session, oldest first.
     queue: BTreeSet<u64>,
@@ -57,7 +63,7 @@ pub struct Client {
     is_closing: bool,
     /// The factor by which pauses are longer while there is no master. It exceeds 1 if so many processes lose the
     /// master together that their retries would overload the next one.
-    crowd: u32,
+    crowd_factor: u32,
 }
 
 impl Client {
@@ -67,12 +73,12 @@ impl Client {
         config.timeout = config.timeout.max(TIMEOUT_MIN);
         Self {
             next_number: config.first_number,
-            pace: InFlightLimit::new(config.timeout),
+            write_limit: InFlightLimit::new(config.timeout),
             config,
             links: BTreeSet::new(),
             leader: None,
-            turn: NodeId(0),
-            asked: BTreeMap::new(),
+            last_in_rotation: NodeId(0),
+            calls: BTreeMap::new(),
             numbers: BTreeMap::new(),
             wakes: BTreeSet::new(),
             session: ClientSession::None,
@@ -81,7 +87,7 @@ impl Client {
             queue: BTreeSet::new(),
             put_off: BTreeSet::new(),
             is_closing: false,
-            crowd: 1,
+            crowd_factor: 1,
         }
     }
 
@@ -91,13 +97,13 @@ impl Client {
             Input::Call { call, work, timeout } => self.on_call(now, call, work, timeout, effects),
             Input::Forget { call } => {
                 if let Some(&number) = self.numbers.get(&call) {
-                    self.take(number);
+                    self.remove_call(number);
                 }
             }
             Input::Response(response) => self.on_response(now, response, effects),
             Input::LinkUp { node } => self.on_link_up(now, node, effects),
             Input::LinkDown { node } => self.on_link_down(now, node, effects),
-            Input::Crowd(factor) => self.crowd = factor.max(1),
+            Input::Crowd(factor) => self.crowd_factor = factor.max(1),
             Input::MasterAnnounced => self.ask_the_new_leader(now, None, effects),
             Input::ClusterReplaced => self.on_cluster_replaced(effects),
             Input::Close => self.is_closing = true,
@@ -128,7 +134,7 @@ impl Client {
     fn on_call(&mut self, now: Nanos, call: u64, work: CallWork, timeout: Duration, effects: &mut Effects) {
         // An application that ends a session has given up all that the session owned, so the client stops renewing it.
         if let CallWork::Write(Operation::EndSession { session, .. }) = work {
-            self.lose_kept(session, SessionLoss::Closed, effects);
+            self.end_kept_session(session, SessionLoss::Closed, effects);
         }
         let purpose = match work {
             CallWork::Write(operation) => CallPurpose::Write { call, operation, place: None, is_kept: false },
@@ -141,7 +147,7 @@ impl Client {
             CallWork::HandOver { to, epoch } => CallPurpose::HandOver { call, to, epoch },
         };
         let is_write = matches!(purpose, CallPurpose::Write { .. });
-        if self.asked.len() >= CALLS_MAX || self.numbers.contains_key(&call) {
+        if self.calls.len() >= CALLS_MAX || self.numbers.contains_key(&call) {
             effects.publish.push(Event::Completed { call, result: Err(CallError::Busy) });
             return;
         }
@@ -164,18 +170,19 @@ impl Client {
         }
     }
 
+    /// Records a new call without sending it, and returns its request number.
     fn begin(&mut self, now: Nanos, purpose: CallPurpose, timeout: Duration) -> u64 {
         let number = self.next_number;
         self.next_number += 1;
         let call = Box::new(PendingCall::new(purpose, now, timeout));
         self.wakes.insert((call.wake(), number));
-        self.asked.insert(number, call);
+        self.calls.insert(number, call);
         number
     }
 
     /// Sends a call to the node that is most likely to answer. Without any link, the call waits for the next one.
     fn ask(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
-        let Some(call) = self.asked.get(&number) else { return };
+        let Some(call) = self.calls.get(&number) else { return };
         let Some(to) = self.target(call.avoid, call.silent.filter(|_| !call.may_ask_silent)) else {
             self.set_phase(number, CallPhase::Stranded);
             return;
@@ -183,7 +190,7 @@ impl Client {
         let body = match &call.purpose {
             CallPurpose::Register => RequestBody::Register { ttl: self.config.ttl },
             CallPurpose::Renew(sessions) => {
-                let own = sessions.iter().find_map(|session| self.open(*session));
+                let own = sessions.iter().find_map(|session| self.own_session(*session));
                 RequestBody::Renew {
                     sessions: sessions.clone(),
                     heard: own.map(|own| (own.id, own.first_incomplete())),
@@ -197,17 +204,18 @@ impl Client {
             CallPurpose::Write { operation, place, .. } => {
                 let (session, seq) = place.expect("a write is asked only with a place in a session");
                 // If the session has ended, the cluster has no stored responses for it, so any number is correct.
-                let first_incomplete = self.open(session).map_or(seq, |open| open.first_incomplete());
+                let first_incomplete = self.own_session(session).map_or(seq, |open| open.first_incomplete());
                 RequestBody::Write { session, seq, first_incomplete, operation: operation.clone() }
             }
         };
+        // The time after which this try counts as unanswered.
         let timeout = match &call.purpose {
             CallPurpose::Read { query: Query::Watch(_) | Query::Events(_), .. } => {
                 self.config.timeout.max(WATCH_TIMEOUT)
             }
             CallPurpose::Read { query, .. } if query.waits() => self.config.timeout.max(AWAIT_TIMEOUT),
             // Early repetitions would add to the load of a slow master. The replica reports a change of the master.
-            _ if self.crowd > 1 => self.config.timeout * 2,
+            _ if self.crowd_factor > 1 => self.config.timeout * 2,
             // A missing response is rare, and most often means that the leader is frozen. By the end of this time,
             // another node may lead.
             _ if call.silent.is_none() => self.config.timeout / 2,
@@ -217,7 +225,7 @@ impl Client {
             _ => self.config.timeout,
         };
         if to != self.config.node && Some(to) != self.leader {
-            self.turn = to;
+            self.last_in_rotation = to;
         }
         let origin = self.origin(number, call.turn + 1);
         effects.send(to, Request { origin, forwarded: false, body });
@@ -227,7 +235,7 @@ impl Client {
             call.avoid = None;
             call.may_ask_silent = false;
         });
-        if to != self.config.node && self.asked[&number].waits_at().is_some() {
+        if to != self.config.node && self.calls[&number].waits_at().is_some() {
             self.probes.schedule(now + self.config.timeout);
         }
     }
@@ -241,27 +249,28 @@ impl Client {
             return own;
         }
         let leader = self.leader.filter(|leader| self.links.contains(leader));
-        let after = (Bound::Excluded(self.turn), Bound::Unbounded);
+        let after = (Bound::Excluded(self.last_in_rotation), Bound::Unbounded);
         let in_turn = self.links.range(after).chain(self.links.iter()).copied();
-        let choice = || own.into_iter().chain(leader).chain(in_turn.clone());
-        choice()
+        let candidates = || own.into_iter().chain(leader).chain(in_turn.clone());
+        candidates()
             .find(|node| Some(*node) != avoid && Some(*node) != silent)
-            .or_else(|| choice().find(|node| Some(*node) != silent))
-            .or_else(|| choice().next())
+            .or_else(|| candidates().find(|node| Some(*node) != silent))
+            .or_else(|| candidates().next())
     }
 
+    /// Handles the calls whose time has come: gives up those past their deadline, and sends the others again.
     fn on_time(&mut self, now: Nanos, effects: &mut Effects) {
         while let Some(&(at, number)) = self.wakes.first()
             && at <= now
         {
-            let call = &self.asked[&number];
+            let call = &self.calls[&number];
             if call.deadline <= now {
                 self.give_up(now, number, effects);
                 continue;
             }
             // No write waits for a session any more, so the client stops asking for one.
             if call.purpose == CallPurpose::Register && self.queue.is_empty() {
-                self.take(number);
+                self.remove_call(number);
                 self.session = ClientSession::None;
                 continue;
             }
@@ -271,9 +280,9 @@ impl Client {
             }
             if let CallPhase::Asked(node, _) = call.phase {
                 if matches!(call.purpose, CallPurpose::Write { .. }) {
-                    self.pace.on_silence();
+                    self.write_limit.on_silence();
                 }
-                let call = &self.asked[&number];
+                let call = &self.calls[&number];
                 let is_waiting_query = matches!(&call.purpose, CallPurpose::Read { query, .. } if query.waits());
                 let is_own = node == self.config.node;
                 self.change(number, |call| {
@@ -294,7 +303,7 @@ impl Client {
             return;
         }
         let silent = self.probes.end_round();
-        let waits = self.asked.iter().filter_map(|(&number, call)| Some((number, call.waits_at()?)));
+        let waits = self.calls.iter().filter_map(|(&number, call)| Some((number, call.waits_at()?)));
         let waits: Vec<(u64, NodeId)> = waits.filter(|(_, node)| *node != self.config.node).collect();
         let mut probed = BTreeSet::new();
         for (number, node) in waits {
@@ -310,9 +319,10 @@ impl Client {
         }
     }
 
+    /// Ends a call whose deadline has passed. A renewal is scheduled again.
     fn give_up(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let leader = self.leader;
-        let Some(call) = self.take(number) else { return };
+        let Some(call) = self.remove_call(number) else { return };
         // A write that has been in the queue all the time was delayed by earlier calls of this client.
         let was_queued = call.phase == CallPhase::Queued && matches!(self.session, ClientSession::Open(_));
         let last = if was_queued { Some(Denied::Busy) } else { call.last };
@@ -339,7 +349,7 @@ impl Client {
     fn on_response(&mut self, now: Nanos, response: Response, effects: &mut Effects) {
         let number = response.origin.number;
         self.probes.on_response(number);
-        let Some(call) = self.asked.get(&number).filter(|_| response.origin.node == self.config.node) else { return };
+        let Some(call) = self.calls.get(&number).filter(|_| response.origin.node == self.config.node) else { return };
         // A refusal applies only to the try that it answers. A duplicate, or a refusal that arrives after the next try
         // was sent, says nothing about the latest try, so it is ignored.
         let is_latest = response.origin.turn == call.turn && matches!(call.phase, CallPhase::Asked(..));
@@ -355,7 +365,7 @@ impl Client {
             let lost = self.leader.filter(|leader| *leader != own);
             self.change(number, |call| call.silent = call.silent.or(lost));
         }
-        let is_news = response.leader.is_some() && response.leader != self.leader;
+        let is_new_leader = response.leader.is_some() && response.leader != self.leader;
         self.leader = response.leader.or(self.leader);
         match response.result {
             Ok(Answer::Refused(Refused::SessionExpired)) => self.on_expired(now, number, effects),
@@ -363,7 +373,7 @@ impl Client {
             Ok(answer) => self.on_answer(now, number, answer, effects),
             Err(denied) => self.retry(now, number, denied, effects),
         }
-        if is_news {
+        if is_new_leader {
             self.ask_the_new_leader(now, Some(number), effects);
         }
     }
@@ -375,7 +385,7 @@ impl Client {
             matches!(call.phase, CallPhase::Pausing(_))
                 && matches!(call.last, Some(Denied::NotMaster | Denied::Unknown))
         };
-        let waiting: Vec<u64> = self.asked.iter().filter(|(_, call)| waits(call)).map(|(&number, _)| number).collect();
+        let waiting: Vec<u64> = self.calls.iter().filter(|(_, call)| waits(call)).map(|(&number, _)| number).collect();
         for number in waiting {
             if Some(number) != messenger {
                 self.ask(now, number, effects);
@@ -383,17 +393,19 @@ impl Client {
         }
     }
 
+    /// Completes a call with the cluster's answer.
     fn on_answer(&mut self, now: Nanos, number: u64, answer: Answer, effects: &mut Effects) {
-        let Some(call) = self.take(number) else { return };
+        let Some(call) = self.remove_call(number) else { return };
         let waited = call.waited(now);
-        let asked = if is_on(Bug::CountsFromAnswer) { now } else { call.begun };
+        // The cluster cannot have opened or renewed a session before the call began, so it is safe to count from there.
+        let lease_start = if is_on(Bug::CountsFromAnswer) { now } else { call.begun };
         match call.purpose {
             CallPurpose::Write { call, operation, is_kept, .. } => {
-                self.pace.on_answer(waited);
+                self.write_limit.on_answer(waited);
                 if let (Operation::OpenSession(opening), &Answer::Registered(session), true) =
                     (&operation, &answer, is_kept)
                 {
-                    let until = self.keepalive.keep(session, opening.ttl, asked);
+                    let until = self.keepalive.keep(session, opening.ttl, lease_start);
                     effects.publish.push(Event::Kept { session, until });
                 }
                 effects.publish.push(Event::Completed { call, result: Ok(answer) });
@@ -403,7 +415,7 @@ impl Client {
             | CallPurpose::HandOver { call, .. } => {
                 effects.publish.push(Event::Completed { call, result: Ok(answer) });
             }
-            CallPurpose::Renew(sessions) => self.on_renewed(now, asked, sessions, &answer, effects),
+            CallPurpose::Renew(sessions) => self.on_renewed(now, lease_start, sessions, &answer, effects),
             CallPurpose::Register => {
                 self.session = match answer {
                     Answer::Registered(id) => ClientSession::Open(ActiveSession::new(id, now + self.config.ttl / 3)),
@@ -424,7 +436,7 @@ impl Client {
     }
 
     fn end_write(&mut self, number: u64, result: Result<Answer, CallError>, effects: &mut Effects) {
-        if let Some(CallPurpose::Write { call, .. }) = self.take(number).map(|call| call.purpose) {
+        if let Some(CallPurpose::Write { call, .. }) = self.remove_call(number).map(|call| call.purpose) {
             effects.publish.push(Event::Completed { call, result });
         }
     }
@@ -436,7 +448,7 @@ impl Client {
     fn retry(&mut self, now: Nanos, number: u64, denied: Denied, effects: &mut Effects) {
         let (own, has_own) = (self.config.node, self.config.local_replica);
         let has_leader = self.leader.is_some_and(|leader| leader != own && self.links.contains(&leader));
-        let factor = if denied == Denied::Busy { 1 } else { self.crowd };
+        let factor = if denied == Denied::Busy { 1 } else { self.crowd_factor };
         self.change(number, |call| {
             if denied != Denied::Unknown {
                 call.refuse();
@@ -461,7 +473,7 @@ impl Client {
     /// fails as busy; other writes keep their place, because the cluster may still accept them.
     fn put_off(&mut self, number: u64, effects: &mut Effects) {
         let Some(PendingCall { purpose: CallPurpose::Write { operation, .. }, .. }) =
-            self.asked.get(&number).map(Box::as_ref).filter(|call| call.tries_in_doubt() == 0)
+            self.calls.get(&number).map(Box::as_ref).filter(|call| call.tries_in_doubt() == 0)
         else {
             return;
         };
@@ -476,11 +488,11 @@ impl Client {
     /// Handles the end of the session. A write goes into a new session if no other try of it may have been done.
     /// Otherwise its outcome is unknown.
     fn on_expired(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
-        let Some(call) = self.asked.get(&number) else { return };
+        let Some(call) = self.calls.get(&number) else { return };
         let unknown_tries = call.tries_in_doubt();
         match call.purpose {
             CallPurpose::Write { place: Some((session, _)), .. } => {
-                self.lose(session);
+                self.forget_own_session(session);
                 // The try that has just been refused is still counted, so only a second one is in doubt.
                 if unknown_tries > 1 {
                     return self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
@@ -495,7 +507,7 @@ impl Client {
     /// Gives up all sessions without sending anything about them.
     fn on_cluster_replaced(&mut self, effects: &mut Effects) {
         for number in self.calls_in_phase(|_| true) {
-            let call = &self.asked[&number];
+            let call = &self.calls[&number];
             match call.purpose {
                 CallPurpose::Write { place: Some(_), .. } if call.may_be_applied() => {
                     self.end_write(number, Err(CallError::SessionExpired { maybe_applied: true }), effects);
@@ -504,21 +516,21 @@ impl Client {
                     self.give_up_place(number);
                     self.queue(number);
                 }
-                CallPurpose::Renew(_) => drop(self.take(number)),
+                CallPurpose::Renew(_) => drop(self.remove_call(number)),
                 _ => {}
             }
         }
         if let ClientSession::Open(open) = &self.session {
-            self.lose(open.id);
+            self.forget_own_session(open.id);
         }
         for session in self.keepalive.sessions() {
-            self.lose_kept(session, SessionLoss::Gone, effects);
+            self.end_kept_session(session, SessionLoss::Gone, effects);
         }
     }
 
     /// Takes the place in the session from a write that was certainly not done. It will get another number.
     fn give_up_place(&mut self, number: u64) {
-        let Some(call) = self.asked.get_mut(&number) else { return };
+        let Some(call) = self.calls.get_mut(&number) else { return };
         call.start_over();
         let CallPurpose::Write { place, .. } = &mut call.purpose else { return };
         if let (ClientSession::Open(open), Some((id, seq))) = (&mut self.session, place.take())
@@ -551,8 +563,8 @@ impl Client {
         }
     }
 
-    fn calls_in_phase(&self, is_meant: impl Fn(CallPhase) -> bool) -> Vec<u64> {
-        self.asked.iter().filter(|(_, call)| is_meant(call.phase)).map(|(&number, _)| number).collect()
+    fn calls_in_phase(&self, is_wanted: impl Fn(CallPhase) -> bool) -> Vec<u64> {
+        self.calls.iter().filter(|(_, call)| is_wanted(call.phase)).map(|(&number, _)| number).collect()
     }
 
     // ---- the session ----
@@ -575,11 +587,12 @@ impl Client {
         }
     }
 
+    /// Gives queued writes their sequence numbers and sends them, oldest first, as far as the limit allows.
     fn assign_places(&mut self, now: Nanos, effects: &mut Effects) {
         while let Some(&number) = self.queue.first() {
             let is_too_late = self.is_too_late(now, number);
             let ClientSession::Open(open) = &mut self.session else { return };
-            if open.in_flight() >= self.pace.limit() {
+            if open.in_flight() >= self.write_limit.limit() {
                 return;
             }
             if is_too_late {
@@ -598,15 +611,16 @@ impl Client {
         }
     }
 
-    /// Returns true if the queue is long and a write has little time left. If it began at this point, it might end with
-    /// an unknown outcome.
+    /// Returns true if the queue is long and a write has little time left. If it were sent at this point, it might time
+    /// out with an unknown outcome. It is better to refuse it as busy, because the caller then knows that it was not
+    /// done.
     fn is_too_late(&self, now: Nanos, number: u64) -> bool {
         // The queue is usually short, and this is checked before each write.
-        if self.queue.len() <= self.pace.limit() {
+        if self.queue.len() <= self.write_limit.limit() {
             return false;
         }
         let is_late = |call: &PendingCall| call.deadline < now + self.config.timeout.min(call.timeout / 4);
-        self.asked.get(&number).is_some_and(|call| !call.may_be_applied() && is_late(call))
+        self.calls.get(&number).is_some_and(|call| !call.may_be_applied() && is_late(call))
     }
 
     fn renew(&mut self, now: Nanos, effects: &mut Effects) {
@@ -639,7 +653,7 @@ impl Client {
             let body = RequestBody::Write { session, seq, first_incomplete, operation: Operation::Close };
             effects.send(to, Request { origin: self.origin(number, 1), forwarded: false, body });
         }
-        self.lose(session);
+        self.forget_own_session(session);
         self.is_closing = false;
     }
 
@@ -661,7 +675,7 @@ impl Client {
     fn on_renewed(
         &mut self,
         now: Nanos,
-        asked: Nanos,
+        lease_start: Nanos,
         sessions: Vec<SessionId>,
         answer: &Answer,
         effects: &mut Effects,
@@ -669,12 +683,12 @@ impl Client {
         for session in sessions {
             match answer {
                 Answer::Renewed { ended } if ended.contains(&session) => {
-                    self.lose(session);
-                    self.lose_kept(session, SessionLoss::Gone, effects);
+                    self.forget_own_session(session);
+                    self.end_kept_session(session, SessionLoss::Gone, effects);
                 }
                 Answer::Renewed { .. } => {
                     self.renew_next(session, now + self.config.ttl / 3);
-                    if let Some(until) = self.keepalive.renewed(session, asked) {
+                    if let Some(until) = self.keepalive.renewed(session, lease_start) {
                         effects.publish.push(Event::Kept { session, until });
                     }
                 }
@@ -687,12 +701,14 @@ impl Client {
         }
     }
 
-    fn lose_kept(&mut self, session: SessionId, why: SessionLoss, effects: &mut Effects) {
+    /// Stops renewing a session of the application, and reports its end.
+    fn end_kept_session(&mut self, session: SessionId, why: SessionLoss, effects: &mut Effects) {
         if self.keepalive.forget(session) {
             effects.publish.push(Event::Ended { session, why });
         }
     }
 
+    /// Schedules the next renewal of the client's own session, if it has this id.
     fn renew_next(&mut self, session: SessionId, at: Nanos) {
         if let ClientSession::Open(open) = &mut self.session
             && open.id == session
@@ -702,13 +718,14 @@ impl Client {
     }
 
     /// Forgets the client's own session, if it has this id.
-    fn lose(&mut self, session: SessionId) {
-        if self.open(session).is_some() {
+    fn forget_own_session(&mut self, session: SessionId) {
+        if self.own_session(session).is_some() {
             self.session = ClientSession::None;
         }
     }
 
-    fn open(&self, session: SessionId) -> Option<&ActiveSession> {
+    /// Returns the client's own session, if it is open and has this id.
+    fn own_session(&self, session: SessionId) -> Option<&ActiveSession> {
         match &self.session {
             ClientSession::Open(open) if open.id == session => Some(open),
             _ => None,
@@ -719,7 +736,7 @@ impl Client {
 
     /// Changes a call and updates `wakes`.
     fn change(&mut self, number: u64, change: impl FnOnce(&mut PendingCall)) {
-        let Some(call) = self.asked.get_mut(&number) else { return };
+        let Some(call) = self.calls.get_mut(&number) else { return };
         let before = call.wake();
         change(call);
         let after = call.wake();
@@ -734,8 +751,8 @@ impl Client {
     }
 
     /// Removes a call from all collections.
-    fn take(&mut self, number: u64) -> Option<Box<PendingCall>> {
-        let call = self.asked.remove(&number)?;
+    fn remove_call(&mut self, number: u64) -> Option<Box<PendingCall>> {
+        let call = self.calls.remove(&number)?;
         self.wakes.remove(&(call.wake(), number));
         self.queue.remove(&number);
         self.put_off.remove(&number);

@@ -1,4 +1,7 @@
 //! The messages between replicas for elections, replication and reads.
+//!
+//! They are Raft's messages with pre-vote, read index and leadership transfer. An *epoch* is Raft's term. Codes such as
+//! T1 name rules in `docs/internals/rules.md`, where P is the duration of a follower's promise to its leader.
 
 use std::time::Duration;
 

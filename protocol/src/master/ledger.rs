@@ -9,11 +9,12 @@
 //! | finishing | no | no |
 //! | stopping | no | yes |
 //!
-//! The stage `reserved` means that the grant is in flight through the log. It has nothing to do with earmarks.
+//! The stage `reserved` means that the grant is in flight through the log. It has nothing to do with the reservation of
+//! resources for a waiting task (an earmark). An *entry* is an entry of the ledger, unless it is called a log entry.
 //!
 //! The stage `expected` is the same for an *early grant*: a grant in the log entry that also records the task. Until
-//! that entry is applied, the task has no id, and a *ticket* identifies it. The *depth* of a task is its nesting level
-//! below its top-level ancestor.
+//! that log entry is applied, the task has no id, and a *ticket* identifies it. The *depth* of a task is its nesting
+//! level below its top-level ancestor.
 //!
 //! # Invariants
 //!
@@ -58,8 +59,11 @@ impl Default for SlotsByDepth {
 /// The key of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum LedgerKey {
+    /// An attempt whose grant was applied, by its fencing token.
     Attempt(Fence),
+    /// A grant in flight.
     Reserved(TaskId),
+    /// An early grant in flight.
     Ticket(Ticket),
 }
 
@@ -160,6 +164,7 @@ impl WorkerLedger {
         self.busy_slots() + self.count(LedgerStage::Finishing)
     }
 
+    /// Returns the number of taken slots. Unlike `load`, it omits the finishing attempts.
     pub(super) fn busy_slots(&self) -> usize {
         self.in_flight() + self.count(LedgerStage::Running)
     }
@@ -177,7 +182,7 @@ impl WorkerLedger {
         self.iter().filter(|entry| entry.has_resources()).fold(GpuSet::NONE, |all, entry| all | entry.gpus)
     }
 
-    /// Returns the entries that match `is_in_the_way`, as the attempts whose end a task waits for.
+    /// Describes the attempts that match `is_in_the_way`, for the explanation that a task is waiting until they end.
     pub(super) fn end_of(&self, is_in_the_way: impl Fn(&LedgerEntry) -> bool) -> WaitEnd {
         WaitEnd::after(self.iter().filter(|entry| is_in_the_way(entry)).filter_map(LedgerEntry::blocker))
     }
@@ -191,6 +196,7 @@ impl WorkerLedger {
 }
 
 impl Sums {
+    /// Records a change for the next call of `report`.
     fn note(&mut self, entry: &LedgerEntry, is_added: bool) {
         if let Some(unreported) = &mut self.unreported {
             unreported.extend(ShareChange::of(entry, is_added));
@@ -227,8 +233,8 @@ impl LedgerEntry {
         Self { stage, task, requirements, gpus: GpuSet::NONE, since, limit: None }
     }
 
-    /// Returns the entry of a grant. For a first attempt, it is made from the entry of the grant in flight, which has
-    /// the same requirements.
+    /// Returns the entry for a grant that has been applied. `reserved` is the entry that the grant had while it was in
+    /// flight. For a first attempt, that entry is reused, because it has the same requirements.
     pub(super) fn running(task: &LiveTask, since: ClusterTime, reserved: Option<Box<Self>>) -> Box<Self> {
         let mut entry = reserved.filter(|_| task.attempts == 1).unwrap_or_else(|| {
             let requirements = Requirements::of(&task.spec).with_options(&task.options);
@@ -263,6 +269,7 @@ impl LedgerEntry {
         self.limit.map(|limit| self.since + limit)
     }
 
+    /// Describes this attempt for a task that waits for its end. Returns `None` for an early grant.
     pub(super) fn blocker(&self) -> Option<Blocker> {
         let mut blocker = Blocker::new(self.task?, self.requirements.kind.clone());
         blocker.ends_by = self.ends_by();

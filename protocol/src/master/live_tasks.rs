@@ -1,8 +1,10 @@
 //! All unfinished tasks, with their stages: waiting, ready, reserved for a worker (the grant is in flight), or granted.
 //!
-//! Most of them may be waiting for their first attempt. These tasks stay in the queues of the replicated state, of
-//! which this module has a copy. The copy shares its memory with the original, so replacing it after each entry costs
-//! nothing.
+//! The master chooses from these tasks when it assigns work. A *waiting* task here is one whose time has not come, for
+//! example during a retry delay, and a *ready* task only needs a worker. A *fresh* task has had no attempt yet.
+//!
+//! Most tasks may be fresh. These tasks stay in the queues of the replicated state, of which this module has a copy.
+//! The copy shares its memory with the original, so replacing it after each entry costs nothing.
 //!
 //! A new master reads the pending tasks that have had an attempt in batches. So it can start to work immediately,
 //! however many there are.
@@ -17,8 +19,8 @@
 //!   granted it, it may be in `unread` first.
 //! * `ready` contains exactly the ready tasks, by task class. `waiting` contains exactly the waiting tasks.
 //! * Tasks of one class are taken by priority, then by age.
-//! * At most [`QUEUES_MAX`] classes differ only in the failure history of their tasks, so a placement never visits all
-//!   tasks. The workers that cannot run a task are part of its requirements, and are never ignored.
+//! * At most [`TASK_CLASSES_MAX`] classes differ only in the failure history of their tasks, so a placement never
+//!   visits all tasks. The workers that cannot run a task are part of its requirements, and are never ignored.
 
 mod search;
 mod task_class;
@@ -64,11 +66,12 @@ pub(super) struct LiveTasks {
     pub(super) loss_pause: Duration,
     /// The members of jobs whose grant or result is proposed.
     pub(super) members: MembersInFlight,
-    /// True if a task with resources has ever been in `ready`.
+    /// True if a task with resources has ever been in `ready`. This flag and the next two are never cleared. While they
+    /// are false, the work for these features can be skipped.
     had_resources: bool,
-    /// True if such a task also had a time limit. `had_tenants` is true if a task in `ready` had a submitter or a
-    /// tenant.
+    /// True if a task with resources and a time limit has ever been in `ready`.
     had_time_limits: bool,
+    /// True if a task with a submitter or a tenant has ever been in `ready`.
     had_tenants: bool,
 }
 
@@ -170,7 +173,8 @@ impl LiveTasks {
         self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.requirements.kind)
     }
 
-    /// Returns true if a task is ready, or lacks its permits only because no worker can run it now.
+    /// Returns true if resources may be reserved for a task: it is ready, or it lacks its permits only because no
+    /// worker can run it at present.
     pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
         (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.requirements.kind)
     }
@@ -223,6 +227,7 @@ impl LiveTasks {
             return false;
         }
         let tasks: Vec<LiveTask> = self.unread.by_ref().take(READ_MAX).collect();
+        // `faults` counts recent failures by worker. It learns here of those that happened under an earlier master.
         tasks.iter().for_each(|task| faults.recall(task, now));
         tasks.into_iter().for_each(|task| self.insert(task, now));
         true
@@ -251,7 +256,7 @@ impl LiveTasks {
     /// Removes a task.
     pub(super) fn remove(&mut self, id: TaskId) {
         self.unread.forget(id);
-        self.unblock(id);
+        self.make_placeable(id);
         self.unqueue(id);
         self.suspects.remove(&id);
         self.items.remove(&id);
@@ -279,7 +284,7 @@ impl LiveTasks {
         if self.items.contains_key(&id) {
             return self.queue(id, not_before, now);
         }
-        self.unblock(id);
+        self.make_placeable(id);
         if not_before > now {
             self.taken.insert(id, UnplaceableReason::Until(not_before));
             self.waiting.insert((not_before, id));
@@ -290,13 +295,13 @@ impl LiveTasks {
     pub(super) fn grant(&mut self, task: LiveTask, grant: Assigned) {
         let id = task.id;
         self.unread.forget(id);
-        self.unblock(id);
+        self.make_placeable(id);
         self.unqueue(id);
         self.items.insert(id, Box::new(AttemptedTask { task, stage: LiveStage::Granted(grant, DispatchState::Never) }));
     }
 
     /// Removes the reason why a task without an attempt must not be placed.
-    fn unblock(&mut self, id: TaskId) {
+    fn make_placeable(&mut self, id: TaskId) {
         if let Some(UnplaceableReason::Until(time)) = self.taken.remove(&id) {
             self.waiting.remove(&(time, id));
         }
@@ -330,7 +335,8 @@ impl LiveTasks {
         }
         let mut avoidance = Avoidance::of(item.task.failure_history.as_deref(), not_before, now);
         let mut class = TaskClass::of(&item.task, avoidance);
-        if avoidance != Avoidance::Off && self.ready.len() >= QUEUES_MAX && !self.ready.contains_key(&class) {
+        // With too many classes, the task gets no new class for its failure history, and avoids no worker.
+        if avoidance != Avoidance::Off && self.ready.len() >= TASK_CLASSES_MAX && !self.ready.contains_key(&class) {
             avoidance = Avoidance::Off;
             class = TaskClass::of(&item.task, avoidance);
         }
@@ -454,6 +460,7 @@ impl LiveTasks {
         }
     }
 
+    /// Returns the avoidance that a ready task has, or that a waiting task will have when its time comes.
     fn avoidance(&self, id: TaskId, now: ClusterTime) -> Option<Avoidance> {
         match self.item(id)? {
             AttemptedTask { stage: LiveStage::Ready(avoidance), .. } => Some(*avoidance),
@@ -490,6 +497,7 @@ impl LiveTasks {
         }
     }
 
+    /// Removes a task from the index of its present stage. The caller then gives it another stage, or removes it.
     fn unqueue(&mut self, id: TaskId) {
         let Some(item) = self.items.get(&id) else { return };
         match item.stage {
@@ -518,4 +526,4 @@ impl LiveTasks {
 pub(super) const READ_MAX: usize = 1_000;
 
 /// The number of task classes at which the master begins to ignore the failure history of further tasks.
-const QUEUES_MAX: usize = 256;
+const TASK_CLASSES_MAX: usize = 256;

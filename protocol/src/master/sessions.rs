@@ -6,6 +6,10 @@
 //!
 //! A worker that leaves sends `Goodbye`. In the identifiers, "outside" means an external worker.
 //!
+//! The master collects renewals, and passes them to the replica together. A worker's field `asked` has the time of a
+//! renewal that is still to be passed on, and `proposed` the time of one that awaits the replica's confirmation. Both
+//! are the worker's own time of sending (`sent`). The welcome repeats it, and the worker counts its lease from there.
+//!
 //! # Invariants
 //!
 //! * The master welcomes a worker when the opening that the worker requested is applied, or when the replica has
@@ -55,13 +59,14 @@ impl Master {
         if let Err(why) = check_offer(&offer) {
             return self.send_if_linked(node, ToWorker::Refused { epoch: self.epoch, why }, effects);
         }
-        let known =
+        let session_incarnation =
             self.workers.get(&node).and_then(|worker| worker.session.as_ref()).map(|session| session.incarnation);
-        if known.is_some_and(|known| known > incarnation) {
+        // This is a late hello from an earlier process of the node.
+        if session_incarnation.is_some_and(|known| known > incarnation) {
             return;
         }
         let outside = self.workers.get(&node).and_then(|worker| worker.outside());
-        if outside.is_none() && known.is_some_and(|known| known < incarnation) {
+        if outside.is_none() && session_incarnation.is_some_and(|known| known < incarnation) {
             // The node has restarted. Take back the attempts whose tasks must not be blamed for that death, before the
             // end of the old session counts against them.
             self.take_back_spared(now, node);
@@ -115,6 +120,7 @@ impl Master {
         }
     }
 
+    /// Handles a session that the log has opened or changed, and welcomes the worker if it is waiting for this entry.
     pub(super) fn on_node_opened(&mut self, now: Nanos, session: NodeSession, effects: &mut Effects) {
         let (node, incarnation) = (session.node, session.incarnation);
         let (id, ttl, deadline, offer) = (session.session, session.ttl, session.deadline, session.offer.clone());
@@ -133,15 +139,18 @@ impl Master {
         self.open(session);
         self.needs_placement = true;
         self.has_faults_to_note = true;
-        let Some(&SessionChange { incarnation: wanted, sent, at, .. }) = self.openings.get(&node) else { return };
-        let is_this = wanted == incarnation && self.openings.get(&node).is_some_and(|opening| opening.offer == offer);
-        if wanted < incarnation || is_this {
+        let Some(&SessionChange { incarnation: requested_incarnation, sent, at, .. }) = self.openings.get(&node) else {
+            return;
+        };
+        let is_requested_opening = requested_incarnation == incarnation
+            && self.openings.get(&node).is_some_and(|opening| opening.offer == offer);
+        if requested_incarnation < incarnation || is_requested_opening {
             self.openings.remove(&node);
         }
         // Opening and changing a session renews it. The deadline shows if this entry is at least as new as the worker's
         // request. Only then may the worker count the time to live from `sent`.
         if let Some(sent) = sent
-            && is_this
+            && is_requested_opening
             && deadline >= at + ttl
         {
             self.welcome(node, ToWorker::Welcome { epoch: self.epoch, incarnation, session: id, ttl, sent }, effects);
@@ -162,6 +171,7 @@ impl Master {
         let Some(worker) = self.workers.get_mut(&node) else { return };
         let Some(own) = worker.session.as_ref().filter(|own| own.session == session) else { return };
         let incarnation = own.incarnation;
+        // Welcome the worker only if this response is for the renewal in flight, and the replica has confirmed it.
         if let (Some(_), Some(Lease { ttl, .. })) = (worker.proposed.take_if(|proposed| *proposed == sent), lease) {
             self.welcome(node, ToWorker::Welcome { epoch: self.epoch, incarnation, session, ttl, sent }, effects);
         }
@@ -176,6 +186,7 @@ impl Master {
         own.deadline = own.deadline.max(deadline);
     }
 
+    /// Handles a session that the log has ended, because its worker has left or was lost.
     pub(super) fn on_node_ended(&mut self, now: Nanos, session: SessionId) {
         let has_left = self.endings.remove(&session).is_some();
         let Some(node) = self.sessions.remove(&session) else { return };
@@ -186,6 +197,7 @@ impl Master {
             && let Some(ended) = worker.session.take_if(|own| own.session == session)
         {
             (worker.asked, worker.proposed) = (None, None);
+            // A worker that is lost again and again is *flapping*, and gets fewer tasks for a while.
             let is_lost = !has_left || (worker.has_lost_attempt && ended.outside.is_some());
             self.workers.flapping.on_ended(&ended, is_lost, self.clock.time(now), &self.profile);
         }
@@ -280,6 +292,7 @@ impl Master {
         self.forget_if_unused(node);
     }
 
+    /// Forgets a worker that has no link, no session and no grants.
     pub(super) fn forget_if_unused(&mut self, node: NodeId) {
         if let Some(worker) = self.workers.get(&node)
             && !worker.is_linked

@@ -17,7 +17,8 @@ use crate::types::{Fence, NodeId};
 pub struct Endpoint {
     /// The node, or the id that a client outside of a node has on its links.
     pub node: NodeId,
-    /// The id of a host's session, or a random number of a sender. So an address never passes to another process.
+    /// For a host, the id of its session. For a sender, a random number. So a restarted process never has the address
+    /// of an earlier one. This is unrelated to TCP ports.
     pub port: u64,
 }
 
@@ -35,7 +36,8 @@ pub enum ShardFrame {
 pub enum Request {
     /// Messages for one actor, from a sender that cannot read [`Response::Settled`], or before cluster version 11.
     Deliver(Batch),
-    /// Asks which of these batches and calls the host is not working on. Answered with [`Response::Unknown`].
+    /// Asks which of these batches and calls the host is not working on, so that the sender does not keep waiting for
+    /// them. Answered with [`Response::Unknown`].
     Ask {
         /// The id of the request.
         id: u64,
@@ -62,7 +64,7 @@ pub struct Callers {
 pub struct Batch {
     /// The id. A batch that is sent again gets a new one.
     pub id: u64,
-    /// The grant under which the sender believes the host to hold the shard.
+    /// The fencing token with which, as far as the sender knows, the shard was granted to the host.
     pub fence: Fence,
     /// The version of the sender's message type.
     pub version: u32,
@@ -108,12 +110,14 @@ pub enum Response {
     Settled {
         /// The id of the batch.
         batch: u64,
-        /// The number of messages at its front that were given to the actor or have failed.
+        /// The number of messages, counted from the first one of the batch, that were given to the actor or have
+        /// failed.
         done: u32,
-        /// The messages that have failed. The other messages after the front have not reached the actor, and may be
-        /// sent again.
+        /// The messages that have failed, by their ids. A message that is neither among the first `done` nor listed
+        /// here has not reached the actor, and may be sent again.
         failed: Vec<(u64, DeliveryFailure)>,
-        /// True if those other messages come back because their shard moves, and not because their actor cannot start.
+        /// True if the messages that may be sent again come back because their shard moves, and not because their actor
+        /// cannot start.
         is_moving: bool,
     },
 }
@@ -175,6 +179,7 @@ impl Response {
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Reply(_, Ok(reply)) => OVERHEAD + reply.len(),
+            // An id takes up to about nine bytes. A failure may carry a message, so it gets a generous allowance.
             Self::Unknown { ids, .. } => OVERHEAD + 9 * ids.len(),
             Self::Reply(_, Err(_)) | Self::Rejected(..) => 16 * OVERHEAD,
             Self::Settled { failed, .. } => OVERHEAD + 16 * OVERHEAD * failed.len(),

@@ -5,9 +5,13 @@
 //! remembers gone attempts, so that a repeated dispatch does not start one again. Each attempt is identified by its
 //! fence, the fencing token of its grant.
 //!
+//! A stopped attempt is gone immediately, but its handler may take a while to return. Until then, it is also listed in
+//! `stopping`.
+//!
 //! # Invariants
 //!
-//! * A fence is in at most one of `running`, `ended` and `gone`. Attempts in the first two are held.
+//! * A fence is in at most one of `running`, `ended` and `gone`. Attempts in the first two are *held*: the worker
+//!   lists them in its reports to the master.
 //! * `deadlines` contains exactly the running attempts that have a deadline.
 //! * At most [`GONE_MAX`] gone attempts are remembered, those with the highest fences. An attempt with a lower fence
 //!   may have started here; nothing else is known of it.
@@ -87,7 +91,7 @@ enum LocalEnd {
 impl Attempts {
     /// Records that the handler of an attempt starts.
     pub(super) fn start(&mut self, fence: Fence, running: Running) {
-        // This attempt is deeper than a waiting parent, so it may be the child that the parent waits for.
+        // If this attempt is nested more deeply than a waiting parent, it may be the child that the parent waits for.
         if self.loans.top_parent().is_some_and(|depth| depth < running.depth) {
             self.loans.on_child();
         }
@@ -97,7 +101,7 @@ impl Attempts {
 
     /// Records the result of an attempt. The attempt may have ended without running.
     pub(super) fn end(&mut self, fence: Fence, ended: UnjudgedResult) {
-        self.take(fence);
+        self.remove_running(fence);
         if let Ok(index) = self.search_gone(fence) {
             self.gone.remove(index);
         }
@@ -106,7 +110,7 @@ impl Attempts {
 
     /// Records that a handler is told to stop. A result that it had ready before may still be reported.
     pub(super) fn stop(&mut self, fence: Fence) -> Option<Running> {
-        let running = self.take(fence)?;
+        let running = self.remove_running(fence)?;
         self.remember_gone(fence, Gone { attempt: running.attempt, end: LocalEnd::Stopped });
         self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
@@ -114,7 +118,7 @@ impl Attempts {
 
     /// Records that an attempt will not start, although it is granted and its handler waits.
     pub(super) fn cancel_unstarted(&mut self, fence: Fence) -> Option<Running> {
-        let running = self.take(fence)?;
+        let running = self.remove_running(fence)?;
         self.decline(fence, running.attempt);
         self.stopping.insert(fence, Stopping { attempt: running.attempt, is_awaited: false });
         Some(running)
@@ -232,7 +236,7 @@ impl Attempts {
         Begun { through: self.forgotten, fences }
     }
 
-    fn take(&mut self, fence: Fence) -> Option<Running> {
+    fn remove_running(&mut self, fence: Fence) -> Option<Running> {
         let running = self.running.remove(&fence)?;
         self.move_deadline(fence, running.deadline, Nanos::NEVER);
         self.loans.on_end(fence, running.depth);

@@ -5,7 +5,8 @@
 //! *stamp* of the mailbox, which changes whenever its first message or the actor's state may have changed.
 //!
 //! A *grant* is a host's hold on a shard. A *holdover* lets a host finish a running turn after it has released the
-//! shard; see the module `holdovers`.
+//! shard; see the module `holdovers`. A *letter* is a message in a mailbox. A singleton's host removes calls from the
+//! mailbox before it passes them on, and their replies are then *owed*.
 //!
 //! # Invariants
 //!
@@ -36,6 +37,7 @@ impl State {
         let Some(version) = self.admit_report(actor, session, report, changes) else { return false };
         let is_current =
             |mailbox: &Mailbox| mailbox.phase == MailboxPhase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
+        // `None` if the mailbox has changed since the host read it. Only releases and replies count then.
         let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
         let room = self.room_for_hosts(kind).bytes;
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
@@ -44,6 +46,7 @@ impl State {
                 let host = Holdover { session, fence, stamp: report.stamp, version, since: self.time };
                 self.release_shard(actor, host, running, changes)
             }
+            // The host is about to run messages that an earlier host may have run, and may have crashed on.
             (SetPurpose::Actors, HostWork::Begin, Some(mailbox)) => {
                 self.actors.count_takeover(actor, mailbox, fence, step)
             }
@@ -71,23 +74,24 @@ impl State {
         report: &HostReport,
         changes: &mut Vec<ClusterChange>,
     ) -> Option<u32> {
-        let Some(&held) = self.actors.holdovers.turns.get(actor) else {
+        let Some(&holdover) = self.actors.holdovers.turns.get(actor) else {
             let (host, grant) = self.rights.shards.holder(&actor.kind, actor.shard())?;
             let is_holder = (host.session, grant.fence) == (session, report.fence);
             return (is_holder || is_on(Bug::CommitsWithoutFence)).then_some(host.version);
         };
-        if (held.session, held.fence, held.stamp) != (session, report.fence, report.stamp)
+        // During a holdover, only the former host may report on this actor, and only the turns that it was running.
+        if (holdover.session, holdover.fence, holdover.stamp) != (session, report.fence, report.stamp)
             || report.work.turns().is_none()
         {
             return None;
         }
         self.actors.holdovers.take(actor);
         // An operator may have removed the actor during the turn, and new messages may wait.
-        if self.actors.mailboxes.get(actor)?.phase != MailboxPhase::Ready(held.stamp) {
+        if self.actors.mailboxes.get(actor)?.phase != MailboxPhase::Ready(holdover.stamp) {
             self.actors.renew_stamp(actor, &mut Step { time: self.time, revision: &mut self.revision, changes });
             return None;
         }
-        Some(held.version)
+        Some(holdover.version)
     }
 }
 
@@ -95,6 +99,7 @@ impl Actors {
     /// Counts a host that takes over the first message from an earlier host. If too many hosts have done so, it fails
     /// the message and returns false (H7).
     fn count_takeover(&mut self, actor: &ActorId, mailbox: Mailbox, fence: Fence, step: &mut Step<'_>) -> bool {
+        // The pair is the number of takeovers so far, and the fencing token of the host that made the last one.
         match mailbox.takeovers {
             // This host has been counted already.
             (_, last) if last == fence => {}

@@ -1,5 +1,7 @@
 //! Executes the transactions of the ZooKeeper-style tree, and imports. A transaction consists of *steps*, such as
-//! creating or deleting a key. They are unrelated to the steps of workflows.
+//! creating or deleting a key. They are unrelated to the steps of workflows, and to the type `Step`, which is
+//! the context in which a command is applied. The *life* of a key is the condition for its automatic removal, such as
+//! the end of its session.
 //!
 //! A step makes all its checks before it changes anything, in the order in which ZooKeeper makes them. So only a
 //! transaction with several steps needs a copy of the keys.
@@ -50,7 +52,8 @@ impl Keys {
         let (revision, mut changes) = (step.upcoming(), Vec::new());
         let writing = PathWrite { revision, time: context.time, changes: &mut changes };
         let mut draft = TransactionDraft { keys: self, caller, context, limits, writing };
-        let perform = |(step, what)| draft.perform(what).map_err(|why| TreeResult::Refused { step, why });
+        let perform =
+            |(index, tree_step)| draft.perform(tree_step).map_err(|why| TreeResult::Refused { step: index, why });
         let results = match (0..).zip(steps).map(perform).collect() {
             Ok(results) => results,
             Err(refused) => {
@@ -63,6 +66,7 @@ impl Keys {
         if let Some(before) = before {
             before.keep_last_changes(&mut changes);
         }
+        // A transaction that only checks versions takes no revision.
         if steps.iter().any(|step| !matches!(step, TreeStep::Check { .. })) {
             step.grant();
         }
@@ -115,17 +119,17 @@ impl TransactionDraft<'_, '_> {
             }
             TreeStep::Set { key, value, version } => {
                 let stat = self.find(key, Permissions::WRITE)?;
-                expect(*version, stat.version)?;
+                require_version(*version, stat.version)?;
                 self.set(key, value.as_ref())
             }
             TreeStep::SetAccess { key, access, version } => {
                 let stat = self.find(key, Permissions::ADMIN)?;
-                expect(*version, stat.access_version)?;
+                require_version(*version, stat.access_version)?;
                 self.set_access(key, access)
             }
             TreeStep::Delete { key, version } => self.delete(key, *version),
             TreeStep::Check { key, version } => {
-                expect(*version, self.find(key, Permissions::READ)?.version).map(|()| Stepped::Passed)
+                require_version(*version, self.find(key, Permissions::READ)?.version).map(|()| Stepped::Passed)
             }
         }
     }
@@ -147,7 +151,8 @@ impl TransactionDraft<'_, '_> {
         Ok(stored.attributes.as_deref().unwrap_or(&Attributes::default()).stat(&stored.value))
     }
 
-    /// Checks that the caller may create a key here. Returns the key with its number.
+    /// Checks that the caller may create a key here, and returns its final name. If it `is_numbered`, like a sequential
+    /// znode, the parent's count of created children is appended.
     fn check_new(&self, key: &str, is_numbered: bool) -> Result<String, TreeFault> {
         let parent = self.find(parent_of(key), Permissions::CREATE)?;
         let number = || self.keys.attributes_of(parent_of(key)).children_created;
@@ -197,7 +202,7 @@ impl TransactionDraft<'_, '_> {
     fn delete(&mut self, key: &str, version: Option<u32>) -> Result<Stepped, TreeFault> {
         require(!key.is_empty() && is_path(key), TreeFault::Invalid)?;
         self.find(parent_of(key), Permissions::DELETE)?;
-        expect(version, self.shallow_stat(key)?.version)?;
+        require_version(version, self.shallow_stat(key)?.version)?;
         require(!self.keys.has_keys_below(key), TreeFault::NotEmpty)?;
         self.start_counting_children(parent_of(key));
         self.keys.remove(key, KeyEnd::Deleted, &mut self.writing);
@@ -274,9 +279,10 @@ impl TransactionDraft<'_, '_> {
         if self.keys.counts_children(parent) {
             return;
         }
-        let is_folder = !self.keys.values.contains_key(parent);
+        let is_directory = !self.keys.values.contains_key(parent);
         self.keys.set(parent.into(), self.value_of(parent), Some(self.keys.attributes_of(parent)));
-        if is_folder {
+        if is_directory {
+            // Plain watches see a new key. The reason `Deleted` is unused, because the key was not readable before.
             self.keys.report(parent.into(), false, KeyEnd::Deleted, &mut self.writing);
         }
     }
@@ -288,7 +294,7 @@ impl TransactionDraft<'_, '_> {
     }
 }
 
-fn expect(wanted: Option<u32>, found: u32) -> Result<(), TreeFault> {
+fn require_version(wanted: Option<u32>, found: u32) -> Result<(), TreeFault> {
     require(wanted.is_none_or(|wanted| wanted == found), TreeFault::Version)
 }
 

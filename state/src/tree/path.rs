@@ -1,4 +1,7 @@
 //! Paths: keys whose parts between the slashes are all valid names.
+//!
+//! ZooKeeper clients see Tenure's keys as a *tree*, in which `a/b` is a child of `a`. A key such as `a//b` is valid in
+//! the ordinary key-value API, but it is not a path, and so is not in the tree.
 
 /// Returns true if a string can be the name of a child. It follows ZooKeeper's rules, so that a tree can move between
 /// both systems: a name is not empty, `.` or `..`, and has no control characters, none for private use, and none above

@@ -104,7 +104,9 @@ impl FreshTickets {
         self.asked = self.proven;
     }
 
+    /// Records that the copy is new enough for this ticket and all earlier ones.
     fn prove(&mut self, ticket: ArrivalTicket) {
+        // This is progress if a read was waiting (`proven < wanted`), and the proof covers new tickets.
         self.has_progress |= self.proven < ticket.min(self.wanted);
         self.proven = self.proven.max(ticket);
     }

@@ -1,4 +1,15 @@
 //! Requests: a connection executes them in order, reads from the copy of the tree and writes through the log.
+//!
+//! This is the part of `Gateway` that works through the requests of one ZooKeeper client. `advance` repeats `take_turn`
+//! until the connection has to wait. A request that needs the cluster becomes a *call*. The connection is then
+//! `Calling` until `on_outcome` brings the response, and `Settling` until its replies are sent. In between, the
+//! gateway's copy of the tree may have to catch up, because the events of a write must reach the client before its
+//! reply.
+//!
+//! A *proof* shows that the copy is new enough for a linearizable read (see `freshness`). A *read point* is a copy of
+//! the tree between two writes of one batch (see `batch`). The *lease* is the time for which the gateway knows that the
+//! client's session is alive. An *xid* is the client's number for a request, and a *zxid* is a revision. The error
+//! `HangUp` closes the connection.
 
 use std::time::Duration;
 
@@ -21,6 +32,7 @@ impl Gateway {
     pub(super) fn advance(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<(), HangUp> {
         connection.rests_until.take_if(|until| *until <= self.now);
         while !connection.is_congested() && connection.rests_until.is_none() && self.take_turn(id, connection)? {}
+        // Include the session in the next renewal, if one is due.
         if let Some(session) = &mut connection.session
             && session.lease.take_due(self.now)
         {
@@ -73,7 +85,7 @@ impl Gateway {
             // The client takes the zxid of a reply to mean that it has all events up to that revision. That is not
             // certain while requests or events wait.
             let has_all_events = connection.next().is_none() && connection.batch.held_events().is_none();
-            let revision = if has_all_events { newest } else { NOTHING_NEW };
+            let revision = if has_all_events { newest } else { NO_NEW_ZXID };
             connection.reply(PING_XID, revision, &Ok(Reply::Empty));
             return Ok(true);
         }
@@ -202,9 +214,11 @@ impl Gateway {
         };
         let (current, accepts_old_data) = (session.current, session.accepts_old_data);
         if self.lacks_login(connection, op) {
-            connection.reply(xid, NOTHING_NEW, &Err(Code::NEEDS_SASL));
+            connection.reply(xid, NO_NEW_ZXID, &Err(Code::NEEDS_SASL));
             return Err(Code::NEEDS_SASL.into());
         }
+        // `current` is the connection as the cluster knows it. A read-only client has none, and nothing of it goes to
+        // the log.
         if let Some(current) = current {
             if op == op::CLOSE_SESSION {
                 self.watches.forget(id);
@@ -214,6 +228,7 @@ impl Gateway {
             }
             let needs_proof = op == op::SYNC || (reads_znodes(op) && !accepts_old_data);
             let lacks_proof = needs_proof && !self.freshness.has_proven(ticket);
+            // The client has already seen a newer revision than the copy has, for example at another node.
             let is_behind = reads_znodes(op) && connection.zxid > self.znodes.tree.revision().0.cast_signed();
             // A read that has to wait anyway joins the batch of the next write, and is answered at a read point (see
             // `batch`).
@@ -244,7 +259,7 @@ impl Gateway {
         };
         connection.reply(
             xid,
-            if op == op::AUTH || op == op::SASL { NOTHING_NEW } else { self.znodes.tree.revision() },
+            if op == op::AUTH || op == op::SASL { NO_NEW_ZXID } else { self.znodes.tree.revision() },
             &result,
         );
         self.latency.record(self.now.since(at));
@@ -300,19 +315,22 @@ impl Gateway {
     fn read(&mut self, connection: &mut GatewayConnection, at: Option<&Znodes>, read: &Request) -> Result<Reply, Code> {
         let znodes = at.unwrap_or(&self.znodes);
         // A `multiRead` has its own limit, because a few bytes of it can ask for the same long list many times.
-        let most = if matches!(read, Request::MultiRead(_)) { MULTI_READ_MAX } else { usize::MAX };
-        let (limit, session) =
-            (self.config.max_reply.min(most), connection.session.as_ref().map_or(SessionId(0), |own| own.id));
+        let operation_limit = if matches!(read, Request::MultiRead(_)) { MULTI_READ_MAX } else { usize::MAX };
+        let (limit, session) = (
+            self.config.max_reply.min(operation_limit),
+            connection.session.as_ref().map_or(SessionId(0), |own| own.id),
+        );
         let result = znodes.read(read, &mut ReadContext { caller: &connection.caller, session, room: limit });
         if result == Err(Code::MARSHALLING) {
             let (peer, what) = (connection.peer, describe(read));
-            let remedy = if limit < most { "raise --zookeeper-max-reply" } else { "it has to ask for fewer" };
+            let remedy =
+                if limit < operation_limit { "raise --zookeeper-max-reply" } else { "it has to ask for fewer" };
             self.effects.push(Effect::Note(format!(
                 "{peer} asked for {what}, and the reply would exceed {limit} bytes; {remedy}"
             )));
         }
         if znodes.take_visits() > VISITS_MAX {
-            connection.rests_until = Some(self.now + REST);
+            connection.rests_until = Some(self.now + REST_AFTER_LONG_READ);
         }
         result
     }
@@ -338,10 +356,10 @@ fn describe(read: &Request) -> String {
     }
 }
 
-/// The revision for a reply that may come before `setWatches` is executed. With it, the connection repeats its last
-/// zxid (ZooKeeper's name for a revision). The C client takes the zxid of every frame, and would skip the missed
-/// changes if its connection broke in between.
-const NOTHING_NEW: Revision = Revision(0);
+/// The revision for a reply that must not advance the client's zxid (ZooKeeper's name for a revision). The connection
+/// then repeats its last zxid. This is for replies that may come before `setWatches` is executed: the C client takes
+/// the zxid of every frame, and would skip the missed changes if its connection broke in between.
+const NO_NEW_ZXID: Revision = Revision(0);
 
 /// The part of a command that is for the identities of the caller, in bytes.
 const IDENTITIES_RESERVE: usize = 32 * 1024;
@@ -357,4 +375,4 @@ const MULTI_READ_MAX: usize = 64 * 1024 * 1024;
 const VISITS_MAX: usize = 1_000;
 
 /// The pause after such a read. It is tiny, because it only has to end the connection's work in the current step.
-const REST: Duration = Duration::from_micros(1);
+const REST_AFTER_LONG_READ: Duration = Duration::from_micros(1);

@@ -1,4 +1,7 @@
 //! The requests that a client sends in ZooKeeper's protocol, and their encoding.
+//!
+//! The gateway decodes these requests, and Tenure's own ZooKeeper client encodes them. *Jute* is ZooKeeper's
+//! serialisation format, and a *znode* is a node of its tree.
 
 use std::collections::BTreeSet;
 
@@ -275,6 +278,7 @@ impl Request {
             Self::SetData { path, data, version } => out.text(path).buffer(data.as_deref()).int(*version),
             Self::SetAcl { path, acl, version } => out.text(path).list(acl, Acl::write).int(*version),
             Self::Multi(parts) | Self::MultiRead(parts) => {
+                // Each part has the header that `read_parts` describes, and a last header marks the end.
                 parts.iter().for_each(|part| part.write(out.int(part.op()).flag(false).int(-1)));
                 out.int(-1).flag(true).int(-1)
             }
@@ -304,6 +308,7 @@ impl Acl {
     /// Returns the list that allows everything to anyone.
     #[must_use]
     pub fn open() -> Vec<Self> {
+        // All five bits: read, write, create, delete and admin.
         vec![Self { permissions: 31, scheme: "world".into(), id: "anyone".into() }]
     }
 

@@ -4,6 +4,9 @@
 //! finished in that hour. It sends the gap to another node, whose store returns the newest part as an excerpt
 //! (`fetch`). It stores the excerpt as a segment (`fill`), and repeats this with the rest of the gap.
 //!
+//! A *segment* is one file of the history, and a *series* has the segments of one class of tasks. Finished tasks have
+//! serial numbers. A segment or a gap covers those after `after`, up to and including `last`.
+//!
 //! # Invariants
 //!
 //! * An excerpt keeps its age, and brings back no expired or erased task (O7 in `docs/internals/rules.md`).
@@ -39,11 +42,13 @@ impl HistoryStore {
         // Narrows the range of a segment to the wanted gap.
         let clip = |it: Segment| Segment { after: it.after.max(wanted.after), last: it.last.min(wanted.last), ..it };
         for _ in 0..REPAIRS_MAX {
+            // The newest segment that overlaps the gap. If it is damaged, it is repaired below, and the search is
+            // repeated.
             let newest = series.segments().copied().rfind(|it| clip(*it).after.serial < clip(*it).last.serial);
             let Some(segment) = newest else {
-                let own =
+                let own_gap =
                     series.gaps().find(|gap| (gap.after.serial + 1..=gap.last.serial).contains(&wanted.last.serial));
-                return Ok(HistoryReply::Missing(own.map(|gap| gap.cause)));
+                return Ok(HistoryReply::Missing(own_gap.map(|gap| gap.cause)));
             };
             if let Ok(records) = series.records(&segment)
                 && let Some(bodies) = segment.whole(&records)

@@ -1,6 +1,9 @@
 """The default client, through which ``function.delay(…)`` submits its tasks.
 
 The module has no lock, because another thread could hold it at a ``fork``. A client itself works in both processes.
+Instead, a replaceable value is the first item of a list, and is read with a slice such as ``[:1]``, which is atomic.
+
+A *runner* (``LocalRunner``) runs submitted tasks in this process, in place of a cluster.
 
 A test can do without a cluster. The first of these that applies decides where a task goes:
 
@@ -41,13 +44,13 @@ def default_client() -> Client:
 
 def set_default_client(client: Client | None) -> None:
     """Make this the default client of the process. With ``None``, the next use creates a new one."""
-    _choice().clients[:] = [] if client is None else [AsyncClient(client)]
+    _current_defaults().clients[:] = [] if client is None else [AsyncClient(client)]
 
 
 @contextmanager
 def using_client(client: Client) -> Iterator[None]:
     """Make this the default client of all threads during the block, for example a mock in a test."""
-    clients = _choice().clients
+    clients = _current_defaults().clients
     before, clients[:] = clients[:1], [AsyncClient(client)]
     try:
         with using_runner(None):
@@ -59,7 +62,7 @@ def using_client(client: Client) -> Iterator[None]:
 @contextmanager
 def using_runner(runner: LocalRunner | None) -> Iterator[None]:
     """Give the tasks of all threads to this runner during the block. ``None`` gives them to the default client."""
-    runners = _choice().runners
+    runners = _current_defaults().runners
     before, runners[:] = runners[:1], [runner]
     try:
         yield
@@ -70,11 +73,11 @@ def using_runner(runner: LocalRunner | None) -> Iterator[None]:
 @contextmanager
 def without_cluster(runner: LocalRunner) -> Iterator[None]:
     """Give this runner the tasks that would otherwise reach a real cluster. Blocks may end in any order."""
-    _FALLBACKS.append(runner)
+    _FALLBACK_RUNNERS.append(runner)
     try:
         yield
     finally:
-        _FALLBACKS.remove(runner)
+        _FALLBACK_RUNNERS.remove(runner)
 
 
 def submit(call: Call[T], options: Mapping[str, Any]) -> Task[T]:
@@ -96,22 +99,22 @@ async def submit_async(call: Call[T], options: Mapping[str, Any]) -> Task[T]:
 def local_runner() -> LocalRunner | None:
     """Return the runner for the tasks of the default client, or ``None`` if they go to that client."""
     # The lists have at most one relevant item. A slice reads it atomically, although another thread may clear them.
-    for runner in _choice().runners[:1]:
+    for runner in _current_defaults().runners[:1]:
         return runner
     if Transport.test_place is not None or is_mocked():
         return None
-    return Project.current.runner() or next(iter(_FALLBACKS[-1:]), None)
+    return Project.current.runner() or next(iter(_FALLBACK_RUNNERS[-1:]), None)
 
 
 def is_mocked() -> bool:
     """Return true if the default client is a mock rather than a real client."""
     # A mock with a specification passes `isinstance`.
-    return any(not issubclass(type(one._client), Client) for one in _choice().clients[:1])
+    return any(not issubclass(type(one._client), Client) for one in _current_defaults().clients[:1])
 
 
 def is_default(client: Client) -> bool:
     """Return true for the default client. This creates none."""
-    return any(one._client is client for one in _choice().clients[:1])
+    return any(one._client is client for one in _current_defaults().clients[:1])
 
 
 def _check_for_mock(call: Call[Any]) -> None:
@@ -122,33 +125,34 @@ def _check_for_mock(call: Call[Any]) -> None:
 
 def default_async_client() -> AsyncClient:
     """Return the asynchronous form of the default client."""
-    clients = _choice().clients
+    clients = _current_defaults().clients
     while not (first := clients[:1]):
         clients.append(AsyncClient(Client()))
     return first[0]
 
 
-class _Choice:
-    """The default client outside tests, or for one test cluster."""
+class _Defaults:
+    """The default client and runner, either outside tests or for the one test cluster at ``test_place``."""
 
     def __init__(self, test_place: object) -> None:
         self.test_place = test_place
         #: The first one counts. Threads that race to create it may add more.
         self.clients: list[AsyncClient] = []
-        #: The choice of the innermost block, if there is one.
+        #: The runner of the innermost block, if there is a block. ``None`` sends the tasks to the default client.
         self.runners: list[LocalRunner | None] = []
 
 
-def _choice() -> _Choice:
+def _current_defaults() -> _Defaults:
+    """Return the defaults that apply. Each test cluster begins with fresh ones, so no client leaks between tests."""
     global _in_test
     if (place := Transport.test_place) is None:
         return _OUTSIDE_TESTS
     if _in_test.test_place is not place:
-        _in_test = _Choice(place)
+        _in_test = _Defaults(place)
     return _in_test
 
 
-_OUTSIDE_TESTS = _in_test = _Choice(None)
+_OUTSIDE_TESTS = _in_test = _Defaults(None)
 
 #: The runners of the calls of :func:`tenure.testing.run` that are in progress.
-_FALLBACKS: list[LocalRunner] = []
+_FALLBACK_RUNNERS: list[LocalRunner] = []

@@ -27,8 +27,8 @@ class TenureError(Exception):
         self.maybe_applied = maybe_applied
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # The constructors take other arguments than `args`.
         cause = {"__cause__": self.__cause__} if isinstance(self.__cause__, RemoteTraceback) else {}
+        # Pickle would call the class with `args`, but the constructors take other arguments. So it gets `_restored`.
         return _restored, (type(self), self.args), {**vars(self), **cause}
 
 
@@ -153,10 +153,10 @@ def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     code = str(problem.get("code") or "internal")
     message = str(problem.get("detail") or f"the node answered {status}")
     hint = problem.get("hint")
-    is_unknown = message.startswith(("invalid request: unknown field", "unknown parameter"))
+    is_unknown_field = message.startswith(("invalid request: unknown field", "unknown parameter"))
     if message.startswith(_UNKNOWN_PATH) and (message.endswith("/") or "//" in message):
         hint = "a key or a name must not be empty"
-    elif is_unknown or (not hint and message.startswith(_UNKNOWN_PATH)):
+    elif is_unknown_field or (not hint and message.startswith(_UNKNOWN_PATH)):
         hint = "the node may be older than this package; upgrade it"
     return _CLASSES.get(code, TenureError)(
         message, code=code, hint=hint, maybe_applied=bool(problem.get("maybe_applied"))

@@ -1,5 +1,8 @@
 //! The HTTP client of the command line and of the tests. It reaches a cluster through any node that responds.
 //!
+//! A `Cluster` has the addresses of several nodes. It sends each request to one node, and tries the next one if that
+//! node fails. This file has the type and its settings. The submodules send the requests.
+//!
 //! # Invariants
 //!
 //! * A request that may have been executed is sent again only if it is safe to repeat: a read, or a write with an
@@ -74,12 +77,13 @@ pub struct Cluster {
     timeout: Duration,
     /// Maximum time that one node may search for the master before another node is asked.
     share_max: Duration,
-    /// True if a repeatable write stays at its node beyond that time, as long as the node reaches the master.
+    /// True if a write that is safe to repeat waits at its node for longer than `share_max`, as long as that node
+    /// reaches the master.
     awaits_commit: bool,
-    /// True if the timeout also ends a transfer that makes progress.
+    /// True if the timeout also ends a transfer that makes progress. `within` sets this.
     is_strict: bool,
-    /// Returns true for a failure that is not worth a retry. A request ends before its timeout if all nodes fail in
-    /// such a way in one round.
+    /// Returns true for a failure that is not worth a retry. A request ends before its timeout if every node fails in
+    /// such a way during one pass over the addresses.
     gives_up_at: fn(&Unreached) -> bool,
     /// True if reads use the local data of one node, and writes are refused.
     is_stale: bool,
@@ -87,7 +91,7 @@ pub struct Cluster {
     silence: Option<Silence>,
     /// The span of the distributed trace that requests join.
     span: Option<Span>,
-    /// The attempt whose children the submitted tasks are.
+    /// The attempt inside which this process runs. Submitted tasks become children of its task.
     parent: Option<HeaderValue>,
     /// The id of the only cluster that may serve the requests.
     id: Option<HeaderValue>,
@@ -119,7 +123,7 @@ impl Cluster {
             preferred: Arc::default(),
             is_preferred_up: Arc::default(),
             revisions: Arc::default(),
-            http: client(&Credentials::default(), &is_far),
+            http: http_client(&Credentials::default(), &is_far),
             is_far,
             credentials: Credentials::default(),
             local: None,
@@ -166,7 +170,7 @@ impl Cluster {
     /// Sets the credentials. If they include a CA certificate, nodes on other machines are contacted over HTTPS.
     #[must_use]
     pub fn with(mut self, credentials: Credentials) -> Self {
-        self.http = client(&credentials, &self.is_far);
+        self.http = http_client(&credentials, &self.is_far);
         self.credentials = credentials;
         self
     }
@@ -284,7 +288,7 @@ impl Cluster {
 }
 
 /// Creates the client for the connections with these credentials.
-fn client(credentials: &Credentials, is_far: &Arc<AtomicBool>) -> Client<NodeConnector, Full<Bytes>> {
+fn http_client(credentials: &Credentials, is_far: &Arc<AtomicBool>) -> Client<NodeConnector, Full<Bytes>> {
     let connector = NodeConnector::new(credentials.trust().cloned(), is_far.clone());
     Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(30)).build(connector)
 }

@@ -1,5 +1,7 @@
 //! Benchmark of commands that do nothing, six at a time.
 //!
+//! It measures Tenure's overhead for each command, by running `true` in three ways:
+//!
 //! | figure | what |
 //! |---|---|
 //! | `commands.map.per_s` | lines of `tenure map -- true`, on three nodes with two slots each |
@@ -29,12 +31,12 @@ pub(super) async fn measure(length: Duration) -> Result<Vec<Figure>, Diagnostic>
     fs::write(&lines, "line\n".repeat(count)).map_err(failed)?;
     let (node, slots) = (rig.own()?.http(rig.master().await?).to_string(), SLOTS.to_string());
 
-    let map = run(tenure(&["map", "--node", &node, "--", "true"])?, &lines).await?;
-    let worker = tenure(&["worker", "exec", KIND, "--node", &node, "--slots", &slots, "--", "true"])?;
-    let worker_exec = serve(worker, &rig, count).await?;
+    let map = time_lines(tenure_command(&["map", "--node", &node, "--", "true"])?, &lines).await?;
+    let worker = tenure_command(&["worker", "exec", KIND, "--node", &node, "--slots", &slots, "--", "true"])?;
+    let worker_exec = time_worker(worker, &rig, count).await?;
     let mut xargs = Command::new("xargs");
     xargs.args(["-P", &slots, "-n", "1", "true"]);
-    let xargs = run(xargs, &lines).await?;
+    let xargs = time_lines(xargs, &lines).await?;
 
     let rate = |(name, took): (&str, Duration)| {
         Figure::new(format!("commands.{name}.per_s"), count as f64 / took.as_secs_f64(), "1/s")
@@ -42,8 +44,8 @@ pub(super) async fn measure(length: Duration) -> Result<Vec<Figure>, Diagnostic>
     Ok([("map", map), ("worker_exec", worker_exec), ("xargs", xargs)].map(rate).into())
 }
 
-/// Returns a command of this binary that ends with this process.
-fn tenure(arguments: &[&str]) -> Result<Command, Diagnostic> {
+/// Returns a `tenure` command with these arguments. It runs this same binary, and ends when this process ends.
+fn tenure_command(arguments: &[&str]) -> Result<Command, Diagnostic> {
     let program = std::env::current_exe().map_err(failed)?;
     let mut command = Command::new(&program);
     command.args(wrapped_by(std::process::id())).arg(program).args(arguments);
@@ -51,7 +53,7 @@ fn tenure(arguments: &[&str]) -> Result<Command, Diagnostic> {
 }
 
 /// Returns the time that a command takes for the lines of a file.
-async fn run(mut command: Command, lines: &Path) -> Result<Duration, Diagnostic> {
+async fn time_lines(mut command: Command, lines: &Path) -> Result<Duration, Diagnostic> {
     let begin = Instant::now();
     let output = command.stdin(File::open(lines).map_err(failed)?).kill_on_drop(true).output().await.map_err(failed)?;
     if !output.status.success() {
@@ -61,7 +63,7 @@ async fn run(mut command: Command, lines: &Path) -> Result<Duration, Diagnostic>
 }
 
 /// Starts a worker, and returns the time that it takes for `count` tasks.
-async fn serve(mut worker: Command, rig: &Rig, count: usize) -> Result<Duration, Diagnostic> {
+async fn time_worker(mut worker: Command, rig: &Rig, count: usize) -> Result<Duration, Diagnostic> {
     let mut worker = worker.stderr(Stdio::null()).kill_on_drop(true).spawn().map_err(failed)?;
     let measure = async {
         // After the first task, the worker is registered.

@@ -1,4 +1,5 @@
-//! The mounts and the control groups of this machine.
+//! Reads two facts about this machine from the kernel's text files: the type of the file system under a path, and the
+//! memory limit of the control groups (cgroups) around a process.
 
 use std::path::Path;
 
@@ -7,12 +8,14 @@ use super::field;
 /// Returns the name of the file system that holds `path`. `mounts` is the content of `/proc/self/mountinfo`.
 pub(super) fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
     let mount = |line: &'a str| {
-        let (place, source) = line.split_once(" - ")?;
+        // A line looks like `22 1 8:1 / /srv rw - ext4 /dev/sda1 rw`. The fifth field is the mount point, and the type
+        // of the file system follows the dash.
+        let (mount_fields, file_system_fields) = line.split_once(" - ")?;
         // Blanks in the path are written as octal numbers.
-        let point = place.split(' ').nth(4)?.replace("\\040", " ");
-        path.starts_with(&point).then_some((point.len(), source.split(' ').next()?))
+        let mount_point = mount_fields.split(' ').nth(4)?.replace("\\040", " ");
+        path.starts_with(&mount_point).then_some((mount_point.len(), file_system_fields.split(' ').next()?))
     };
-    // Of several mounts at the same place, the last one is visible.
+    // The longest mount point is the innermost one. Of several mounts at the same point, the last one is visible.
     mounts.lines().filter_map(mount).max_by_key(|(length, _)| *length).map(|(_, name)| name)
 }
 
@@ -20,6 +23,7 @@ pub(super) fn file_system<'a>(mounts: &'a str, path: &Path) -> Option<&'a str> {
 /// control groups, and `own` is the content of `/proc/PID/cgroup`.
 pub(super) fn group_limit(root: &Path, own: &str) -> Option<u64> {
     let limits = own.lines().filter_map(|line| {
+        // A line has the form `ID:CONTROLLERS:PATH`. The limits of a group's ancestors apply, too.
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next()?, parts.next()?.trim_start_matches('/'));
         // Version 2 has one hierarchy for all controllers, and does not name them.
@@ -29,20 +33,21 @@ pub(super) fn group_limit(root: &Path, own: &str) -> Option<u64> {
             _ => return None,
         };
         let groups = Path::new(path).ancestors().map(|directory| root.join(directory));
-        groups.flat_map(|group| limits.map(|(file, name)| number(&group.join(file), name))).flatten().min()
+        groups.flat_map(|group| limits.map(|(file, name)| read_limit(&group.join(file), name))).flatten().min()
     });
     limits.min()
 }
 
 /// Reads a limit. A group without one has the word `max`.
-fn number(file: &Path, name: &str) -> Option<u64> {
+fn read_limit(file: &Path, name: &str) -> Option<u64> {
     field(&std::fs::read_to_string(file).ok()?, name)?.parse().ok()
 }
 
-/// The files with limits, each with the name before its number. The second one includes parents that a container hides.
+/// The files with limits in cgroup version 1, each with the name that precedes the number in the file. `memory.stat`
+/// includes the limits of parent groups that a container hides.
 const LIMITS_V1: [(&str, &str); 2] = [("memory.limit_in_bytes", ""), ("memory.stat", "hierarchical_memory_limit")];
 
-/// The same for version 2. Above `memory.high`, the kernel throttles a group.
+/// The files with limits in cgroup version 2. Above `memory.high`, the kernel throttles a group.
 const LIMITS_V2: [(&str, &str); 2] = [("memory.max", ""), ("memory.high", "")];
 
 #[cfg(test)]

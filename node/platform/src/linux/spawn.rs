@@ -5,6 +5,9 @@
 //! This module therefore does what `posix_spawn` does, with more steps: the child shares the memory of its parent
 //! until it runs its program, and the calling thread waits meanwhile.
 //!
+//! The child *announces* itself by writing its id to a pipe. One pipe (`abort`) lets another thread kill a start that
+//! hangs. The caller may name a second one (`announce_to`).
+//!
 //! # Invariants
 //!
 //! * Until its program runs, the child only makes system calls. It does not allocate, lock or panic, because the other
@@ -37,6 +40,7 @@ pub(super) fn spawn(launch: &Launch<'_>) -> io::Result<Pid> {
     let (child, begun) = (SpawnArguments::prepare(launch)?, Instant::now());
     let (id, failure) = launch.abort.guard(|pipe| create(&child, pipe))?;
     let Some(error) = failure else {
+        // Record the start for the searches that find the processes of a command.
         census::STARTS.note(id, begun);
         return Ok(id);
     };
@@ -56,13 +60,13 @@ fn create(child: &SpawnArguments<'_>, abort: BorrowedFd<'_>) -> io::Result<(Pid,
         failure = Some(error);
         1
     });
-    let blocked = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
+    let previous_mask = SigSet::all().thread_swap_mask(SigmaskHow::SIG_SETMASK)?;
     #[expect(unsafe_code, reason = "no safe interface starts such a child")]
     // SAFETY: With `CLONE_VFORK`, this thread sleeps until the child has left this memory. So the closure, its data and
     // the stack outlive their use. The child keeps to the invariants of this module, and needs only a few small frames.
     let cloned =
         unsafe { clone(in_child, &mut stack, CloneFlags::CLONE_VM | CloneFlags::CLONE_VFORK, Some(libc::SIGCHLD)) };
-    blocked.thread_set_mask().expect("the mask was valid before");
+    previous_mask.thread_set_mask().expect("the mask was valid before");
     Ok((cloned?, failure))
 }
 
@@ -74,8 +78,8 @@ struct SpawnArguments<'a> {
     files: Vec<CString>,
     /// The descriptors above stderr that stay open in the child.
     inherited: &'static [RawFd],
-    arguments: Strings,
-    environment: Strings,
+    arguments: CStringArray,
+    environment: CStringArray,
     folder: Option<CString>,
 }
 
@@ -83,9 +87,9 @@ impl<'a> SpawnArguments<'a> {
     fn prepare(launch: &'a Launch<'a>) -> io::Result<Self> {
         let command = &launch.command;
         let arguments = [&command.program].into_iter().chain(&command.arguments);
-        let arguments = Strings::new(arguments.map(|argument| [argument.as_bytes()]))?;
+        let arguments = CStringArray::new(arguments.map(|argument| [argument.as_bytes()]))?;
         let variables = command.variables.iter().map(|(name, value)| [name.as_bytes(), b"=", value.as_bytes()]);
-        let environment = Strings::new(variables)?;
+        let environment = CStringArray::new(variables)?;
         let folder = command.folder.as_ref().map(|folder| CString::new(folder.as_os_str().as_bytes())).transpose()?;
         let files = candidates(command).into_iter().map(|file| CString::new(file.as_os_str().as_bytes()));
         let (files, inherited) = (files.collect::<Result<_, _>>()?, descriptors::inherited());
@@ -109,7 +113,9 @@ impl<'a> SpawnArguments<'a> {
         dup2_stderr(stderr)?;
         // SAFETY: The child has its own table of descriptors, and uses none of them after this.
         unsafe { descriptors::close_except(self.inherited) };
+        // If memory runs out, the kernel should kill the child before the node.
         oom::raise_own();
+        // All descendants inherit the mark, so that they can be found and killed later.
         if self.launch.mark.is_some() {
             mark::set_own(self.launch.mark);
         }
@@ -168,13 +174,13 @@ fn advise_memory(bytes: u64) {
 }
 
 /// A list of C strings.
-struct Strings {
+struct CStringArray {
     /// The addresses of the strings, and then a null pointer.
     pointers: Vec<*const c_char>,
     _bytes: Vec<u8>,
 }
 
-impl Strings {
+impl CStringArray {
     /// Joins the parts of each string.
     fn new<'a, const N: usize>(strings: impl Iterator<Item = [&'a [u8]; N]>) -> io::Result<Self> {
         let (mut bytes, mut starts) = (Vec::<u8>::new(), Vec::new());

@@ -1,4 +1,8 @@
 //! One-time work: the cluster records one success.
+//!
+//! Suppose that ten processes start together, and each needs a migration to have run. They all claim the same
+//! primitive, like a lock. The holder does the work and *settles* the claim, which records its outcome. The other
+//! claims then fail with `Error::Settled`, and their processes read that outcome.
 
 use std::future::Future;
 

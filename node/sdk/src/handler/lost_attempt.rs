@@ -1,5 +1,9 @@
 //! The previous attempt of a task, for the handler of the next one.
 //!
+//! A handler that runs again often has to clean up or resume, so it asks how its predecessor has ended. A *lost*
+//! attempt here is any attempt that ended without a result, including one that has failed. An attempt that was *handed
+//! back* never began.
+//!
 //! The end of the previous attempt is read from the history of the task. An attempt that was suspended at a step has no
 //! history line for its end, and does not count as lost.
 
@@ -76,24 +80,25 @@ impl LostAttempt {
     /// none, or if it was suspended.
     fn before(current: u32, history: &[HistoryLine], has_steps: bool) -> Option<Self> {
         let earlier = || history.iter().rev().filter(|line| (1..current).contains(&line.attempt));
-        // An open grant is an attempt that was assigned and has no other line, so it was suspended. `end_in` then
+        // An open grant is an attempt that was assigned and has no other line, so it was suspended. `recorded_end` then
         // returns `None` below.
-        let Some(last) = earlier().find(|line| end_in(line).is_some() || line.is_open_grant(history)) else {
+        let Some(last) = earlier().find(|line| recorded_end(line).is_some() || line.is_open_grant(history)) else {
+            // The history has no such attempt. That proves nothing if its oldest lines have been removed.
             let is_complete = history.first().is_some_and(|line| line.attempt <= 1);
             return (!is_complete).then(|| Self::unknown(current - 1, has_steps));
         };
-        let (number, end) = (last.attempt, end_in(last)?);
+        let (number, end) = (last.attempt, recorded_end(last)?);
         let node = history.iter().find_map(|line| match line.what {
             HistoryEvent::Assigned(node) if line.attempt == number => Some(node),
             _ => None,
         });
-        let before = earlier().filter(|line| line.attempt < number);
+        let older_lines = earlier().filter(|line| line.attempt < number);
         // Counts the earlier attempts that have not failed or been lost. A task may pause before it has stored a step,
         // so an open grant also indicates suspensions.
         let skipped = if has_steps || earlier().any(|line| line.is_open_grant(history)) {
-            (number - 1).saturating_sub(before.filter_map(end_in).count() as u32)
+            (number - 1).saturating_sub(older_lines.filter_map(recorded_end).count() as u32)
         } else {
-            before.filter(|line| line.what == HistoryEvent::Released(ReleaseCause::HandedBack)).count() as u32
+            older_lines.filter(|line| line.what == HistoryEvent::Released(ReleaseCause::HandedBack)).count() as u32
         };
         Some(Self { number, skipped, node, end, checkpoint: None })
     }
@@ -107,7 +112,7 @@ impl LostAttempt {
 }
 
 /// Returns the end of an attempt that this history line records, unless the attempt certainly never began.
-fn end_in(line: &HistoryLine) -> Option<AttemptEnd> {
+fn recorded_end(line: &HistoryLine) -> Option<AttemptEnd> {
     match &line.what {
         HistoryEvent::Failed(message) => Some(AttemptEnd::Failed(message.clone())),
         HistoryEvent::Released(ReleaseCause::HandedBack) => None,

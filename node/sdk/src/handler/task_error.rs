@@ -1,4 +1,8 @@
 //! The error with which a handler ends an attempt.
+//!
+//! It covers more than failures: the same type also pauses a task, suspends it at a step, or declines the attempt (see
+//! `RetryRequest`). Two of its fields classify it. `fault` is internal and decides whether steps are undone, while
+//! `cause` is shown to clients.
 
 use std::any::Any;
 use std::fmt;
@@ -60,15 +64,16 @@ pub(crate) enum ErrorCause {
 /// The kind of retry that an error asks for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RetryRequest {
+    /// The failure is permanent.
     None,
+    /// A retry after the task's usual delay.
     AfterBackoff,
+    /// A retry after this delay.
     After(Duration),
-    /// The attempt has not failed, and the next one uses no retry.
+    /// The attempt is suspended or paused. It has not failed, and the next one uses no retry.
     Resume(Box<Suspension>),
-    /// The attempt has not started, and the next one uses no retry.
-    Elsewhere {
-        could_run: bool,
-    },
+    /// The attempt is declined. It has not started, and the next one uses no retry. See `declining`.
+    Elsewhere { could_run: bool },
 }
 
 impl TaskError {
@@ -215,7 +220,7 @@ impl TaskError {
         self.cause
     }
 
-    /// Returns the stored error of a step.
+    /// Creates the error that a step has stored as its outcome. It is permanent, because a retry would read it again.
     pub(crate) fn stored(step: &str, message: String) -> Self {
         Self::fatal(message).at(step)
     }

@@ -17,7 +17,8 @@ use protocol::state::AttemptReport;
 use super::reports::store_detail;
 use super::task_cx::TaskCx;
 
-/// Follows the waits of an attempt. `oldest` returns the awaited task, and `store` reports it.
+/// Checks the waits of an attempt at intervals, and never returns. `oldest` returns the oldest task that the handler
+/// awaits. `store` reports that task to the cluster, or `None` when the wait has ended.
 pub async fn follow<F: Future<Output = Result<(), Diagnostic>>>(
     oldest: impl Fn() -> Option<TaskId>,
     store: impl Fn(Option<TaskId>) -> F,
@@ -27,8 +28,8 @@ pub async fn follow<F: Future<Output = Result<(), Diagnostic>>>(
         tokio::time::sleep(CHECK_INTERVAL).await;
         if checks.needs_report(oldest()) {
             // Few attempts get here, so the others need no memory for this future.
-            let stored = Box::pin(store(checks.lasting)).await;
-            checks.note(stored.map_err(|error| error.code));
+            let stored = Box::pin(store(checks.lasting_wait)).await;
+            checks.note_report_result(stored.map_err(|error| error.code));
         }
     }
 }
@@ -42,26 +43,26 @@ pub async fn follow_in(cx: &TaskCx, oldest: impl Fn() -> Option<TaskId>) -> Infa
 #[derive(Default)]
 struct WaitChecks {
     /// The awaited task at the last check.
-    seen: Option<TaskId>,
-    /// The same task, if the previous check saw it, too.
-    lasting: Option<TaskId>,
+    last_seen: Option<TaskId>,
+    /// The awaited task if the last two checks have both seen it. This is the value that the cluster should know.
+    lasting_wait: Option<TaskId>,
     /// True if the last report must be repeated.
     must_repeat: bool,
 }
 
 impl WaitChecks {
-    /// Notes the result of the next check. Returns true if `lasting` must be reported.
+    /// Notes the result of the next check. Returns true if `lasting_wait` must be reported.
     fn needs_report(&mut self, awaited: Option<TaskId>) -> bool {
-        let reported = self.lasting;
-        (self.seen, self.lasting) = (awaited, awaited.filter(|_| awaited == self.seen));
-        self.must_repeat || self.lasting != reported
+        let reported = self.lasting_wait;
+        (self.last_seen, self.lasting_wait) = (awaited, awaited.filter(|_| awaited == self.last_seen));
+        self.must_repeat || self.lasting_wait != reported
     }
 
     /// Notes the result of a report. An old cluster refuses all reports, but may be upgraded while a wait lasts.
-    fn note(&mut self, stored: Result<(), Code>) {
+    fn note_report_result(&mut self, stored: Result<(), Code>) {
         self.must_repeat = match stored {
             Ok(()) => false,
-            Err(Code::Invalid | Code::NotFound) => self.lasting.is_some(),
+            Err(Code::Invalid | Code::NotFound) => self.lasting_wait.is_some(),
             Err(_) => true,
         };
     }
@@ -77,9 +78,10 @@ mod tests {
     #[test]
     fn only_lasting_waits_are_reported_and_a_failed_report_is_repeated() {
         let mut checks = WaitChecks::default();
-        let sent = [1, 2, 2, 2, 3, 4].map(|task| checks.needs_report(Some(TaskId(task))).then_some(checks.lasting));
+        let sent =
+            [1, 2, 2, 2, 3, 4].map(|task| checks.needs_report(Some(TaskId(task))).then_some(checks.lasting_wait));
         assert_eq!(sent, [None, None, Some(Some(TaskId(2))), None, Some(None), None]);
-        checks.note(Err(Code::Timeout));
+        checks.note_report_result(Err(Code::Timeout));
         assert!(checks.needs_report(None));
     }
 
@@ -88,7 +90,7 @@ mod tests {
         let (mut checks, task) = (WaitChecks::default(), Some(TaskId(1)));
         let sent = [task, task, task, None, None].map(|awaited| {
             let is_sent = checks.needs_report(awaited);
-            checks.note(if is_sent { Err(Code::Invalid) } else { Ok(()) });
+            checks.note_report_result(if is_sent { Err(Code::Invalid) } else { Ok(()) });
             is_sent
         });
         assert_eq!(sent, [false, true, true, true, false]);

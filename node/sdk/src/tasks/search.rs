@@ -1,4 +1,11 @@
 //! Search for tasks by conditions, and the removal of waiting tasks.
+//!
+//! The cluster checks a limited number of tasks for each query or command, and says where to continue (`next`). The
+//! functions here repeat their request until they have enough, or until their time is up. Applications use the methods
+//! of `Client`. The free functions also serve the HTTP server.
+//!
+//! A *purge* cancels waiting tasks, or removes the records of done and cancelled tasks (`Removed`). `purge` chooses
+//! between two ways: `purge_range` has the cluster work through a range of ids, and `purge_by_search` searches first.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -191,14 +198,16 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
     let has_archive = removed == Removed::Ended && archived::exist(client).await?;
+    // A client with a prefix, and any purge that reaches into the archive, must search for the tasks first.
     if has_prefix(client) && !has_archive {
-        return purge_found(client, purge, (removed, false), filter, timeout.saturating_sub(begin.elapsed())).await;
+        return purge_by_search(client, purge, (removed, false), filter, timeout.saturating_sub(begin.elapsed())).await;
     }
     if has_archive {
+        // End at the newest task that exists at this moment, so that later submissions cannot prolong the purge.
         let newest = find(client, TaskFilter::default(), TaskRange::Before(purge.before), 1, timeout).await?;
         let before = newest.tasks.first().map(|task| task.id.next()).or(purge.before);
         let purge = Purge { before, ..purge.clone() };
-        return purge_found(client, &purge, (removed, true), filter, timeout.saturating_sub(begin.elapsed())).await;
+        return purge_by_search(client, &purge, (removed, true), filter, timeout.saturating_sub(begin.elapsed())).await;
     }
     // Without an end, clients that continue submitting could keep this busy for ever.
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
@@ -211,7 +220,7 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
 /// Searches for the tasks, and removes the matches of each page. A client with a prefix needs this, because a purge
 /// command covers either one task type or all of them. Archived tasks need it, too, because a command must list their
 /// ids.
-async fn purge_found(
+async fn purge_by_search(
     client: &Client,
     purge: &Purge,
     (removed, has_archive): (Removed, bool),
@@ -268,6 +277,7 @@ async fn purge_range(
 ) -> Result<Purged, Error> {
     let operation = if removed == Removed::Ended { Operation::RemoveEnded } else { Operation::Purge };
     let (begin, mut purged) = (Instant::now(), Purged::default());
+    // Both bounds are exclusive. Continue while at least one id lies between them.
     while range.before.is_none_or(|before| before.0 > range.after.0.saturating_add(1)) {
         match client.write(operation(range.clone())).await {
             Ok(Answer::Purged { count, next }) => {
@@ -275,7 +285,8 @@ async fn purge_range(
                 purged.next = next;
             }
             Ok(other) => return Err(unexpected(&other)),
-            // The caller learns how many tasks are removed, and can continue.
+            // An earlier write has succeeded. So report its count instead of the error, with the position from which
+            // the caller can continue.
             Err(_) if purged.next.is_some() => return Ok(purged),
             Err(error) => return Err(error),
         }

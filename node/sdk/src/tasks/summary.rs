@@ -1,4 +1,7 @@
 //! The summary of a task: one line that distinguishes it from other tasks of its type.
+//!
+//! Lists of tasks show it. The details of a task contain only the beginning of its input, so the JSON array with the
+//! words of a command may be cut anywhere, even within a character. This module reads as much of it as is complete.
 
 use std::ffi::OsString;
 
@@ -60,7 +63,8 @@ impl CutJson<'_> {
         Some(value)
     }
 
-    /// Returns the whole characters of the string in which the text ends, if there are any.
+    /// Returns the beginning of the string within which the text was cut. It appends the closing quote, and drops up to
+    /// one incomplete character until the string parses.
     fn open_string(&self) -> Option<String> {
         let closed_at =
             |end: usize| serde_json::from_slice::<String>(&[&self.0[..end], b"\"".as_slice()].concat()).ok();

@@ -8,9 +8,9 @@
 //! page belongs to another site. A link that a user follows is allowed, because the site with the link cannot read the
 //! response.
 //!
-//! Behind a proxy, the node's own web UI has an origin that the node does not know. So its files need no such check,
-//! and its requests have the header `X-Same-Origin`. A browser lets another site send that header only after the node
-//! has agreed.
+//! Behind a proxy, the node's own web UI has an origin that the node does not know. So `Origin` is not checked for the
+//! files of the web UI, nor for requests with the header `X-Same-Origin`, which the web UI sends. Another site cannot
+//! send that header, because a browser would first need the node's consent in a CORS preflight.
 
 use api::address::is_local;
 use api::cluster::monitoring;
@@ -51,15 +51,15 @@ fn check_host_and_origin(headers: &HeaderMap, uri: &Uri) -> Result<(), Diagnosti
         None => return Err(refused("the request has no valid header `Host`".to_owned())),
     }
     let Some(origin) = header_text(headers, header::ORIGIN)? else {
-        let says = |name: HeaderName, word: &str| headers.get(name).is_some_and(|value| value == word);
-        let is_link = || says(FETCH_MODE, "navigate") && says(FETCH_DEST, "document");
-        if says(FETCH_SITE, "cross-site") && !is_link() {
+        let has_header = |name: HeaderName, word: &str| headers.get(name).is_some_and(|value| value == word);
+        let is_followed_link = || has_header(FETCH_MODE, "navigate") && has_header(FETCH_DEST, "document");
+        if has_header(FETCH_SITE, "cross-site") && !is_followed_link() {
             return Err(refused("requests from other web sites are refused".to_owned()));
         }
         return Ok(());
     };
-    let is_file = uri.path().strip_prefix(monitoring::PAGE.route.path).is_some_and(|rest| rest.starts_with('/'));
-    if is_file || headers.contains_key("x-same-origin") {
+    let is_web_ui_file = uri.path().strip_prefix(monitoring::PAGE.route.path).is_some_and(|rest| rest.starts_with('/'));
+    if is_web_ui_file || headers.contains_key("x-same-origin") {
         return Ok(());
     }
     let page = origin.strip_prefix("http://").or_else(|| origin.strip_prefix("https://"));
@@ -87,7 +87,7 @@ const FETCH_DEST: HeaderName = HeaderName::from_static("sec-fetch-dest");
 mod tests {
     use super::*;
 
-    fn judged(host: &str, origin: Option<&str>) -> bool {
+    fn is_accepted(host: &str, origin: Option<&str>) -> bool {
         let mut headers = HeaderMap::new();
         headers.insert(header::HOST, host.parse().unwrap());
         if let Some(origin) = origin {
@@ -99,20 +99,20 @@ mod tests {
     #[test]
     fn only_loopback_hosts_are_answered() {
         for host in ["127.0.0.1:7480", "localhost", "LOCALHOST:1", "[::1]:7480", "127.8.8.8"] {
-            assert!(judged(host, None), "{host}");
+            assert!(is_accepted(host, None), "{host}");
         }
         for host in ["example.org", "10.0.0.1:7480", "localhost.example.org", "127.0.0.1.example.org", ""] {
-            assert!(!judged(host, None), "{host}");
+            assert!(!is_accepted(host, None), "{host}");
         }
         assert!(check_host_and_origin(&HeaderMap::new(), &Uri::default()).is_err(), "no host at all");
     }
 
     #[test]
     fn pages_from_elsewhere_are_refused() {
-        assert!(judged("127.0.0.1", Some("http://127.0.0.1:7480")));
-        assert!(judged("127.0.0.1", Some("http://localhost:3000")));
+        assert!(is_accepted("127.0.0.1", Some("http://127.0.0.1:7480")));
+        assert!(is_accepted("127.0.0.1", Some("http://localhost:3000")));
         for origin in ["https://example.org", "null", "file://", "http://localhost.example.org"] {
-            assert!(!judged("127.0.0.1", Some(origin)), "{origin}");
+            assert!(!is_accepted("127.0.0.1", Some(origin)), "{origin}");
         }
     }
 

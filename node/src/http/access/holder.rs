@@ -1,7 +1,8 @@
 //! The holders of valid tokens: a node looks up the token of each request, and keeps checking it while it is in use.
 //!
 //! Suppose that a dashboard keeps a stream of events open, and an operator revokes its token. The [`TokenHolder`] of
-//! that token repeats the look-up in the background, learns of the revocation, and ends the stream.
+//! that token repeats the look-up in the background, learns of the revocation, and ends the stream. A token *ends* when
+//! it is revoked or expires.
 //!
 //! # Invariants
 //!
@@ -41,7 +42,7 @@ pub(crate) struct KnownTokens {
     node: Arc<dyn NodeAccess>,
     keyring: Option<Arc<Keyring>>,
     /// The valid tokens that this node has looked up, each with the time at which [`GRACE_PERIOD`] expires for it.
-    found: Mutex<HashMap<TokenHash, (ValidToken, Instant)>>,
+    recently_valid: Mutex<HashMap<TokenHash, (ValidToken, Instant)>>,
     /// The holders of the tokens that are in use.
     holders: Mutex<HashMap<(TokenHash, TokenSource), Weak<TokenHolder>>>,
     refusals: Refusals,
@@ -105,8 +106,8 @@ pub(crate) struct TokenHolder {
 
 impl KnownTokens {
     pub(crate) fn new(node: Arc<dyn NodeAccess>, keyring: Option<Arc<Keyring>>) -> Self {
-        let (found, holders) = (Mutex::default(), Mutex::default());
-        Self { node, keyring, found, holders, refusals: Refusals::default() }
+        let (recently_valid, holders) = (Mutex::default(), Mutex::default());
+        Self { node, keyring, recently_valid, holders, refusals: Refusals::default() }
     }
 
     /// Returns true if a client that sends this string has the secret of the cluster.
@@ -131,11 +132,11 @@ impl KnownTokens {
         purpose: RequestPurpose,
     ) -> Result<Result<Arc<TokenHolder>, Diagnostic>, Error> {
         let hash = TokenHash(Token::hash(sent));
-        let from = newcomers::address().map(|address| newcomers::network(address.ip()));
-        match self.refusals.look_up(&hash, from, Instant::now()) {
+        let client_network = newcomers::address().map(|address| newcomers::network(address.ip()));
+        match self.refusals.look_up(&hash, client_network, Instant::now()) {
             TokenStatus::Invalid => return Ok(Err(unauthorized(INVALID))),
             // The limit does not apply to tokens that this node has found valid before.
-            TokenStatus::TooMany if !self.found.lock().contains_key(&hash) => return Ok(Err(too_many())),
+            TokenStatus::TooMany if !self.recently_valid.lock().contains_key(&hash) => return Ok(Err(too_many())),
             TokenStatus::TooMany | TokenStatus::Unknown => {}
         }
         match self.look_up(hash, purpose).await? {
@@ -143,7 +144,7 @@ impl KnownTokens {
                 Ok(Ok(self.shared_holder(hash, token, source, confirmed)))
             }
             TokenVerdict::Invalid => {
-                self.refusals.add(hash, from, Instant::now());
+                self.refusals.add(hash, client_network, Instant::now());
                 Ok(Err(unauthorized(INVALID)))
             }
             TokenVerdict::Absent(_) => Ok(Err(unconfirmed_token_error())),
@@ -177,7 +178,7 @@ impl KnownTokens {
         });
         holders.retain(|_, holder| holder.strong_count() > 0);
         holders.insert((hash, source), Arc::downgrade(&holder));
-        tokio::spawn(vital("the watch of a token", watch(Arc::downgrade(&holder))));
+        tokio::spawn(vital("the watch of a token", recheck_while_in_use(Arc::downgrade(&holder))));
         holder
     }
 
@@ -201,10 +202,13 @@ impl KnownTokens {
                 return Ok(self.remember(hash, self.read_token(self.node.client(), hash).await?, begun));
             }
             Ok(None) => return Ok(TokenVerdict::Absent(error)),
-            // A node without the log may reach no node that has it.
+            // Even the stale read has failed. A node without the log has no data of its own, and may reach no node that
+            // has.
             Err(_) => None,
         };
         let remembered = self.remembered(hash);
+        // The cluster has not responded. `remembered` is its recent confirmation, and `local` is the verdict of this
+        // node's own data, which is never enough for a change.
         let verdict = match purpose {
             RequestPurpose::Change => remembered,
             RequestPurpose::Read => remembered.or(local),
@@ -219,23 +223,24 @@ impl KnownTokens {
 
     /// Records the cluster's response to a look-up that began at `begun`.
     fn remember(&self, hash: TokenHash, answer: Option<(ValidToken, Duration)>, begun: Instant) -> TokenVerdict {
-        let mut found = self.found.lock();
+        let mut recently_valid = self.recently_valid.lock();
         let Some((token, left)) = answer else {
-            found.remove(&hash);
+            recently_valid.remove(&hash);
             return TokenVerdict::Invalid;
         };
-        if found.len() >= MAX_TOKENS && !found.contains_key(&hash) {
-            found.clear();
+        if recently_valid.len() >= MAX_TOKENS && !recently_valid.contains_key(&hash) {
+            recently_valid.clear();
         }
-        found.insert(hash, (token.clone(), begun + left.min(GRACE_PERIOD)));
+        recently_valid.insert(hash, (token.clone(), begun + left.min(GRACE_PERIOD)));
         TokenVerdict::Valid { token, source: TokenSource::Cluster, confirmed: begun }
     }
 
     /// Returns the result of the last successful look-up, if it is not older than [`GRACE_PERIOD`].
     fn remembered(&self, hash: TokenHash) -> Option<TokenVerdict> {
         let now = Instant::now();
-        let (token, until) = self.found.lock().get(&hash).filter(|(_, until)| *until > now)?.clone();
-        // Another look-up would probably fail, too, and delay each part of a response by its time limit.
+        let (token, until) = self.recently_valid.lock().get(&hash).filter(|(_, until)| *until > now)?.clone();
+        // Count the token as confirmed for a moment longer. Another look-up would probably fail, too, and would delay
+        // each part of a response by its time limit.
         Some(TokenVerdict::Valid {
             token,
             source: TokenSource::Cluster,
@@ -246,7 +251,8 @@ impl KnownTokens {
     /// Reads a valid token through this client. Also returns the time for which it is still valid.
     async fn read_token(&self, client: Client, hash: TokenHash) -> Result<Option<(ValidToken, Duration)>, Error> {
         let client = client.timeout(TIMEOUT);
-        // A read-only node has the newest tokens, but the time of its cluster stands still.
+        // A node that is read-only, because its disk is full, has the newest tokens, but the time of its cluster stands
+        // still. So the time since then is subtracted from the token's remaining time.
         let (client, passed) = match self.node.read_only_since() {
             Some(since) => (client.stale(), since.elapsed()),
             None => (client, Duration::ZERO),
@@ -267,12 +273,12 @@ impl TokenHolder {
     /// Returns an error unless the token was valid at most `age` before this call.
     pub(crate) async fn confirm_within(&self, age: Duration) -> Result<(), Error> {
         let asked = Instant::now();
-        let is_known = || self.end().is_some() || *self.confirmed.lock() + age >= asked;
-        if !is_known() {
+        let is_decided = || self.end().is_some() || *self.confirmed.lock() + age >= asked;
+        if !is_decided() {
             let _look_up_guard = self.look_up_lock.lock().await;
-            if !is_known() {
+            if !is_decided() {
                 // The box keeps the futures of idle streams small.
-                Box::pin(self.look_up()).await;
+                Box::pin(self.recheck()).await;
             }
         }
         self.end().map_or(Ok(()), Err)
@@ -298,7 +304,8 @@ impl TokenHolder {
         self.end().expect("the reason is set first")
     }
 
-    async fn look_up(&self) {
+    /// Looks the token up again, and either extends `confirmed` or ends this holder.
+    async fn recheck(&self) {
         let purpose = match self.source {
             TokenSource::Cluster => RequestPurpose::Change,
             TokenSource::OwnData => RequestPurpose::StaleRead,
@@ -328,7 +335,7 @@ impl TokenHolder {
 }
 
 /// Confirms a token until it has ended or is no longer in use.
-async fn watch(holder: Weak<TokenHolder>) {
+async fn recheck_while_in_use(holder: Weak<TokenHolder>) {
     loop {
         tokio::time::sleep(RECHECK_INTERVAL / 2).await;
         let Some(holder) = holder.upgrade() else { return };

@@ -1,5 +1,8 @@
 //! The lines of the [audit log](security::audit) for commands, for the orders of operators, and for refused requests.
 //!
+//! The audit log records who has run a command (a task that runs a program) or stopped work. The client of an HTTP
+//! request calls `witness` before each call to the cluster, and the function that it gets back afterwards.
+//!
 //! Many routes can run a command or cancel a task. So these lines follow from the calls that a handler makes to the
 //! cluster, and a new route needs no code for them.
 //!
@@ -59,6 +62,7 @@ pub(crate) fn record_refusal(method: &Method, uri: &Uri, error: &Diagnostic) {
 impl PendingEvents {
     fn record_result(mut self, result: &Result<Answer, Error>) {
         match result {
+            // The events stay, so `drop` records them as unconfirmed.
             Err(error) if error.maybe_applied() => {}
             Err(_) => self.0.clear(),
             Ok(answer) => {

@@ -55,7 +55,8 @@ pub(crate) async fn answer(is_read_only: bool, mut request: Box<Request>, next: 
     if response.status().is_success() { Box::pin(marked(response)).await } else { response }
 }
 
-/// Returns the URL without the parameter `stale`, and true if the flag is set. `None` if it has no such parameter.
+/// Returns the URL without the parameter `stale`, and the parameter's value: true for `?stale`, and false for
+/// `?stale=false`. Returns `None` if the URL has no such parameter.
 fn without_flag(uri: &Uri) -> Option<(Uri, bool)> {
     let query = uri.query().filter(|query| query.contains("stale"))?;
     let (flags, rest): (Vec<&str>, Vec<&str>) =

@@ -34,8 +34,8 @@ async fn announce(
     (): (),
     body: UnparsedBody<NewUploads>,
 ) -> HandlerResult<MissingUploads> {
-    let NewUploads { uploads: named, owner, .. } = parsed(body::counted(body, &shapes::UPLOADS)?)?;
-    let lengths = named.iter().map(|upload| Ok((uploads::hash(&upload.sha256)?, upload.bytes)));
+    let NewUploads { uploads: announced, owner, .. } = parsed(body::counted(body, &shapes::UPLOADS)?)?;
+    let lengths = announced.iter().map(|upload| Ok((uploads::hash(&upload.sha256)?, upload.bytes)));
     let lengths = lengths.collect::<HandlerResult<BTreeMap<_, _>>>()?;
     let keys = Vec::from_iter(lengths.keys().copied().map(UploadKey::Hash));
     let announcement = Announcement::new(owner.unwrap_or_else(|| exec::KIND.to_owned()), lengths);
@@ -43,6 +43,7 @@ async fn announce(
     state.answer(client.write(Operation::Announce(Box::new(announcement)))).await?;
     let recorded = state.answer(records::uploads(&client, &keys)).await?;
     let recorded = Vec::from_iter(recorded.into_iter().flatten().map(|file| (state.node.identity().node, file)));
+    // Find out which uploads have a copy already. The client must send the others.
     let copies = files_of(&state)?.copies(&recorded).await;
     let missing = recorded.iter().zip(copies).filter(|(_, copies)| matches!(copies, Copies::Missing | Copies::Unknown));
     let mut answer = MissingUploads::default();

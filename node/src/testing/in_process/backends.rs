@@ -1,4 +1,7 @@
 //! The transports of the clients of a test cluster.
+//!
+//! A `Client` reaches its cluster through the trait `Backend`. These two implementations wrap the real ones, and take
+//! the date from the test's clock.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -31,6 +31,7 @@ impl Supervised {
         operation(self.0.lock().as_mut().expect(RETURNED))
     }
 
+    /// Takes the testbed for an operation that waits, so that no lock is held across an `await`.
     pub(super) fn borrow(&mut self) -> Borrowed<'_> {
         Borrowed { testbed: self.take(), owner: self }
     }
@@ -56,6 +57,7 @@ impl Drop for Borrowed<'_> {
     }
 }
 
+/// The background task: checks the processes whenever the testbed is in its cell. It ends with the cluster.
 async fn supervise(testbed: Weak<Mutex<Option<Testbed>>>) {
     while let Some(shared) = testbed.upgrade() {
         shared.lock().iter_mut().for_each(Testbed::supervise_unattended);

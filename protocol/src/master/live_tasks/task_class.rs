@@ -1,5 +1,8 @@
 //! Task classes: ready tasks that the scheduler can treat alike.
 //!
+//! The master may have very many ready tasks, and cannot search a worker for each of them separately. So `LiveTasks`
+//! queues them by class.
+//!
 //! The class of a task consists of its requirements and of the sites that it avoids because of its failure history. For
 //! example, 1,000 new tasks of one kind form one class. If one of them fails on a worker, its retry forms a second
 //! class, which avoids that worker.
@@ -68,21 +71,25 @@ impl TaskClass {
         Self { is_isolated: false, requirements, avoids: Vec::new(), must_avoid: false }
     }
 
+    /// Returns the class of a task. With `Avoidance::Off`, the task avoids no sites and is not isolated.
     pub(super) fn of(task: &LiveTask, avoidance: Avoidance) -> Self {
         let (failure_history, spec) = (task.failure_history.as_deref(), &task.spec);
-        let known = failure_history.filter(|_| avoidance != Avoidance::Off);
-        let sites =
+        let heeded_history = failure_history.filter(|_| avoidance != Avoidance::Off);
+        let sites_of =
             |it: &FailureHistory| it.lost_on.iter().map(|&worker| worker.into()).chain(it.failed_on.clone()).collect();
-        let mut avoids: Vec<Site> = known.map_or_else(Vec::new, sites);
-        avoids
-            .extend(known.iter().flat_map(|it| &it.declines).filter(|it| it.could_run).map(|it| Site::from(it.worker)));
+        let mut avoids: Vec<Site> = heeded_history.map_or_else(Vec::new, sites_of);
+        avoids.extend(
+            heeded_history.iter().flat_map(|it| &it.declines).filter(|it| it.could_run).map(|it| Site::from(it.worker)),
+        );
         avoids.sort_unstable();
         avoids.dedup();
         let is_last_try = failure_history.map_or(0, |failure_history| failure_history.failures) >= spec.retries;
+        // There are two kinds of decline. A worker that could run the task is only avoided (above). A worker that
+        // cannot run it is excluded by the requirements, whatever the avoidance.
         let declines = failure_history.iter().flat_map(|it| &it.declines);
         let declined_by = declines.filter(|it| !it.could_run).map(|it| it.session).collect_tree();
         Self {
-            is_isolated: avoidance.waits_for_worker() && known.is_some_and(is_suspect),
+            is_isolated: avoidance.waits_for_worker() && heeded_history.is_some_and(is_suspect),
             requirements: Requirements {
                 is_last_try,
                 declined_by,
@@ -106,7 +113,8 @@ impl<'a> TaskClassRef<'a> {
         Self { requirements, time_limit: None, avoids: &[], must_avoid: false, is_isolated: false }
     }
 
-    /// Returns true if both have the same job and can share a worker search. Their requirements must be
+    /// Returns true if one search for a worker can serve both classes: they have the same job, avoid the same sites in
+    /// the same way, and the same recorded faults apply to them. Their requirements must be
     /// [alike](Requirements::is_like).
     pub(in crate::master) fn shares_search_with(&self, other: TaskClassRef<'_>, faults: &Faults) -> bool {
         self.requirements.job == other.requirements.job
@@ -119,21 +127,22 @@ impl Avoidance {
     /// Returns the avoidance for a task that has been ready since `since`.
     pub(super) fn of(failure_history: Option<&FailureHistory>, since: ClusterTime, now: ClusterTime) -> Self {
         let Some(failure_history) = failure_history else { return Self::Off };
-        let span = TIMEOUT + trial(Some(failure_history));
+        let max_wait = TIMEOUT + trial(Some(failure_history));
         if is_suspect(failure_history) {
-            // For one span, a suspect waits for a quiet worker that it does not avoid. For a second span, it waits for
-            // any quiet worker. After that, it stops waiting.
-            return match since + span {
+            // For `max_wait`, a suspect waits for a worker on which nothing else begins, and which it does not avoid.
+            // For the same time again, it also accepts such a worker that it avoids. After that, it stops waiting.
+            return match since + max_wait {
                 until if now < until => Self::Required(until),
-                until if now < until + span => Self::Isolated(until + span),
+                until if now < until + max_wait => Self::Isolated(until + max_wait),
                 _ => Self::Preferred,
             };
         }
         // A single death of a worker says little, and the restarted node has free slots, so such a task does not wait
         // for another worker. Neither does a task that has failed twice at one site, because it has already waited
         // once.
-        let has_returned = failure_history.failures as usize > failure_history.failed_on.len();
-        let until = if failure_history.failed_on.is_empty() || has_returned { since } else { since + TIMEOUT };
+        let has_failed_twice_at_one_site = failure_history.failures as usize > failure_history.failed_on.len();
+        let until =
+            if failure_history.failed_on.is_empty() || has_failed_twice_at_one_site { since } else { since + TIMEOUT };
         if now < until { Self::Required(until) } else { Self::Preferred }
     }
 
@@ -154,6 +163,7 @@ pub(in crate::master) fn trial(failure_history: Option<&FailureHistory>) -> Dura
     SETTLED + failure_history.map_or(Duration::ZERO, |failure_history| 2 * failure_history.longest)
 }
 
+/// Returns the position of a ready task among the tasks of its class.
 pub(super) fn rank(task: &LiveTask, avoidance: Avoidance) -> TaskRank {
     let isolated = task
         .failure_history
@@ -168,6 +178,6 @@ pub(super) fn rank(task: &LiveTask, avoidance: Avoidance) -> TaskRank {
 /// although another worker has a free slot.
 pub(in crate::master) const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The running time after which an attempt is unlikely to be the cause of its worker's death, if its task has never
-/// lost a worker.
+/// The shortest trial. If a task has never lost a worker, an attempt that has run for this long is unlikely to be the
+/// cause of its worker's death.
 pub(in crate::master) const SETTLED: Duration = Duration::from_secs(1);

@@ -1,5 +1,9 @@
 //! Probation: the leader's record of how well nodes keep up. It keeps votes from moving back and forth.
 //!
+//! Suppose that a node's link fails every few seconds. If the leader made it a voter whenever it looks healthy, and
+//! replaced it at each failure, the set of voters would change all the time. So the leader remembers how nodes have
+//! behaved.
+//!
 //! A learner replaces a healthy voter only after it has kept up for a time without a break, like the server
 //! stabilization time of Consul. A new leader measures that time anew.
 
@@ -14,30 +18,36 @@ use crate::types::{Nanos, NodeId};
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Probation {
     /// The time since which each learner keeps up.
-    since: BTreeMap<NodeId, Nanos>,
+    keeps_up_since: BTreeMap<NodeId, Nanos>,
     /// The time at which a node was given up although it had a link.
-    failed: BTreeMap<NodeId, Nanos>,
+    given_up_at: BTreeMap<NodeId, Nanos>,
 }
 
 impl Probation {
     /// Records the learners that keep up, and returns those that have done so for long enough.
-    pub(super) fn stable(&mut self, now: Nanos, profile: Profile, mut heard: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
-        self.since.retain(|node, _| heard.contains(node));
-        heard.retain(|node| now >= *self.since.entry(*node).or_insert(now) + profile.session * STABLE_SESSIONS);
-        heard
+    pub(super) fn stable(
+        &mut self,
+        now: Nanos,
+        profile: Profile,
+        mut keeping_up: BTreeSet<NodeId>,
+    ) -> BTreeSet<NodeId> {
+        self.keeps_up_since.retain(|node, _| keeping_up.contains(node));
+        keeping_up
+            .retain(|node| now >= *self.keeps_up_since.entry(*node).or_insert(now) + profile.session * STABLE_SESSIONS);
+        keeping_up
     }
 
     /// Records nodes that are given up although they have a link, and returns all to which that has happened lately.
     pub(super) fn unreliable(&mut self, now: Nanos, failing: impl Iterator<Item = NodeId>) -> BTreeSet<NodeId> {
-        self.failed.retain(|_, at| now < *at + UNRELIABLE_FOR);
-        self.failed.extend(failing.map(|node| (node, now)));
-        self.failed.keys().copied().collect()
+        self.given_up_at.retain(|_, at| now < *at + UNRELIABLE_FOR);
+        self.given_up_at.extend(failing.map(|node| (node, now)));
+        self.given_up_at.keys().copied().collect()
     }
 
     /// Forgets a node whose link broke. A restart may have repaired it.
     pub(super) fn reset(&mut self, node: NodeId) {
-        self.since.remove(&node);
-        self.failed.remove(&node);
+        self.keeps_up_since.remove(&node);
+        self.given_up_at.remove(&node);
     }
 }
 

@@ -33,10 +33,10 @@ pub struct HostSettings {
 pub enum ShardHostInput {
     /// The grants of the session, as the cluster has them.
     Holding(Holding),
-    /// The node with this id is about to shut down. Take only its own messages and the calls of handlers, so that the
-    /// present work comes to an end while all actors still run.
+    /// The node with this id is about to shut down. Accept only the messages that this node sends and the calls that
+    /// handlers make, so that the present work comes to an end while all actors still run.
     Quiesce(NodeId),
-    /// Take all messages again.
+    /// Undo `Quiesce`: accept all messages again.
     Reopen,
     /// Stop all actors gracefully, whatever the cluster says.
     Close,
@@ -48,7 +48,7 @@ pub enum ShardHostInput {
     Started(Arc<str>),
     /// The instance with this key has finished with the message that was passed to it.
     Finished(Arc<str>, MessageOutcome),
-    /// This call has its outcome.
+    /// The call with this sender and this message id has its reply, or has failed.
     Replied(Endpoint, u64, Result<Bytes, DeliveryFailure>),
     /// The instance with this key has ended. A message without a [`Self::Finished`] has not reached it.
     Stopped(Arc<str>, InstanceEnd),

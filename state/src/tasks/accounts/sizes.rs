@@ -1,5 +1,9 @@
 //! The sizes that tasks count for in the quota, in the backlog and in a snapshot image.
 //!
+//! The state asks these methods of `Tasks`, for example, whether a submission still fits. Most of the memory belongs to
+//! the records of the tasks. Each feature, such as plans, jobs or limits, has a table of its own beside them, whose
+//! size is added here.
+//!
 //! The size that a record counts for is called its *weight*. It is computed from the content, so that it is the same on
 //! all replicas.
 //!
@@ -17,8 +21,8 @@ impl Tasks {
     /// Returns true if these tasks and plans fit into the backlog. Tasks whose idempotency key is recorded already need
     /// no space.
     pub(crate) fn has_room(&self, submission: Submission<'_>, quota: Quota) -> bool {
-        let fresh = self.weight_of(submission);
-        fresh == 0 || self.backlog() + fresh <= self.backlog_limit(quota)
+        let new_bytes = self.weight_of(submission);
+        new_bytes == 0 || self.backlog() + new_bytes <= self.backlog_limit(quota)
     }
 
     /// Returns the size of the backlog, in bytes.
@@ -37,21 +41,23 @@ impl Tasks {
 
     /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
     pub(crate) fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
-        let bare = self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + self.bytes_to_inherit(tasks) as u64;
+        let without_options =
+            self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + self.bytes_to_inherit(tasks) as u64;
         if options.is_empty() {
-            return bare;
+            return without_options;
         }
-        let is_fresh = |place: u32| tasks.get(place as usize).is_some_and(|spec| self.is_fresh(spec));
-        let fresh = || options.iter().filter(|(place, _)| is_fresh(**place)).map(|(_, options)| options);
+        let is_fresh = |index: u32| tasks.get(index as usize).is_some_and(|spec| self.is_fresh(spec));
+        let new_options = || options.iter().filter(|(index, _)| is_fresh(**index)).map(|(_, options)| options);
         // Each combination of submitter, tenant and resources may need its own queue.
-        let shares = fresh().map(|it| (it.submitter(), it.tenant())).filter(|share| *share != (None, None));
-        let queues = shares.collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
-        let sizes: BTreeSet<_> = fresh().filter_map(PackedOptions::resources).collect();
-        let queues = queues + sizes.iter().map(|size| QUEUE_BYTES + size.bytes()).sum::<u64>();
-        bare + queues + fresh().map(PackedOptions::size).sum::<usize>() as u64
+        let owners = new_options().map(|it| (it.submitter(), it.tenant())).filter(|owner| *owner != (None, None));
+        let queues = owners.collect::<BTreeSet<_>>().len() as u64 * QUEUE_BYTES;
+        let resource_sets: BTreeSet<_> = new_options().filter_map(PackedOptions::resources).collect();
+        let queues = queues + resource_sets.iter().map(|resources| QUEUE_BYTES + resources.bytes()).sum::<u64>();
+        without_options + queues + new_options().map(PackedOptions::size).sum::<usize>() as u64
     }
 
-    /// Returns the size that these tasks count for, without those that are recorded already, in bytes.
+    /// Returns the size that the *fresh* tasks among these count for, in bytes. A task is fresh unless its idempotency
+    /// key is recorded already.
     fn fresh_weight(&self, specs: &[TaskSpec]) -> u64 {
         let fresh = || specs.iter().filter(|spec| self.is_fresh(spec));
         let queues = match self.records.sizes().weights {
@@ -82,11 +88,13 @@ impl Tasks {
     /// Returns the approximate size of all records in a snapshot image, in bytes. The additional memory around each
     /// record is not included.
     pub(crate) fn image_bytes(&self) -> u64 {
-        // Subtract the overhead in memory that each record was charged for, depending on its form.
-        let whole = TASK_BYTES - IMAGE_BYTES;
-        let pending = if self.records.sizes().weights == Weights::First { whole } else { QUEUED_BYTES };
-        let overhead = self.records.counts().assigned * whole
-            + self.records.counts().pending * pending
+        // Subtract the overhead in memory that each record was charged for. It depends on the record's form: an
+        // assigned task is unpacked, while pending and finished (`expiring`) tasks are usually packed, that is, stored
+        // encoded.
+        let per_unpacked = TASK_BYTES - IMAGE_BYTES;
+        let per_pending = if self.records.sizes().weights == Weights::First { per_unpacked } else { QUEUED_BYTES };
+        let overhead = self.records.counts().assigned * per_unpacked
+            + self.records.counts().pending * per_pending
             + self.queues.expiring().len() as u64 * PACKED_BYTES;
         let records = (self.records.sizes().charged + self.records.sizes().retained).saturating_sub(overhead);
         records + self.undo.bytes() + self.archive.bytes() / 2

@@ -24,7 +24,9 @@ use crate::types::TaskId;
 /// The places of all archived tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ArchiveIndex {
+    /// The runs of each block, by the number of the block.
     blocks: OrdMap<u64, Arc<Vec<Run>>>,
+    /// The number of all runs.
     runs: u64,
     /// The number of runs of each bundle.
     runs_by_bundle: OrdMap<u64, u64>,
@@ -38,6 +40,7 @@ pub(super) struct ArchiveIndex {
 pub(crate) struct Place {
     pub(super) bundle: u64,
     pub(super) stage: TaskStage,
+    /// True if the task was acknowledged, which allows its early eviction.
     pub(super) is_acknowledged: bool,
 }
 
@@ -98,8 +101,8 @@ impl ArchiveIndex {
         self.edit(run, |runs| {
             let at = runs.partition_point(|other| other.last < run.first);
             runs.insert(at, run);
-            join(runs, at + 1);
-            join(runs, at);
+            merge_with_previous(runs, at + 1);
+            merge_with_previous(runs, at);
         });
     }
 
@@ -168,7 +171,7 @@ impl ArchiveIndex {
 }
 
 /// Merges the run at this position into the previous one, if they are adjacent and have the same place.
-fn join(runs: &mut Vec<Run>, at: usize) {
+fn merge_with_previous(runs: &mut Vec<Run>, at: usize) {
     if (1..runs.len()).contains(&at)
         && runs[at - 1].last.next() == runs[at].first
         && runs[at - 1].place == runs[at].place

@@ -138,6 +138,7 @@ impl State {
     /// a backup, whose files were read later than the state. Returns the number of tasks that stay nevertheless,
     /// because other tasks depend on them.
     pub fn remove_archived_except(&mut self, bundle: u64, kept: &BTreeSet<TaskId>) -> u64 {
+        // The index lists the tasks of a bundle as runs of consecutive ids.
         let listed = self.catalog().runs_of(bundle).into_iter().flat_map(index::Run::ids);
         let removed = BTreeSet::from_iter(listed.filter(|task| !kept.contains(task)));
         removed.len() as u64 - self.tasks.remove_unpinned(removed)

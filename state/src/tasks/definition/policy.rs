@@ -91,10 +91,10 @@ impl AttemptPolicy {
         let cap = self.backoff_max.unwrap_or(MAX_BACKOFF.max(self.backoff));
         let doubled = self.backoff.saturating_mul(1u32 << failures.saturating_sub(1).min(20)).min(cap);
         let doubled_ms = u64::try_from(doubled.as_millis()).unwrap_or(u64::MAX);
-        let random = |most: u64| fingerprint(Tag::Jitter, &attempt) % most.saturating_add(1);
+        let random_up_to = |most: u64| fingerprint(Tag::Jitter, &attempt) % most.saturating_add(1);
         let pause_ms = match self.jitter {
-            Jitter::Quarter => doubled_ms.saturating_add(random(doubled_ms / 4)),
-            Jitter::Full => random(doubled_ms),
+            Jitter::Quarter => doubled_ms.saturating_add(random_up_to(doubled_ms / 4)),
+            Jitter::Full => random_up_to(doubled_ms),
             Jitter::None => doubled_ms,
         };
         Duration::from_millis(pause_ms).min(self.backoff_max.unwrap_or(Duration::MAX))
@@ -118,7 +118,7 @@ impl PolicyChoices {
         (self != Self::new()).then(|| Box::new(self))
     }
 
-    /// Returns these choices, with the values of `others` where these have none.
+    /// Returns these choices, with each missing value taken from `others`.
     pub(super) fn or(&self, others: &Self) -> Self {
         Self {
             retries: self.retries.or(others.retries),
@@ -157,6 +157,8 @@ impl TaskDefinition {
         spec.retries = chosen.retries.unwrap_or(spec.retries);
         spec.timeout = chosen.timeout.unwrap_or(spec.timeout);
         spec.backoff = chosen.backoff.unwrap_or(spec.backoff);
+        // The spec already shows a choice that differs from the standard. Only a choice that equals the standard must
+        // be repeated in the options.
         let stored = PolicyChoices {
             retries: chosen.retries.filter(|retries| *retries == standard.retries),
             timeout: chosen.timeout.filter(|timeout| *timeout == standard.timeout),
@@ -170,7 +172,7 @@ impl TaskDefinition {
 /// The default retries of the undo task of a step. With their delays, they outlast an outage of about eight hours.
 const PATIENT_RETRIES: u32 = 100;
 
-/// The longest delay between these retries.
+/// The longest delay between two retries of the undo task of a step, by default.
 const PATIENT_BACKOFF_MAX: Duration = Duration::from_secs(5 * 60);
 
 #[cfg(test)]

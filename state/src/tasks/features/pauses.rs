@@ -1,5 +1,8 @@
 //! Pauses and drains: an operator's orders to start no attempts of some kinds of task, or on some workers.
 //!
+//! For example, `tenure kind pause mail` lets the tasks of the type `mail` wait while the mail server is down, and
+//! `tenure node drain` keeps new attempts off a worker before its maintenance.
+//!
 //! The master gets these orders together with the queues of waiting tasks, after each log entry. So it can skip the
 //! queues of paused kinds without looking at their tasks.
 //!
@@ -9,7 +12,8 @@
 //! * A waiting task of a paused kind has no permits, so other kinds with the same limits continue.
 //! * A draining kind accepts no new tasks. A submission that finds its task by an idempotency key is answered as usual.
 //! * A worker stays drained when its process restarts, until an operator ends that.
-//! * A drained node drains only the external workers that cannot move to another node.
+//! * Draining a node also drains the external workers that fetch their tasks through it, but only those that cannot
+//!   move to another node.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -257,7 +261,7 @@ impl Pauses {
 }
 
 impl Pauses {
-    /// Computes the hash again from the orders, and compares it.
+    /// Rebuilds the orders and their hash from scratch, and panics if the result differs.
     #[inline]
     pub(crate) fn assert_coherent(&self) {
         let mut fresh = Self::default();

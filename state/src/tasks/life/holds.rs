@@ -1,4 +1,8 @@
 //! Holds: the reasons why a pending task may not start.
+//!
+//! Suppose that a task depends on another task, and also names a concurrency limit. Each of these features records for
+//! itself whether it holds the task back. This file asks them all, and keeps the task out of the master's queues until
+//! it may start. It also keeps the task from taking a permit while it could not use one.
 
 use crate::ClusterChange;
 use crate::mutants::{Bug, is_on};
@@ -15,7 +19,7 @@ pub(in crate::tasks) enum Hold {
     Plan,
     /// It waits for an operator after a restore or a recovery, because the original cluster may have run it.
     InDoubt,
-    /// It sleeps until one of its steps has ended.
+    /// It is a workflow that is suspended until one of its steps has ended.
     Sleep,
     /// It waits for the permits of its limits.
     Permit,
@@ -44,8 +48,9 @@ impl Tasks {
         matches!(self.hold(id), Some(Hold::Plan | Hold::InDoubt | Hold::Sleep))
     }
 
-    /// Moves a pending task according to its holds: out of all queues, into the lines of its limits, or into a queue of
-    /// the master.
+    /// Moves a pending task according to its holds: out of all queues, into the lines in which tasks wait for the
+    /// permits of limits, or into a queue of the master. Returns the change that the master must be told of, if there
+    /// is one.
     pub(super) fn settle_pending(&mut self, task: &Record) -> Option<ClusterChange> {
         let id = task.id();
         if !self.is_set_aside(id) {

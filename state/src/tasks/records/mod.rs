@@ -1,5 +1,9 @@
 //! The records of all tasks, with their idempotency keys, counts, sizes and hash.
 //!
+//! A *record* is the stored form of one task: its definition, its state and its history. A change of its state takes
+//! two calls: `open` unpacks the record, and `set_state` changes it, updates all sums, and packs it again if possible.
+//! To *seal* a record is to update its hash, and the sum of all hashes (`digest`).
+//!
 //! To save memory, a record is usually *packed*, which means stored in encoded form (see `stored_task`).
 //!
 //! The **backlog** consists of the tasks that have not ended, and of finished tasks that are stored only for the
@@ -39,6 +43,7 @@ use crate::{PackedOptions, Refused, TaskState};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Records {
     all: OrdMap<TaskId, StoredTask>,
+    /// A cache of the newest pending records in their unpacked form.
     recent: RecentRecords,
     last_id: TaskId,
     /// The idempotency keys that are taken.
@@ -46,6 +51,7 @@ pub(super) struct Records {
     counts: Counts,
     kinds: KindCounts,
     sizes: RecordSizes,
+    /// The sizes of the records for each prefix that has a quota.
     prefixes: PrefixSizes,
     digest: Sum,
 }
@@ -170,12 +176,14 @@ impl Records {
         self.counts.change(&old, |count| *count -= 1);
         self.counts.change(record.state(), |count| *count += 1);
         self.kinds.change(&record.spec().kind, Some(old.stage()), record.state().stage());
-        let (followed, account, sum) = (follow(record, &old), SizeAccount::of(record), self.prefixes.sum_of(record));
+        let (follow_result, account, prefix_sum) =
+            (follow(record, &old), SizeAccount::of(record), self.prefixes.sum_of(record));
+        // Packs the record, unless a worker has the task or its content is too large.
         stored.settle();
         let after = stored.weight(self.sizes.weights);
         self.sizes.add(account, after);
-        sum.resize(before, after);
-        followed
+        prefix_sum.resize(before, after);
+        follow_result
     }
 
     /// Changes a record in any way but its state.
@@ -229,8 +237,9 @@ impl Records {
         self.all.into_iter().map(|(_, stored)| stored)
     }
 
+    /// Stores a record and adds its size. The caller updates the counts and the hash.
     fn put(&mut self, record: Record) {
-        let (id, account, sum) = (record.id(), SizeAccount::of(&record), self.prefixes.sum_of(&record));
+        let (id, account, prefix_sum) = (record.id(), SizeAccount::of(&record), self.prefixes.sum_of(&record));
         let record = Arc::new(record);
         let stored = StoredTask::from(record.clone());
         if stored.is_packed_and_pending() {
@@ -238,10 +247,11 @@ impl Records {
         }
         let weight = stored.weight(self.sizes.weights);
         self.sizes.add(account, weight);
-        sum.resize(0, weight);
+        prefix_sum.resize(0, weight);
         self.all.insert(id, stored);
     }
 
+    /// Removes a record and subtracts its size. The caller updates the counts and the hash.
     fn take(&mut self, id: TaskId) -> Record {
         self.recent.remove(id);
         let stored = self.all.remove(&id).expect("the caller has found it");

@@ -33,6 +33,7 @@ class RunningStep:
     name: str
     #: The thread that has begun it.
     thread: int = field(default_factory=threading.get_ident)
+    #: The changes to keys and counters that are committed together with the step's value.
     effects: list[dict[str, Any]] = field(default_factory=list)
     #: A rule of workflows that the step's code has broken. The step then stores nothing.
     mistake: Mistake | None = None
@@ -55,12 +56,13 @@ class Steps:
         self._lock = lock
         #: True if the task has a stored step.
         self.are_stored = False
+        #: The coroutines of steps that the function has created, so that one that was never awaited is noticed.
         self.coroutines = Coroutines()
         #: The engine, from its first use on.
         self.workflow: Workflow | None = None
         #: The steps whose code runs. A step appears once for each of its active blocks of :meth:`within`.
         self.running: list[RunningStep] = []
-        #: The asyncio task of an ``async`` function.
+        #: The asyncio task in which the task's function runs, if that function is ``async``.
         self.root: asyncio.Task[Any] | None = None
 
     @property
@@ -105,16 +107,16 @@ class Steps:
         try:
             return step if (step := STEP.get()) in self.running else None
         except LookupError:
-            steps = {step for step in self.running.copy() if step.thread != threading.get_ident()}
-        if len(steps) > 1:
+            candidates = {step for step in self.running.copy() if step.thread != threading.get_ident()}
+        if len(candidates) > 1:
             mistake = Mistake(
                 "several steps run, and this thread belongs to none; "
                 "start it with `asyncio.to_thread` or `contextvars.copy_context().run`"
             )
-            for step in steps:
+            for step in candidates:
                 step.mistake = mistake
             raise mistake
-        return next(iter(steps), None)
+        return next(iter(candidates), None)
 
     async def run_async(self, function: Awaitable[T]) -> T:
         """Await the call of an ``async`` function, and then the steps that still run beside it."""
@@ -130,5 +132,6 @@ class Steps:
             del error  # Its traceback has this frame, which would be a reference cycle.
 
 
-#: The step in whose code the context was made, or ``None`` in the rest of the function.
+#: The step in which the current code runs, or ``None`` in the rest of the task's function. It is unset on a thread that
+#: was started without a copy of the context.
 STEP: ContextVar[RunningStep | None] = ContextVar("tenure_step")

@@ -43,12 +43,12 @@ def fitted(value: Any, wanted: Any) -> Any:
         return value
     origin, arguments = get_origin(wanted), get_args(wanted)
     if origin in UNIONS:
-        return _fitted_to_any(value, wanted)
+        return _fitted_to_union(value, wanted)
     cls = origin or wanted
     if origin is Literal or not isinstance(cls, type) or _is_unchecked(cls):
         return value
     try:
-        fit = _with_items(value if _is_instance(value, cls) else _converted(value, cls), arguments)
+        fit = _with_fitted_items(value if _is_instance(value, cls) else _converted(value, cls), arguments)
         return MAPPINGS[cls](fit) if cls in MAPPINGS and type(fit) is dict else fit
     except ValueError:
         raise
@@ -59,14 +59,14 @@ def fitted(value: Any, wanted: Any) -> Any:
 @lru_cache(maxsize=1024)
 def _evaluated(annotation: str, module: str) -> Any:
     # Evaluates only the return annotation: the parameters may name types that only a type checker imports.
-    only = types.SimpleNamespace(__annotations__={"return": annotation})
+    holder = types.SimpleNamespace(__annotations__={"return": annotation})
     try:
-        return get_type_hints(only, vars(sys.modules[module]))["return"]
+        return get_type_hints(holder, vars(sys.modules[module]))["return"]
     except Exception:
         return Any
 
 
-def _fitted_to_any(value: Any, union: Any) -> Any:
+def _fitted_to_union(value: Any, union: Any) -> Any:
     """Return a value as a member of a union. A member whose type the value already has is tried first."""
     converted = []
     for member in sorted(get_args(union), key=lambda member: plain_type(value) not in (member, get_origin(member))):
@@ -105,7 +105,7 @@ def _converted(value: Any, cls: Any) -> Any:
     if issubclass(cls, Enum):
         return cls(value)
     if dataclasses.is_dataclass(cls) and isinstance(value, dict):
-        return _dataclass(value, cls)
+        return _dataclass_from_fields(value, cls)
     if isinstance(value, list) and issubclass(cls, (tuple, set, frozenset)):
         return cls(*value) if hasattr(cls, "_fields") else stable(cls(value))
     if isinstance(value, str) and (decode := decoder_of(cls)) and not issubclass(cls, _NOT_FROM_TEXT):
@@ -113,7 +113,7 @@ def _converted(value: Any, cls: Any) -> Any:
     raise ValueError(f"it has the type `{plain_type(value).__name__}`, and the code expects `{cls.__name__}`")
 
 
-def _dataclass(fields: dict[str, Any], cls: Any) -> Any:
+def _dataclass_from_fields(fields: dict[str, Any], cls: Any) -> Any:
     try:
         wanted = get_type_hints(cls)
     except Exception:
@@ -121,12 +121,13 @@ def _dataclass(fields: dict[str, Any], cls: Any) -> Any:
     return cls(**{name: fitted(item, wanted.get(name, Any)) for name, item in fields.items()})
 
 
-def _with_items(value: Any, arguments: tuple[Any, ...]) -> Any:
+def _with_fitted_items(value: Any, arguments: tuple[Any, ...]) -> Any:
     """Return a container with fitted items. Keys are not compared, since a result has them as text."""
     if type(value) is dict and len(arguments) == 2:
         return {key: fitted(item, arguments[1]) for key, item in value.items()}
     if plain_type(value) not in (list, tuple, set, frozenset) or not arguments or arguments == ((),):
         return value
+    # `list[int]` and `tuple[int, ...]` have one type for all items. `tuple[int, str]` has a type for each position.
     is_uniform = len(arguments) == 1 or arguments[1] is Ellipsis
     if not is_uniform and len(arguments) != len(value):
         raise ValueError(f"it has {len(value)} items, and the code expects {len(arguments)}")

@@ -50,30 +50,41 @@ _CALL = f'{{"{TAG}": "call"'
 
 
 class Parameters:
-    """The parameters and the result of a function."""
+    """The parameters and the result of a task's function.
+
+    The submitter calls ``write`` to encode a call, and the worker calls ``decode`` to get the arguments back. Each
+    has a fast path for plain JSON values.
+    """
 
     def __init__(self, function: Callable[..., Any]) -> None:
         self._function = function
         self._signature = _signature(function)
         #: The signature of the outermost decorator, if there is one. A decorator may supply some arguments.
-        self._outer = _own_signature(function) if hasattr(function, "__wrapped__") else None
+        self._decorator_signature = _own_signature(function) if hasattr(function, "__wrapped__") else None
         by_position = (inspect.Parameter.POSITIONAL_ONLY, inspect.Parameter.POSITIONAL_OR_KEYWORD)
         self._positional = [one for one in self._signature.parameters.values() if one.kind in by_position]
         #: The number of parameters, if all can be passed by position.
-        self._count = len(self._positional) if len(self._positional) == len(self._signature.parameters) else None
+        self._positional_count = (
+            len(self._positional) if len(self._positional) == len(self._signature.parameters) else None
+        )
 
     def write(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Input:
         """Return the input for these arguments. Raises :class:`TypeError` if they do not fit."""
         claims: Claims = {}
-        is_unchanged = self.expected.is_resolved and self.expected.are_unchanged(args, kwargs)
-        if is_unchanged and not kwargs and len(args) == self._count and PLAIN.issuperset(map(type, args)):
+        needs_no_conversion = self.expected.is_resolved and self.expected.are_unchanged(args, kwargs)
+        if (
+            needs_no_conversion
+            and not kwargs
+            and len(args) == self._positional_count
+            and PLAIN.issuperset(map(type, args))
+        ):
             text = _joined([*args])  # The steps below would take much of the time of a short task.
         else:
             remarks: Remarks = []
             unchecked: Unchecked = {}
             sent_args, sent_kwargs = args, kwargs
             try:
-                if not is_unchanged:
+                if not needs_no_conversion:
                     sent_args, sent_kwargs, unchecked = self.expected.sent(args, kwargs, remarks)
             except ValueError as error:
                 raise TypeError(str(error)) from None
@@ -83,7 +94,7 @@ class Parameters:
         # `ending` has the marks that the text still lacks. `Input` keeps them apart from the text.
         ending = "" if text[-1] in (GIVEN, DEFAULT) else MARK if text.startswith(_CALL) else MARK + GIVEN
         # Without marks, the receiver would take this dictionary for named arguments, or refuse it.
-        if not is_unchanged and text[-1] == "}" and self._would_misread(args, kwargs):
+        if not needs_no_conversion and text[-1] == "}" and self._would_misread(args, kwargs):
             text, ending = text + ending, ""
         names = self._names(kwargs) if kwargs else {}
         return Input(text, ending, claims, names, max(len(args), len(self._positional), 1))
@@ -100,13 +111,14 @@ class Parameters:
         return claims
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        bound = self._bind(args, kwargs, self._outer)
+        """Return the JSON of a call. Named arguments become positional, and defaults are added, where that is safe."""
+        bound = self._bind(args, kwargs, self._decorator_signature)
         # Only a decorator can tell a named argument from a positional one.
-        if bound is None or (kwargs and self._outer is not None):
+        if bound is None or (kwargs and self._decorator_signature is not None):
             return encode(args, kwargs)
         given = set(bound.arguments)
         defaults = {one.name: one.default for one in self._positional if one.name not in given}
-        if not defaults or not _is_plain(defaults):
+        if not defaults or not _is_plain_json(defaults):
             return encode(bound.args, bound.kwargs)
         bound.arguments.update(defaults)
         if bound.kwargs:
@@ -115,11 +127,11 @@ class Parameters:
         values = with_objects(partial(to_json, defaults))[0]
         values.update(to_json({name: it for name, it in bound.arguments.items() if name in given}))
         marks = "".join([GIVEN if one.name in given else DEFAULT for one in self._positional])
-        return _marked([values[one.name] for one in self._positional], marks)
+        return _json_with_marks([values[one.name] for one in self._positional], marks)
 
     def _names(self, kwargs: Mapping[str, Any]) -> Names:
         """Return the names of the arguments that :meth:`write` may turn into positional ones."""
-        if self._outer is not None:
+        if self._decorator_signature is not None:
             return {}
         places = enumerate(self._positional)
         return {place: one.name for place, one in places if one.name in kwargs and one.kind is not one.POSITIONAL_ONLY}
@@ -128,7 +140,7 @@ class Parameters:
         """Return the arguments for an input. Raises :class:`ValueError` if it does not fit."""
         data, origin = json.loads(payload or b"null"), Origin.of(payload, header)
         is_simple = origin.marks in (None, GIVEN) and not origin.names and not origin.claims
-        if is_simple and self._count == 1 and type(data) in self._unchanged:
+        if is_simple and self._positional_count == 1 and type(data) in self._scalars_taken_as_is:
             return [data], {}  # The steps below would take much of the time of a short task.
         args, kwargs = self._arguments(data, payload, origin)
         try:
@@ -164,7 +176,7 @@ class Parameters:
 
     def refuse_objects(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`ValueError` if a scalar parameter would get a JSON object, other than the failure of a hook."""
-        if (expected := self.expected.object_for_scalar(args, kwargs)) and not (args and _is_failure(args[0])):
+        if (expected := self.expected.object_for_scalar(args, kwargs)) and not (args and _is_hook_input(args[0])):
             raise ValueError(
                 f"{expected.subject} is annotated as `{expected.shape.name}`, and cannot be a JSON object; "
                 "send the value itself, or one object whose keys are the names of the parameters"
@@ -188,29 +200,35 @@ class Parameters:
 
     def check(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`TypeError` if a call with these arguments certainly does not fit."""
-        self._bind(args, kwargs, self._outer and self._consumer_signature)
+        self._bind(args, kwargs, self._decorator_signature and self._consumer_signature)
 
     def has_name(self, name: str, count: int) -> bool:
         """Return true if the signatures show that this named argument fits after ``count`` positional ones."""
         if any(one.name == name and one.kind is not one.POSITIONAL_ONLY for one in self._positional[:count]):
             return False
-        outer = self._outer.parameters if self._outer else ()
-        return name in outer or _accepts(self._signature, name)
+        outer = self._decorator_signature.parameters if self._decorator_signature else ()
+        return name in outer or _accepts_keyword(self._signature, name)
 
     def takes_name(self, name: str, count: int = 0) -> bool:
         """Return true if the function or a decorator may take this named argument after ``count`` positional ones."""
-        reader = inspect.unwrap(self._function, stop=lambda layer: not only_passes_on(layer))
-        return self.has_name(name, count) or (hasattr(reader, "__wrapped__") and _accepts(_own_signature(reader), name))
+        first_reader_of_names = inspect.unwrap(self._function, stop=lambda layer: not only_passes_on(layer))
+        return self.has_name(name, count) or (
+            hasattr(first_reader_of_names, "__wrapped__")
+            and _accepts_keyword(_own_signature(first_reader_of_names), name)
+        )
 
     @cached_property
-    def _unchanged(self) -> frozenset[type]:
+    def _scalars_taken_as_is(self) -> frozenset[type]:
         """The scalar types of JSON that the first parameter takes as they are. ``null`` can mean no argument."""
-        return (PLAIN & self.expected.first.unchanged) - {type(None)} if self._outer is None else frozenset()
+        return (
+            (PLAIN & self.expected.first.unchanged) - {type(None)} if self._decorator_signature is None else frozenset()
+        )
 
     @cached_property
     def _annotated(self) -> frozenset[type]:
         """The classes that the annotations of the parameters name, also through the fields of other classes."""
         classes = [cls for shape in self.expected.shapes for cls in shape.classes]
+        # The list grows during the loop, so nested classes are visited, too.
         for cls in classes:
             classes += [it for it in annotated_classes(cls) if it not in classes]
         return frozenset(classes)
@@ -234,12 +252,14 @@ class Parameters:
             else _signature(self._outermost_consumer)
         )
 
-    def _is_named(self, value: dict[Any, Any]) -> bool:
+    def _is_arguments_by_name(self, value: dict[Any, Any]) -> bool:
         """Return true if an object has the arguments by name, and is not meant as the first one."""
         first = self._positional[0] if self._positional else None
         is_scalar = self.expected.first.is_scalar
         has_scalar_default = first and first.annotation is first.empty and isinstance(first.default, (str, int, float))
-        if not (is_scalar or (value and has_scalar_default) or (value and self._needs_more)) or _is_failure(value):
+        if not (
+            is_scalar or (value and has_scalar_default) or (value and self._rejects_single_argument)
+        ) or _is_hook_input(value):
             return False
         try:
             self._signature.bind(**value)
@@ -248,25 +268,28 @@ class Parameters:
         return True
 
     @cached_property
-    def _needs_more(self) -> bool:
+    def _rejects_single_argument(self) -> bool:
         """True if the function has parameters, but one positional argument certainly does not fit them."""
         return (
             bool(self._signature.parameters)
             and not hasattr(self._outermost_consumer, "__wrapped__")
-            and not self._takes(1)
+            and not self._accepts_count(1)
         )
 
     def _would_misread(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
-        """Return true if a dictionary among these arguments would not arrive as one from another language."""
+        """Return true if a receiver that sees no marks would take a dictionary for named arguments, or refuse it."""
         values = [*args, *kwargs.values()]
-        is_named = len(values) == 1 and isinstance(values[0], dict) and self._is_named(values[0])
+        is_named = len(values) == 1 and isinstance(values[0], dict) and self._is_arguments_by_name(values[0])
         return is_named or self.expected.object_for_scalar(args, kwargs) is not None
 
     def _bind(
         self, args: Sequence[Any], kwargs: Mapping[str, Any], decorator: inspect.Signature | None
     ) -> inspect.BoundArguments | None:
-        """Return the arguments by parameter, or ``None`` if they fill all by position or fit only the decorator."""
-        if not kwargs and len(args) == self._count:
+        """Match arguments with the function's parameters. Raises :class:`TypeError` if they do not fit.
+
+        Returns ``None`` if every parameter is given by position, or if the arguments fit only the decorator.
+        """
+        if not kwargs and len(args) == self._positional_count:
             return None  # Binding would take much of the time of a short task.
         try:
             return self._signature.bind(*args, **kwargs)
@@ -280,22 +303,22 @@ class Parameters:
         """Return the JSON of the positional and the named arguments."""
         kwargs = {}
         if not isinstance(data, dict):
-            given = self._given(data, payload, origin)
+            given = self._given_by_position(data, payload, origin)
         elif data.get(TAG) == "call":
             values, kwargs = data.get("args", []), data.get("kwargs", {})
             if not isinstance(values, list) or not isinstance(kwargs, dict):
                 raise ValueError("`args` must be a list, and `kwargs` an object")
             given, kwargs = dict(enumerate(values)), entries_of(kwargs)
-        elif origin.is_foreign and is_object(data) and self._is_named(data):
+        elif origin.is_foreign and is_object(data) and self._is_arguments_by_name(data):
             given, kwargs = {}, data
         else:
-            if origin.is_foreign and _is_failure(data) and isinstance(data.get("input"), str):
+            if origin.is_foreign and _is_hook_input(data) and isinstance(data.get("input"), str):
                 data["input"] = without_marks(data["input"])
-            given = self._given(data, payload, origin)
+            given = self._given_by_position(data, payload, origin)
         args, named = self._split(given, origin.names or {})
         return args, {**named, **kwargs}
 
-    def _given(self, value: Any, payload: bytes, origin: Origin) -> dict[int, Any]:
+    def _given_by_position(self, value: Any, payload: bytes, origin: Origin) -> dict[int, Any]:
         """Return the values that the caller has given, by their positions."""
         if (marks := origin.marks) == GIVEN:
             return {0: value}
@@ -323,23 +346,27 @@ class Parameters:
         return args, kwargs
 
     def _unmarked(self, value: Any) -> list[Any]:
-        """Return the arguments from release 0.3.0, from another language, or for a task that was given by its name."""
+        """Infer the arguments of an input without marks from the signature.
+
+        Such an input is from release 0.3.0, from another language, or for a task that was submitted by its name.
+        """
         if not self._signature.parameters:
-            if value not in (None, [], {}) and not _is_failure(value):
+            if value not in (None, [], {}) and not _is_hook_input(value):
                 log([f"`{self._name}` has no parameters, so it ignores the input of its task"])
             return []
         if not isinstance(value, list) and value is not None:
             return [value]
         count = len(self._positional)
         if value is None:
-            return [] if count != 1 and self._takes(0) else [None]
-        if len(value) < 2 or not self._takes(len(value)):
+            return [] if count != 1 and self._accepts_count(0) else [None]
+        # A list is either one argument, or the list of all arguments. It is refused if both readings are plausible.
+        if len(value) < 2 or not self._accepts_count(len(value)):
             return [value]
-        if len(value) == count or not self._takes(1):
+        if len(value) == count or not self._accepts_count(1):
             return value
         raise ValueError(f'the list could mean 1 or {len(value)} arguments; send {{"{TAG}": "call", "args": […]}}')
 
-    def _takes(self, count: int) -> bool:
+    def _accepts_count(self, count: int) -> bool:
         """Return true if the function accepts this number of positional arguments."""
         try:
             self._signature.bind(*range(count))
@@ -358,8 +385,8 @@ def encode(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
 
 def _joined(values: list[Any]) -> str:
     """Return the input for the JSON of positional arguments."""
-    is_clear = len(values) == 1 and values[0] is not None and not isinstance(values[0], list)
-    return json_text(values[0]) if is_clear else _marked(values, GIVEN * len(values))
+    is_unambiguous = len(values) == 1 and values[0] is not None and not isinstance(values[0], list)
+    return json_text(values[0]) if is_unambiguous else _json_with_marks(values, GIVEN * len(values))
 
 
 def is_from_code(payload: bytes, header: Header | None) -> bool:
@@ -375,16 +402,16 @@ def _ambiguous_class_names(annotated: frozenset[type], sent: frozenset[type]) ->
     return sorted(map(name_of, with_namesakes(sent, [*annotated, *in_fields])))
 
 
-def _is_failure(value: Any) -> bool:
+def _is_hook_input(value: Any) -> bool:
     """Return true for the object that the cluster gives to a failure hook."""
     return isinstance(value, dict) and value.keys() >= {"text", "error", "is_lost", "failed", "total"}
 
 
-def _marked(values: list[Any], marks: str) -> str:
+def _json_with_marks(values: list[Any], marks: str) -> str:
     return json_text(values[0] if len(values) == 1 else values or None) + MARK + marks
 
 
-def _accepts(signature: inspect.Signature, name: str) -> bool:
+def _accepts_keyword(signature: inspect.Signature, name: str) -> bool:
     return any(
         one.kind is one.VAR_KEYWORD or (one.name == name and one.kind in (one.POSITIONAL_OR_KEYWORD, one.KEYWORD_ONLY))
         for one in signature.parameters.values()
@@ -406,7 +433,7 @@ def _signature(function: Callable[..., Any], *, follow_wrapped: bool = True) -> 
     return inspect.signature(function, follow_wrapped=follow_wrapped)
 
 
-def _is_plain(value: Any) -> bool:
+def _is_plain_json(value: Any) -> bool:
     try:
         json.dumps(value)
     except (TypeError, ValueError):

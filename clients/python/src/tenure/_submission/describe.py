@@ -42,8 +42,8 @@ def describe(
     gets an idempotency key, so that the request can be retried. The cluster distinguishes the tasks of schedules and
     jobs by a time or a number. If the call wraps the user's call, submit hooks get the arguments of ``shown``.
     """
-    (new, declared), own = resolve(call, nodes, way), given(options)
-    headers = {**declared.get("headers", {}), **own.get("headers", {})}
+    (new, from_decorator), explicit = resolve(call, nodes, way), given(options)
+    headers = {**from_decorator.get("headers", {}), **explicit.get("headers", {})}
     shown = shown or call
     for hook in SUBMIT_HOOKS:
         hook(Submission(new["kind"], shown.args, shown.kwargs, headers, way))
@@ -51,8 +51,8 @@ def describe(
         # A token may be restricted to a prefix, so the key begins with the task type, which has that prefix.
         new["once_key"] = f"{new['kind'][:400]}#auto-{os.urandom(16).hex()}"
     if way == "on_failure":
-        own["on_failure"] = None  # A failure hook cannot have a hook, even if its decorator names one.
-    fields = sent_fields({**merged(declared, own), "headers": with_header(headers, new)})
+        explicit["on_failure"] = None  # A failure hook cannot have a hook, even if its decorator names one.
+    fields = sent_fields({**merged(from_decorator, explicit), "headers": with_header(headers, new)})
     new = {**new, "queue": True, **fields}
     if SUBMITTED_HOOKS and way == "task":
         # `Followed` is the same dictionary with one more attribute, which holds the argument for `SUBMITTED_HOOKS`.
@@ -77,6 +77,7 @@ def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
         hook = Hook(hook)
     if not isinstance(hook, Hook):
         raise TypeError(f"`on_failure` takes a function with @tenure.task or a tenure.Hook(…), not {hook!r}")
+    # A hook without arguments of its own receives the failure. `Placeholder` stands for it while the call is checked.
     call = hook._task if isinstance(hook._task, Call) else call_of(hook._task, [Placeholder()], {})
     new = NewHook(describe(call, nodes, hook._options, "on_failure"))
     new.call = Call(adapted.function, call.args, call.kwargs) if (adapted := adapt(call.kind)) else call
@@ -98,7 +99,7 @@ def resolve(
         # `f([1, 2])` from `f(1, 2)`. `rstrip` removes it, so that the worker may take a single list as the list of its
         # arguments.
         text = arguments.encode(call.args, call.kwargs)
-        text = with_sorted_sets(text) if way in _COMPARED else text
+        text = with_sorted_sets(text) if way in _COMPARED_WAYS else text
         return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}, {}
     if adapted := adapt(call.kind):
         return _input_fields(adapted.function.kind, adapted.write(call), way), adapted.options
@@ -110,7 +111,7 @@ def resolve(
 
 def _input_fields(kind: str, input: Input, way: Way | None) -> dict[str, Any]:
     """Return the fields with the kind, the input and its header."""
-    if way in _COMPARED and TAG in input.text:
+    if way in _COMPARED_WAYS and TAG in input.text:
         input = input._replace(text=with_sorted_sets(input.text))
     if way is None:
         text, headers = input.text, headers_for(kind, input.names)
@@ -132,7 +133,10 @@ def call_of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call[A
 
 
 def pop_first(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[Any, tuple[Any, ...]]:
-    """Return the first argument of a method, and the others. If it is positional, its name is free for the function."""
+    """Return the first argument of a method such as ``submit``, and the remaining positional arguments.
+
+    If the first argument is positional, a named argument called ``name`` stays, and goes to the task's function.
+    """
     if args:
         return args[0], args[1:]
     if name not in named:
@@ -143,7 +147,10 @@ def pop_first(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[
 def pop_options(
     known: type, yielding: frozenset[str], kind: object, args: Sequence[Any], named: dict[str, Any]
 ) -> dict[str, Any]:
-    """Remove the keys of a ``TypedDict`` from named arguments and return them.
+    """Separate the options of a submission from the named arguments of its function, and return the options.
+
+    In ``submit(f, x=1, retries=5)``, both arrive in ``named``. The options are the keys of the ``TypedDict`` ``known``,
+    and are removed from ``named``.
 
     An option in ``yielding`` stays among the arguments if the function takes it. A name that could mean either causes a
     warning. ``on_failure`` stays, because its value decides: see ``pop_hook``.
@@ -167,4 +174,4 @@ def _warn(text: str) -> None:
 
 
 #: The ways whose inputs the cluster compares with stored ones, so that they must be the same in every process.
-_COMPARED = ("job", "schedule", "on_failure")
+_COMPARED_WAYS = ("job", "schedule", "on_failure")

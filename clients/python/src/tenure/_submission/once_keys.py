@@ -1,5 +1,9 @@
 """Submits a single task, and detects if its idempotency key already belongs to a task of another type.
 
+Idempotency keys are global, and not per task type. Suppose that ``charge`` was submitted with the key ``order-7``, and
+that ``ship`` is then submitted with the same key. The cluster returns the first task, and ``ship`` never runs. The
+caller must be told so.
+
 The field for the idempotency key has the older name ``once_key``.
 """
 
@@ -24,17 +28,18 @@ def submit_once(http: Transport, new: dict[str, Any]) -> tuple[str, str | None]:
     session = new.get("attached_to")
     headers = cluster_header(session.cluster if isinstance(session, SessionId) else None)
     recorded = http.send("POST", "/v1/tasks", new, headers=headers, repeatable=True).json()
-    # `own` is the type of the new task, and `found` the type of the task that has the key.
-    id, own = recorded["id"], new["kind"]
+    id, new_kind = recorded["id"], new["kind"]
     # `fresh` is false if the key belonged to an earlier task already.
-    found = own if recorded.get("fresh", True) else recorded.get("kind") or _kind_of(http, id)
-    if found in (own, None):
+    recorded_kind = new_kind if recorded.get("fresh", True) else recorded.get("kind") or _kind_of(http, id)
+    if recorded_kind in (new_kind, None):
         if recorded.get("state") in ("failed", "lost", "cancelled") and "note" in recorded:
             logging.getLogger("tenure").warning("%s", printable(recorded["note"]))
         tell_submitted(new, id)
         return id, None
     key = new["once_key"]
-    why = printable(f"the idempotency key `{key}` belongs to {id} of the type `{found}`, so `{own}` does not run")
+    why = printable(
+        f"the idempotency key `{key}` belongs to {id} of the type `{recorded_kind}`, so `{new_kind}` does not run"
+    )
     logging.getLogger("tenure").warning("%s", why)
     return id, why
 

@@ -1,4 +1,8 @@
-"""Warns about the steps that the replay of a task would run again, although they were not undone."""
+"""Warns about the steps that the replay of a task would run again, although they were not undone.
+
+Suppose that a workflow has booked a room, sent a mail and then failed, so that the booking was undone. Its
+replay runs the undone step and all later ones again, and so sends a second mail. The warning names such steps.
+"""
 
 from __future__ import annotations
 
@@ -46,6 +50,7 @@ def warning_of_failed_undos(http: Transport, id: str) -> str | None:
 
 
 def _steps(http: Transport, path: str) -> list[Any]:
+    """Return all steps of the task at this path, without their values, in the order of their numbers."""
     steps: list[Any] = []
     after = ""
     while after is not None:

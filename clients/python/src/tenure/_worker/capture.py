@@ -1,5 +1,8 @@
 """Sends what a function prints or logs to the supervisor, with the fencing token of its attempt.
 
+This runs in each child process of a worker. Several functions may print there at the same time, and each line belongs
+in the log of its own attempt. The *supervisor* is the parent process, which talks to the cluster.
+
 Output of C code and of other programs goes to the pipes of the process, which the supervisor reads, too.
 """
 
@@ -37,8 +40,8 @@ def add_logging() -> None:
         root.setLevel(min(root.level, logging.INFO))
     loggers = [logger for logger in root.manager.loggerDict.values() if isinstance(logger, logging.Logger)]
     # Each record propagates up to exactly one of these loggers.
-    for last in (root, *(logger for logger in loggers if not logger.propagate)):
-        last.addHandler(_AttemptHandler())
+    for topmost in (root, *(logger for logger in loggers if not logger.propagate)):
+        topmost.addHandler(_AttemptHandler())
 
 
 class _AttemptHandler(logging.Handler):
@@ -50,13 +53,14 @@ class _AttemptHandler(logging.Handler):
 
     def emit(self, record: logging.LogRecord) -> None:
         others = [handler for handler in _handlers_of(record) if not isinstance(handler, _AttemptHandler)]
-        if any(_prints(handler) and record.levelno >= handler.level for handler in others):
+        if any(_writes_to_captured_stream(handler) and record.levelno >= handler.level for handler in others):
             return
         try:
             line = self.format(record)
         except (TypeError, ValueError):  # The arguments do not fit the message.
             self.handleError(record)
             return
+        # If the application has handlers of its own, such as a file, the record goes only to the attempt's log.
         if not others:
             sys.stderr.write(f"{line}\n")
         elif attempt := CURRENT.get(None):
@@ -70,7 +74,7 @@ def _handlers_of(record: logging.LogRecord) -> Iterator[logging.Handler]:
         logger = logger.parent if logger.propagate else None
 
 
-def _prints(handler: logging.Handler) -> bool:
+def _writes_to_captured_stream(handler: logging.Handler) -> bool:
     return isinstance(getattr(getattr(handler, "stream", None), "buffer", None), _Stream)
 
 

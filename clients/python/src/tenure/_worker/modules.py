@@ -1,4 +1,9 @@
-"""Finds the functions of a worker in modules."""
+"""Finds the functions of a worker in modules.
+
+A user starts a worker with the names of modules or files, such as ``shop.tasks`` or ``jobs.py``. These are the *named*
+modules. ``load`` imports them, and ``find`` chooses the task functions that the worker runs. A function is *marked* if
+it has the decorator ``@tenure.task``, in whichever module. A *child* is a process of the worker that runs tasks.
+"""
 
 from __future__ import annotations
 
@@ -68,15 +73,15 @@ def find(
     """
     gc.collect()  # This drops the tasks whose names were defined again.
     # By task type: all `@tenure.task` functions of this process, and only the tasks of the named modules.
-    marked, own = _grouped(_marked()), _grouped(functions_of(*named))
-    wanted = kinds or (own if own and not takes_all else marked)
+    marked, in_named_modules = _grouped_by_kind(_marked_functions()), _grouped_by_kind(functions_of(*named))
+    wanted = kinds or (in_named_modules if in_named_modules and not takes_all else marked)
     found = {}
-    for kind, functions in {**marked, **own}.items():
+    for kind, functions in {**marked, **in_named_modules}.items():
         try:
             if kind in wanted:
                 found.update(by_kind(functions))
         except ValueError as error:
-            if kinds or kind in own:
+            if kinds or kind in in_named_modules:
                 raise Unusable(error) from None
             note(f"skips `{kind}`: {error}")
     for kind, chosen in found.items():
@@ -95,9 +100,12 @@ def functions_of(*modules: ModuleType) -> list[TaskFunction[Any, Any]]:
     """Return the tasks that are global names of these modules, and any others that they or submodules define."""
     # `isinstance` would make a lazy object of a framework load itself.
     named = [one for module in modules for one in list(vars(module).values()) if issubclass(type(one), TaskFunction)]
-    taken, homes = {one.kind for one in named}, tuple(f"{module.__name__}." for module in modules)
-    defined = _grouped(one for one in _marked() if f"{one.__module__}.".startswith(homes) and one._origin.has_path)
-    return named + [group[0] for kind, group in defined.items() if kind not in taken and len(group) == 1]
+    named_kinds, module_prefixes = {one.kind for one in named}, tuple(f"{module.__name__}." for module in modules)
+    # `has_path` is false for a function that was created inside a call, which another process may not repeat.
+    defined = _grouped_by_kind(
+        one for one in _marked_functions() if f"{one.__module__}.".startswith(module_prefixes) and one._origin.has_path
+    )
+    return named + [group[0] for kind, group in defined.items() if kind not in named_kinds and len(group) == 1]
 
 
 def sources_of(functions: Mapping[str, TaskFunction[Any, Any]]) -> list[str]:
@@ -105,25 +113,25 @@ def sources_of(functions: Mapping[str, TaskFunction[Any, Any]]) -> list[str]:
     hooks = (*START_HOOKS, *STOP_HOOKS, *ATTEMPT_HOOKS, *SUBMIT_HOOKS, *SUBMITTED_HOOKS, *ABORT_HOOKS)
     names = [hook.__module__ for hook in hooks]
     for kind, function in functions.items():
-        home = _home(function)
-        if home is None:
+        module_name = _defining_module(function)
+        if module_name is None:
             raise ValueError(f"other processes cannot import the task `{kind}`; define it at the top level of a module")
-        names.append(home)
+        names.append(module_name)
     return [_main_source() if name == "__main__" else name for name in dict.fromkeys(names)]
 
 
-def _marked() -> list[TaskFunction[Any, Any]]:
+def _marked_functions() -> list[TaskFunction[Any, Any]]:
     return [function._as_defined() for function in list(MARKED.values())]
 
 
-def _grouped(functions: Iterable[TaskFunction[Any, Any]]) -> dict[str, list[TaskFunction[Any, Any]]]:
+def _grouped_by_kind(functions: Iterable[TaskFunction[Any, Any]]) -> dict[str, list[TaskFunction[Any, Any]]]:
     groups: dict[str, list[TaskFunction[Any, Any]]] = {}
     for function in functions:
         groups.setdefault(function.kind, []).append(function)
     return groups
 
 
-def _home(function: TaskFunction[Any, Any]) -> str | None:
+def _defining_module(function: TaskFunction[Any, Any]) -> str | None:
     """Return the name of a module whose import defines a task."""
     for name in (function.__module__, *sys.modules):
         module = sys.modules.get(name)
@@ -134,6 +142,7 @@ def _home(function: TaskFunction[Any, Any]) -> str | None:
 
 
 def _main_source() -> str:
+    """Return the module name or the path by which another process can import the running script."""
     main = sys.modules["__main__"]
     if main.__spec__ is not None:
         return main.__spec__.name
@@ -174,11 +183,12 @@ def _top_package(directory: Path) -> Path | None:
         if not package.name.isidentifier() or not (package / "__init__.py").is_file():
             break
         top = package
+    # The file's directory comes first in `sys.path`, so a neighbour with the package's name would hide the package.
     if top is None or (directory / f"{top.name}.py").exists() or (directory / top.name / "__init__.py").exists():
         return None
     loaded = sys.modules.get(top.name)
-    is_taken = loaded and os.path.realpath(top) not in map(os.path.realpath, getattr(loaded, "__path__", ()))
-    return None if is_taken else top
+    is_name_taken = loaded and os.path.realpath(top) not in map(os.path.realpath, getattr(loaded, "__path__", ()))
+    return None if is_name_taken else top
 
 
 def _import_by_name(name: str) -> ModuleType:

@@ -1,5 +1,10 @@
 """The work of a supervisor under one registration: its polls, its lease and its moves.
 
+The supervisor is the part of a Python worker that talks to the cluster, and a *registration* is its session there. One
+thread sends *polls*, which fetch attempts for the free slots of the pool. Another thread sends *heartbeats*, which
+renew the lease and bring the orders to stop attempts. A *run* is an attempt in this worker. A worker that is asked to
+stop *drains*: it finishes its attempts, and takes no new ones.
+
 If its node dies, the worker *moves* to another node, and keeps its attempts. If it reaches none before its lease ends,
 it stops its attempts, because they will run again elsewhere. Only *survivors*, the attempts with ``survive_outage``,
 continue for that time, while the worker keeps trying.
@@ -43,6 +48,7 @@ class Registration:
         self.link = Link(http, description)
         self._ttl = self.link.ttl
         self._pool = pool
+        #: The pool's condition variable. It also guards the state of this registration.
         self._changed = pool.changed
         self._notes = notes
         self._batches = Batches(self._expected_results)
@@ -52,28 +58,31 @@ class Registration:
         self._held: dict[int, Run] = {}
         self._last_fence = 0
         #: The fences of the last attempts that have ended.
-        self._ended: deque[int] = deque(maxlen=ENDED_MAX)
+        self._ended_fences: deque[int] = deque(maxlen=ENDED_MAX)
         #: The number of poll responses that were read. As the key of a poll, it tells the node if a response was lost.
         self._responses_read = 0
         #: The last error of a poll that was noted.
         self._last_poll_error = ""
         self._poll_failures = PollFailures(self._ttl)
-        #: The number of moves at the time when failing polls have last called for another move.
-        self._move_wanted_at: int | None = None
-        self._polls = Hangup()
+        #: The value of ``link.moves`` when failing polls last called for a move. While it is unchanged, one is due.
+        self._moves_at_move_request: int | None = None
+        #: Lets other threads interrupt the poll that is in flight.
+        self._poll_hangup = Hangup()
         # An attempt's time limit runs from the response to the poll, so stop polling while no process is ready.
-        pool.on_unready = lambda: self._polls.withdraw()
+        pool.on_unready = lambda: self._poll_hangup.withdraw()
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
         pool.has_prefetched = False
         self._blockade = Blockade(notes.event, self._lacks_process, pool.grow)
         self._is_draining = False
-        self._announcing = threading.Lock()
-        #: The number of moves at the time when a node has last confirmed the drain.
+        self._drain_lock = threading.Lock()
+        #: The value of ``link.moves`` when a node last confirmed the drain. After a move, the next node must be told.
         self._drained_at: int | None = None
-        self._is_lost = threading.Event()
-        #: The time that functions get to end before the lease runs out, and the moment at which they are asked to stop.
+        #: Set when the registration has ended for good, because its lease is lost or the worker has left.
+        self._has_ended = threading.Event()
+        #: The time in seconds that functions get to end before the lease runs out.
         self._margin = min(1.5, self._ttl / 6)
+        #: The moment at which functions are asked to stop, unless the lease is renewed before.
         self._stop_at = 0.0
         #: The time of the request that has begun the present lease.
         self._renewed_at = 0.0
@@ -82,13 +91,13 @@ class Registration:
     def serve(self, is_stopping: threading.Event) -> None:
         """Run attempts until the worker stops, or until it should register anew."""
         threading.Thread(target=self._maintain_lease, name="tenure-heartbeat", daemon=True).start()
-        waits = Waits(self.link, self._running, self._is_lost)
+        waits = Waits(self.link, self._running, self._has_ended)
         threading.Thread(target=waits.watch, name="tenure-waits", daemon=True).start()
         threading.Thread(target=self._await_stop, args=(is_stopping,), name="tenure-drain", daemon=True).start()
         try:
-            while not is_stopping.is_set() and not self._is_lost.is_set() and self._poll():
+            while not is_stopping.is_set() and not self._has_ended.is_set() and self._poll():
                 pass
-            if not self._is_lost.is_set():
+            if not self._has_ended.is_set():
                 self._leave()
         finally:
             self._end_lease()
@@ -97,7 +106,7 @@ class Registration:
     def abort(self) -> None:
         """Stop all attempts without telling the node."""
         self._end_lease()
-        self._polls.hang_up()
+        self._poll_hangup.hang_up()
 
     def _running(self) -> list[Run]:
         """Return the attempts of this registration whose functions have not ended."""
@@ -118,13 +127,13 @@ class Registration:
             self._pool.await_round()
             self._changed.wait_for(self._is_poll_due, REPORT_WAIT)
             body, moves = self._next_poll(), self.link.moves
-            if not self._is_lost.is_set():
-                self._polls = Hangup()
+            if not self._has_ended.is_set():
+                self._poll_hangup = Hangup()
             blocking = [] if body else self._pool.blocking_parents()
         if stalled := self._blockade.look(blocking):
             with self._changed:
                 self._pool.fail(stalled, BLOCKADE, min(GRACE, self._ttl / 2))
-        return body is None or self._fetch(body, moves)
+        return body is None or self._send_poll(body, moves)
 
     def _lacks_process(self, task: str) -> bool:
         """Return true if a task would start if this worker had another process."""
@@ -138,12 +147,15 @@ class Registration:
         Without prefetched attempts, a slot gets its next task when its report is recorded. An earlier poll would return
         with only the first task of a round.
         """
+        # The difference is the number of attempts that have ended, and whose reports the node has not confirmed.
         return self._room() > (0 if self._pool.has_prefetched else len(self._held) - len(self._running()))
 
     def _room(self) -> int:
         """Return the number of attempts that a poll may ask for."""
+        # No poll is sent during a move, or before the present node knows of the drain.
         if not self.link.is_settled.is_set() or (self._is_draining and self._drained_at != self.link.moves):
             return 0
+        # The node lets at most `lent_max` attempts lend their slots.
         return self._pool.room() - max(0, self._pool.waiting() - self.link.lent_max)
 
     def _next_poll(self) -> dict[str, Any] | None:
@@ -156,27 +168,34 @@ class Registration:
         lent = [run for run in self._pool.runs() if run.is_waiting][: self.link.lent_max]
         if lent:
             body["waiting"] = [run.start.fence for run in lent]
-        # Coroutines without a slot are few, and lend to any task. A worker that stops gets tasks only for parents.
+        # A suspended coroutine needs no slot. There are few of them, so it is not listed as a parent, and lends to any
+        # task. During a drain it is listed, because a worker that stops gets tasks only for its parents.
         parents = [run.start.fence for run in lent if run.is_parent and (self._is_draining or not run.is_suspended)]
         if parents and self.link.knows_parents:
             body["parents"] = parents
         return body
 
-    def _fetch(self, body: dict[str, Any], moves: int) -> bool:
+    def _send_poll(self, body: dict[str, Any], moves: int) -> bool:
         """Start new attempts. Returns false if the worker should end its registration."""
         # Short, so that a worker that stops does not wait for long.
         wait = min(DRAIN_WAIT if self._is_draining else 1.0, self._ttl / 2)
         try:
             key = {"Idempotency-Key": str(self._responses_read)}
             body = {**body, "wait_ms": int(wait * 1000)}
-            options = {"headers": key, "wait": wait, "timeout": self._ttl / 2, "once": True, "hangup": self._polls}
+            options = {
+                "headers": key,
+                "wait": wait,
+                "timeout": self._ttl / 2,
+                "once": True,
+                "hangup": self._poll_hangup,
+            }
             polled = self.link.ask("poll", body, **options)
         except HungUp:
-            return not self._is_lost.is_set()
+            return not self._has_ended.is_set()
         except NotFound as error:
             return self.link.can_move and self._recover(error, moves)
         except TenureError as error:
-            if self._polls.is_withdrawn:
+            if self._poll_hangup.is_withdrawn:
                 return True
             if not is_transient(error):
                 raise
@@ -191,8 +210,10 @@ class Registration:
             self._responses_read += 1
             self._pool.has_prefetched = polled.get("has_more", False)
             new = [given for given in polled["tasks"] if given["fence"] not in self._held]
-            again = [given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended]
-            runs = [self._accept_attempt(given) for given in new if given not in again]
+            repeated = [
+                given for given in new if given["fence"] <= self._last_fence and given["fence"] in self._ended_fences
+            ]
+            runs = [self._accept_attempt(given) for given in new if given not in repeated]
             if len(self._held) >= self._pool.slots and "waiting" not in body:
                 self._busy_until = now() + 2 * SHORT
         self._batches.set_prefetched(self._pool.has_prefetched)
@@ -200,19 +221,20 @@ class Registration:
             self._start(runs)
         # The node sends an ended attempt again if no report about it has got through. This method then returns false,
         # and the node takes such attempts back when the registration ends.
-        for given in again:
+        for given in repeated:
             self._notes.event(f"{given['attempt']}: the node has sent it again, but it does not run twice")
         if polled.get("is_leaving"):
-            return self.link.can_move and not self._is_lost.wait(0.2)
-        return not again
+            return self.link.can_move and not self._has_ended.wait(0.2)
+        return not repeated
 
     def _recover(self, error: TenureError, moves: int) -> bool:
         """Handle a failed poll. Returns false if the worker should end its registration."""
         if self._poll_failures.note_failure(moves, self._renewed_at) and moves == self.link.moves:
             trouble = f"polls fail although heartbeats reach the node at {self.link.node}: {error.message}"
+            # Every other remedy is a move.
             if self.link.can_move and self._poll_failures.remedies % 2:
                 self._notes.event(f"{trouble}; tries to move to another node")
-                self._move_wanted_at = moves
+                self._moves_at_move_request = moves
             elif self._held:
                 self._notes.event(f"{trouble}; hands back the tasks that it has not received")
                 # For a poll with a new key, the node ends the attempts that are not in `held`.
@@ -220,7 +242,7 @@ class Registration:
             else:
                 self._notes.event(f"{trouble}; hands back its tasks, and registers again")
                 return False
-        return not self._is_lost.wait(0.2)
+        return not self._has_ended.wait(0.2)
 
     def _accept_attempt(self, given: dict[str, Any]) -> Run:
         """Convert an attempt in a poll response to a run, and record that the worker holds it."""
@@ -255,6 +277,7 @@ class Registration:
         return run
 
     def _start(self, runs: list[Run]) -> None:
+        """Give new attempts to the pool, and hand back those that it cannot take."""
         self._notes.routine([f"{run.start.attempt} {run.start.kind}: begins" for run in runs])
         with self._changed:
             unplaced = runs if self._has_no_lease() else self._pool.place(runs)
@@ -262,50 +285,51 @@ class Registration:
             self._reports.hand_back(run, "no process of the worker is ready for it")
 
     def _forget(self, runs: list[Run]) -> None:
+        """Forget attempts whose reports are settled, and remember only their fencing tokens."""
         with self._changed:
             for run in runs:
-                self._ended.append(run.start.fence)
+                self._ended_fences.append(run.start.fence)
                 self._held.pop(run.start.fence, None)
             self._changed.notify_all()
 
     def _await_stop(self, is_stopping: threading.Event) -> None:
         """Begin the drain as soon as the worker stops. Many steps could start before the current poll returns."""
-        while not self._is_lost.is_set():
-            if is_stopping.wait(self._ttl) and not self._is_lost.is_set():
+        while not self._has_ended.is_set():
+            if is_stopping.wait(self._ttl) and not self._has_ended.is_set():
                 self._begin_drain()
                 return
 
     def _begin_drain(self) -> None:
         """Tell the node before the functions, so that a task which they hand over does not come back."""
-        with self._announcing:
+        with self._drain_lock:
             if not self._is_draining and (count := len(self._running())):
                 self._notes.event(f"takes no new tasks, and finishes {count} running task{'s' * (count > 1)}")
             self._is_draining = True
-            self._drain()
-            self._pass_lease_on()
+            self._announce_drain()
+            self._send_lease_to_children()
 
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
         self._begin_drain()
         parents, may_poll = Parents(self._notes.event, self.link.is_pending), True
-        while self._held and not self._is_lost.is_set():
+        while self._held and not self._has_ended.is_set():
             with self._changed:
                 has_room = self._pool.room() > 0
             stalled = parents.look(self._running(), has_room=has_room)
             with self._changed:
                 why = "the worker stops, and the awaited task does not start"
                 self._pool.recall(stalled, why, min(GRACE, self._ttl / 2))
-            if self._drain() and may_poll and self.link.knows_parents and parents.are_left:
+            if self._announce_drain() and may_poll and self.link.knows_parents and parents.are_left:
                 may_poll = self._poll()
             else:
                 with self._changed:
                     self._changed.wait_for(lambda: not self._held, DRAIN_WAIT)
-        if not self._is_lost.is_set():
+        if not self._has_ended.is_set():
             self._end_lease()
             with suppress(TenureError):  # The node notices it later.
                 self.link.close()
 
-    def _drain(self) -> bool:
+    def _announce_drain(self) -> bool:
         """Tell the present node that the worker stops. Returns true if the node knows it."""
         moves = self.link.moves
         if self._drained_at != moves and self.link.is_settled.is_set():
@@ -317,17 +341,18 @@ class Registration:
     # ---- the lease ----
 
     def _has_no_lease(self) -> bool:
-        return self._is_lost.is_set() or now() >= self._stop_at
+        """Return true if functions must stop. Unlike ``_has_ended``, this may pass, if a survivor gets a new lease."""
+        return self._has_ended.is_set() or now() >= self._stop_at
 
     def _renew(self, sent_at: float) -> None:
         """Renew the lease from ``sent_at``, when a successful request was sent. Clock rates may differ by a tenth."""
         with self._changed:
-            if not self._is_lost.is_set():
+            if not self._has_ended.is_set():
                 self._renewed_at = sent_at
                 self._stop_at = sent_at + 0.9 * self._ttl - self._margin
-                self._pass_lease_on()
+                self._send_lease_to_children()
 
-    def _pass_lease_on(self) -> None:
+    def _send_lease_to_children(self) -> None:
         with self._changed:
             self._pool.renew(Lease(self._stop_at + self._margin, self._is_draining))
 
@@ -377,8 +402,8 @@ class Registration:
             if orders["stop"]:
                 self._stop([runs[fence] for fence in orders["stop"] if fence in runs])
             # The present node renews the lease until another one takes over, so the search must not use the lease up.
-            is_unwanted = self._move_wanted_at == self.link.moves
-            must_move = orders.get("is_leaving") or is_unwanted or not self.link.is_settled.is_set()
+            wants_other_node = self._moves_at_move_request == self.link.moves
+            must_move = orders.get("is_leaving") or wants_other_node or not self.link.is_settled.is_set()
             if must_move and not self._move(min(self._stop_at, now() + self._ttl / 4)):
                 return
 
@@ -397,10 +422,10 @@ class Registration:
                 if not left:
                     break
                 self.link.is_settled.clear()
-                kills = [self._pool.kill_by(run) for run in self._running() if run.is_given_up]
+                kill_times = [self._pool.kill_by(run) for run in self._running() if run.is_given_up]
             # A move hands the other attempts back, so their functions must have ended.
-            if kills and now() < max(kills) + KILL_TIME:
-                self._is_lost.wait(0.05)
+            if kill_times and now() < max(kill_times) + KILL_TIME:
+                self._has_ended.wait(0.05)
             elif not self._move(self._stop_at + min(left), is_late=True):
                 break
             elif not self._has_no_lease():
@@ -425,12 +450,13 @@ class Registration:
         self._pool.stop([run], self._margin + min(0.0, self._stop_at + run.start.survives - now()))
 
     def _stop(self, runs: list[Run]) -> None:
+        """Stop attempts at the order of the node."""
         with self._changed:
             for run in runs:
                 run.moves_at_stop = self.link.moves
             self._pool.stop(runs, min(GRACE, self._ttl / 2), may_wait=self.link.knows_stopping)
         # An older node responds immediately as long as a heartbeat names such an attempt.
-        self._is_lost.wait(min(0.1, self._ttl / 20))
+        self._has_ended.wait(min(0.1, self._ttl / 20))
 
     def _move(self, until: float, is_late: bool = False) -> bool:
         """Search for a node until this time, and move there. Returns false if the registration has ended.
@@ -443,7 +469,7 @@ class Registration:
         except TenureError:
             return False
         if sent_at is None:
-            self._is_lost.wait(max(0.0, min(0.2, self._ttl / 10, until - now())))
+            self._has_ended.wait(max(0.0, min(0.2, self._ttl / 10, until - now())))
             return True
         if self._has_no_lease() and not is_late:
             return False
@@ -454,6 +480,7 @@ class Registration:
         return True
 
     def _begin_move(self) -> dict[str, Any]:
+        """Count one try to move, and return the body of its request: the attempts that the worker brings along."""
         with self._changed:
             self.link.moves += 1
             self.link.is_settled.clear()
@@ -467,8 +494,8 @@ class Registration:
     def _end_lease(self) -> bool:
         """End the lease, and stop all attempts. Returns false if it had ended before."""
         with self._changed:
-            had_lease = not self._is_lost.is_set()
-            self._is_lost.set()
+            had_lease = not self._has_ended.is_set()
+            self._has_ended.set()
             self.link.can_move = False
             for run in self._held.values():
                 self._stop_in_time(run)

@@ -1,5 +1,9 @@
 """The life of a supervisor: it starts its children, and registers again whenever it has lost its lease.
 
+The *supervisor* is the part of a Python worker that talks to the cluster. Its *children* are the processes or threads
+that run the functions. A *plan* says how many children there are and how to start them, and the *pool* holds them. A
+*registration* is the worker's session with the cluster, which lasts as long as its lease is renewed.
+
 It replaces all children together in two cases: to reload changed files, and when ``tenure dev`` has become another
 cluster. That cluster reuses task ids and fencing tokens, so nothing that a child remembers may stay.
 """
@@ -59,7 +63,8 @@ class Supervisor:
         self._offer = offer
         self._reloads = reloads
         self._sources = Watch()
-        self._is_stopped = False
+        #: True once the whole worker should end. A reload only sets ``_is_stopping``.
+        self._must_exit = False
         #: Set when the present children should take no more tasks.
         self._is_stopping = threading.Event()
         self._registration: Registration | None = None
@@ -68,7 +73,7 @@ class Supervisor:
 
     def stop(self) -> None:
         """Take no more tasks, and end after those that run."""
-        self._is_stopped = True
+        self._must_exit = True
         self._is_stopping.set()
 
     def abort(self) -> None:
@@ -78,9 +83,10 @@ class Supervisor:
             self._registration.abort()
 
     def run(self) -> None:
+        """Run tasks until the worker is stopped. Each round of the loop starts a new set of children."""
         interval = RELOAD_INTERVAL if self._reloads else WATCH_INTERVAL
         with self._sources.running(self._on_change, interval) if self._plan.has_processes else nullcontext():
-            while not self._is_stopped:
+            while not self._must_exit:
                 self._run_children()
                 self._is_stopping = threading.Event()
 
@@ -97,17 +103,18 @@ class Supervisor:
         """Start children, and run tasks in them until they must end."""
         pool = Pool(self._plan, self._notes.event)
         pool.on_sources = self._sources.add
-        is_broken = False
+        has_start_failed = False
         try:
-            is_broken = not self._open(pool)
-            if not is_broken and pool.ready is not None:
+            has_start_failed = not self._open(pool)
+            if not has_start_failed and pool.ready is not None:
                 self._serve(pool, pool.ready)
         except OtherCluster:
             self._notes.event("`tenure dev` has started a new cluster; the worker starts anew")
         finally:
             pool.close()
-        # A signal handler runs only between two waits.
-        while is_broken and not self._is_stopping.wait(RELOAD_INTERVAL):
+        # After a failed start, wait for a change of the files or for a stop. The waits are short, because a signal
+        # handler runs only between two of them.
+        while has_start_failed and not self._is_stopping.wait(RELOAD_INTERVAL):
             pass
 
     def _open(self, pool: Pool) -> bool:
@@ -123,6 +130,7 @@ class Supervisor:
         return True
 
     def _serve(self, pool: Pool, ready: Ready) -> None:
+        """Register and run tasks, and register again after each lost lease, until the children must end."""
         for line in ready.notes:
             self._notes.event(line)
         http = self._connect(ready.settings)
@@ -137,7 +145,7 @@ class Supervisor:
 
     def _register(self, http: Transport, description: dict[str, Any], pool: Pool) -> Registration | None:
         """Return a new registration, unless the worker stops. Only the first one has a time limit."""
-        end, last_error = now() + FIRST_NODE_TIMEOUT, None
+        deadline, last_error = now() + FIRST_NODE_TIMEOUT, None
         while not self._is_stopping.is_set():
             try:
                 return Registration(http, description, pool, self._notes)
@@ -145,7 +153,7 @@ class Supervisor:
                 if self.is_registered.is_set() and is_transient(error):
                     if str(error) != last_error:
                         self._notes.event(str(error))
-                elif not may_be_starting(error) or now() >= end:
+                elif not may_be_starting(error) or now() >= deadline:
                     raise
                 elif last_error is None:
                     self._notes.event(f"waits up to {FIRST_NODE_TIMEOUT:g} s for a node: {error}")
@@ -166,6 +174,7 @@ class Supervisor:
             pass
 
     def _description(self, ready: Ready, slots: int) -> dict[str, Any]:
+        """Return the body of the request with which the worker registers."""
         host, pid = socket.gethostname(), os.getpid()
         return {
             "kinds": ready.kinds,
@@ -225,7 +234,8 @@ FIRST_NODE_TIMEOUT = 60.0
 RELOAD_INTERVAL = 0.25
 WATCH_INTERVAL = 1.0
 
-#: The default of :attr:`Plan.stop_wait`. A neighbour may need a lock of the stopped function, and then never ends.
+#: The default of :attr:`Plan.stop_wait`, in seconds. The wait needs a limit: another function in the same process may
+#: need a lock that the stopped function holds, and then never ends.
 STOP_WAIT = 3600
 
 #: Number of slots of a worker that was given neither slots nor processes.

@@ -1,4 +1,7 @@
 //! The health check of `tenure group join`: a shell command that runs at intervals.
+//!
+//! For example, a web server should be listed in its group only while it responds. The process is a member while the
+//! check succeeds, and leaves the group while it fails.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};

@@ -1,4 +1,6 @@
 //! The names of a coordination primitive and of its holders, for error messages.
+//!
+//! For example, if `tenure lock` is refused, its message names the lock `backup` and the session that holds it.
 
 use std::time::Duration;
 
@@ -29,7 +31,7 @@ pub(super) async fn with_holders(mut error: Diagnostic, right: &RightId, own: &s
     if !matches!(error.code, Code::Held | Code::Lost) || matches!(right.kind, RightKind::Group | RightKind::Queue) {
         return error;
     }
-    let found = cluster.clone().timeout(TIMEOUT).fetch(rights::GET.at(right)).await;
+    let found = cluster.clone().timeout(HOLDERS_TIMEOUT).fetch(rights::GET.at(right)).await;
     let held_by = |holders: &str| format!("{} is held by {holders}", named(right));
     match (error.code, found.ok().and_then(|found| other_holders(&found, own))) {
         (Code::Held, holders) => error.message = held_by(holders.as_deref().unwrap_or("another client")),
@@ -60,6 +62,6 @@ const HOLDERS_SHOWN: usize = 3;
 /// Maximum length of a holder's value in a message, in bytes. A longer one is data rather than a name.
 const VALUE_MAX: usize = 100;
 
-/// Time limit for reading the holders. It is short, because a primitive is often lost because the cluster does not
-/// respond.
-const TIMEOUT: Duration = Duration::from_secs(1);
+/// Time limit for reading the holders. A primitive is often lost because the cluster does not respond, and the error
+/// message should then not wait for long.
+const HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);

@@ -69,12 +69,14 @@ struct WatchPosition {
 
 impl WatchPosition {
     /// Returns true if the snapshot already contains this change, because its page was read later.
-    fn has_shown(&self, change: &KeyChange) -> bool {
+    fn is_in_snapshot(&self, change: &KeyChange) -> bool {
+        // This key belongs to the first page whose last key is not before it.
         let page = self.pages.partition_point(|(last, _)| last.as_ref().is_some_and(|last| *last < change.key));
         self.pages.get(page).is_some_and(|(_, revision)| change.revision <= *revision)
     }
 
-    /// Returns the revision that the changes must reach before the snapshot has all keys of one revision.
+    /// Returns the revision of the newest page. When the changes up to it are printed, the snapshot is consistent.
+    /// `None` if no snapshot is in progress.
     fn snapshot_end(&self) -> Option<u64> {
         self.pages.iter().map(|(_, revision)| *revision).max()
     }
@@ -122,7 +124,7 @@ impl WatchPrinter<'_> {
         position.revision = answer.next;
         let Some(end) = position.snapshot_end() else { return &answer.changes };
         let (earlier, later) = answer.changes.split_at(answer.changes.partition_point(|change| change.revision <= end));
-        for change in earlier.iter().filter(|change| !position.has_shown(change)) {
+        for change in earlier.iter().filter(|change| !position.is_in_snapshot(change)) {
             self.show(&change.json, change, false);
         }
         // Before cluster version 11, a response without changes may not move the position.
@@ -136,7 +138,7 @@ impl WatchPrinter<'_> {
         let end = position.snapshot_end();
         position.pages.clear();
         if self.args.snapshot {
-            self.mark("snapshot-end", end);
+            self.print_marker("snapshot-end", end);
         } else {
             self.output.note("end of the current keys; new changes follow");
         }
@@ -168,7 +170,7 @@ impl WatchPrinter<'_> {
         let newest = reconnecting(None, self.output, || self.newest()).await?;
         if self.args.snapshot {
             self.output.note(format!("{}; a new snapshot follows", gap.message));
-            self.mark("resync", None);
+            self.print_marker("resync", None);
         } else {
             let advice = "deletions may be missing (`tenure kv watch --snapshot` marks such gaps)";
             self.output.warning(&format!("{}; the current keys follow instead, and {advice}", gap.message));
@@ -218,7 +220,7 @@ impl WatchPrinter<'_> {
     }
 
     /// Prints a marker. It has the name of the corresponding event of the HTTP stream.
-    fn mark(&self, event: &str, revision: Option<u64>) {
+    fn print_marker(&self, event: &str, revision: Option<u64>) {
         match (self.output.format(), revision) {
             (Format::Json | Format::Jsonl, None) => self.output.json_line(json!({ "event": event })),
             (Format::Json | Format::Jsonl, _) => self.output.json_line(json!({ "event": event, "revision": revision })),

@@ -44,22 +44,22 @@ impl ZooKeeper {
         Self::open_with(address, timeout, None).await
     }
 
-    /// Does the same, perhaps over TLS.
+    /// Like `open`, but over TLS if `tls` is given.
     pub(crate) async fn open_with(
         address: &str,
         timeout: Duration,
         tls: Option<&PortClient>,
     ) -> Result<Self, Diagnostic> {
         let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-        Self::greet(address, ConnectRequest { timeout_ms, ..ConnectRequest::default() }, tls).await
+        Self::handshake(address, ConnectRequest { timeout_ms, ..ConnectRequest::default() }, tls).await
     }
 
     /// Opens or resumes a session at one server.
     pub async fn connect(address: &str, hello: ConnectRequest) -> Result<Self, Diagnostic> {
-        Self::greet(address, hello, None).await
+        Self::handshake(address, hello, None).await
     }
 
-    async fn greet(address: &str, hello: ConnectRequest, tls: Option<&PortClient>) -> Result<Self, Diagnostic> {
+    async fn handshake(address: &str, hello: ConnectRequest, tls: Option<&PortClient>) -> Result<Self, Diagnostic> {
         let stream = with_timeout(address, TcpStream::connect(address)).await?;
         stream.set_nodelay(true).map_err(|error| connection_error(address, error))?;
         let stream: Box<dyn Stream> = match tls {
@@ -78,7 +78,8 @@ impl ZooKeeper {
             zxid: hello.last_zxid,
         };
         hello.encode(&mut client.unsent);
-        client.session = Welcome::decode(&client.frame().await?).map_err(|error| connection_error(address, error))?;
+        client.session =
+            Welcome::decode(&client.read_frame().await?).map_err(|error| connection_error(address, error))?;
         if client.session.timeout_ms <= 0 {
             return Err(connection_error(address, wire::Code::SESSION_EXPIRED));
         }
@@ -91,13 +92,13 @@ impl ZooKeeper {
             Diagnostic::new(Code::Unauthorized, format!("ZooKeeper does not accept the login of {user:?}"))
                 .hint("compare --sasl with the section `Server` of its JAAS file")
         };
-        let mut step = async |token: Bytes| match self.call(&Request::Sasl { token }).await? {
+        let mut exchange = async |token: Bytes| match self.call(&Request::Sasl { token }).await? {
             Ok(Reply::Token(Some(token))) => Ok(token),
             _ => Err(refused()),
         };
-        let (challenge, nonce) = (step(Bytes::new()).await?, format!("{:032x}", rand::random::<u128>()));
+        let (challenge, nonce) = (exchange(Bytes::new()).await?, format!("{:032x}", rand::random::<u128>()));
         let (response, expected) = sasl::SaslResponse::to(&challenge, user, password, &nonce).ok_or_else(refused)?;
-        if step(response.into()).await? == expected { Ok(()) } else { Err(refused()) }
+        if exchange(response.into()).await? == expected { Ok(()) } else { Err(refused()) }
     }
 
     /// Returns the request that resumes this session.
@@ -118,7 +119,7 @@ impl ZooKeeper {
     /// Waits for the reply to the oldest request.
     pub async fn receive(&mut self) -> Result<ServerReply, Diagnostic> {
         loop {
-            if let Some(reply) = self.take().await? {
+            if let Some(reply) = self.receive_frame().await? {
                 return Ok(reply);
             }
         }
@@ -130,7 +131,7 @@ impl ZooKeeper {
         self.receive().await
     }
 
-    /// Does the same for a request that must succeed.
+    /// Sends one request and waits for its reply. A refusal is an error.
     pub async fn require(&mut self, request: &Request) -> Result<Reply, Diagnostic> {
         let refused = |code| Diagnostic::new(Code::Invalid, format!("operation {} was refused: {code}", request.op()));
         self.call(request).await?.map_err(refused)
@@ -142,13 +143,13 @@ impl ZooKeeper {
             if let Some(event) = self.events.pop_front() {
                 return Ok(event);
             }
-            self.take().await?;
+            self.receive_frame().await?;
         }
     }
 
     /// Handles one frame. Returns its reply, unless it is an event.
-    async fn take(&mut self) -> Result<Option<ServerReply>, Diagnostic> {
-        let frame = self.frame().await?;
+    async fn receive_frame(&mut self) -> Result<Option<ServerReply>, Diagnostic> {
+        let frame = self.read_frame().await?;
         let malformed = |error: wire::Malformed| connection_error(&self.address, error);
         let (Header { xid, zxid, code }, body) = Header::decode(&frame).map_err(malformed)?;
         if xid == EVENT_XID {
@@ -166,7 +167,7 @@ impl ZooKeeper {
     ///
     /// A silent server gets pings, as from any other client. A follower of ZooKeeper 3.8.0 sometimes overlooks a
     /// committed write until the next request arrives.
-    async fn frame(&mut self) -> Result<Bytes, Diagnostic> {
+    async fn read_frame(&mut self) -> Result<Bytes, Diagnostic> {
         let Self { address, stream, received, unsent, session, .. } = self;
         let mut silence = Duration::ZERO;
         while silence < TIMEOUT {
@@ -191,7 +192,7 @@ impl ZooKeeper {
                 }
             }
         }
-        Err(silent(address))
+        Err(timeout_error(address))
     }
 }
 
@@ -203,11 +204,11 @@ pub fn create(path: String, data: Option<Bytes>) -> Create {
 async fn with_timeout<T>(address: &str, work: impl Future<Output = std::io::Result<T>>) -> Result<T, Diagnostic> {
     match tokio::time::timeout(TIMEOUT, work).await {
         Ok(result) => result.map_err(|error| connection_error(address, error)),
-        Err(_) => Err(silent(address)),
+        Err(_) => Err(timeout_error(address)),
     }
 }
 
-fn silent(address: &str) -> Diagnostic {
+fn timeout_error(address: &str) -> Diagnostic {
     connection_error(address, format!("no answer within {} s", TIMEOUT.as_secs()))
 }
 

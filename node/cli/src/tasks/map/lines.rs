@@ -39,8 +39,8 @@ pub(super) fn open(path: Option<&Path>) -> Result<Box<dyn Read + Send>, Diagnost
     }
 }
 
-/// Passes entry after entry to `take`, as long as it returns true. Calls `warn` for the first line whose end is
-/// ambiguous.
+/// Passes entry after entry to `take`, as long as it returns true. `is_null` is the flag `--null`. Calls `warn` for the
+/// first line that contains a CR, because the user may have meant it as a line end.
 pub(super) fn for_each(
     source: impl Read,
     is_null: bool,
@@ -73,16 +73,16 @@ pub(super) fn unreadable(error: io::Error) -> Diagnostic {
 
 /// Removes the byte order marks that joined files leave at the beginning of a line. Returns true if there was one.
 pub(super) fn strip_marks(text: &mut Vec<u8>) -> bool {
-    let marks = text.chunks(MARK_LEN).take_while(|chunk| *chunk == UTF8_MARK).count();
-    text.drain(..marks * MARK_LEN);
+    let marks = text.chunks(BOM_LEN).take_while(|chunk| *chunk == UTF8_MARK).count();
+    text.drain(..marks * BOM_LEN);
     marks > 0
 }
 
 /// The input, divided at NUL or at line ends. UTF-16 becomes UTF-8.
 pub(super) struct InputSplitter<R> {
-    source: Fuse<io::Bytes<BufReader<Rejoined<R>>>>,
+    source: Fuse<io::Bytes<BufReader<WithFirstBytes<R>>>>,
     /// The code units (bytes, or units of UTF-16) that were read ahead to find the kind of line end.
-    ahead: VecDeque<u16>,
+    read_ahead: VecDeque<u16>,
     /// The characters that end an entry.
     endings: &'static [u8],
     encoding: Encoding,
@@ -93,7 +93,7 @@ pub(super) struct InputSplitter<R> {
 }
 
 /// The input, after its first bytes were read and put back.
-type Rejoined<R> = io::Chain<Cursor<Vec<u8>>, R>;
+type WithFirstBytes<R> = io::Chain<Cursor<Vec<u8>>, R>;
 
 /// The encoding of the text.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl<R: Read> InputSplitter<R> {
     /// Reads the first bytes, because a byte order mark there gives the encoding.
     pub(super) fn new(mut source: R, is_null: bool) -> io::Result<Self> {
         let mut first = Vec::new();
-        while first.len() < MARK_LEN && !is_null {
+        while first.len() < BOM_LEN && !is_null {
             // A terminal returns the bytes that it has, and the others only after the next line. So this reads byte
             // by byte.
             let mut byte = [0];
@@ -119,7 +119,7 @@ impl<R: Read> InputSplitter<R> {
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
                 Err(error) => return Err(error),
             }
-            if !MARKS.iter().any(|mark| mark.starts_with(&first)) {
+            if !BOMS.iter().any(|mark| mark.starts_with(&first)) {
                 break;
             }
         }
@@ -131,23 +131,24 @@ impl<R: Read> InputSplitter<R> {
         };
         let source = BufReader::new(Cursor::new(first.split_off(skipped)).chain(source)).bytes().fuse();
         let endings: &[u8] = if is_null { b"\0" } else { b"\r\n" };
-        Ok(Self { source, ahead: VecDeque::new(), endings, encoding, has_mark: skipped > 0, is_null, number: 0 })
+        Ok(Self { source, read_ahead: VecDeque::new(), endings, encoding, has_mark: skipped > 0, is_null, number: 0 })
     }
 
     /// Returns the characters that end a line in this input: LF, and also CR if the beginning has a CR but no LF. To
     /// decide, it reads ahead to the first LF, but no further than a line may be long.
     fn find_endings(&mut self) -> io::Result<&'static [u8]> {
-        while self.ahead.len() < LINE_MAX + "\r\n".len()
+        while self.read_ahead.len() < LINE_MAX + "\r\n".len()
             && let Some(unit) = self.read_unit()?
         {
-            self.ahead.push_back(unit);
+            self.read_ahead.push_back(unit);
             if unit == u16::from(b'\n') {
                 return Ok(b"\n");
             }
         }
-        Ok(if self.ahead.contains(&u16::from(b'\r')) { b"\r\n" } else { b"\n" })
+        Ok(if self.read_ahead.contains(&u16::from(b'\r')) { b"\r\n" } else { b"\n" })
     }
 
+    /// Returns the next entry with its number. Without `--null`, empty lines are counted but skipped.
     fn next(&mut self) -> io::Result<Option<InputLine>> {
         loop {
             let Some((mut text, _)) = self.entry()? else { return Ok(None) };
@@ -193,7 +194,7 @@ impl<R: Read> InputSplitter<R> {
     }
 
     fn next_unit(&mut self) -> io::Result<Option<u16>> {
-        self.ahead.pop_front().map_or_else(|| self.read_unit(), |unit| Ok(Some(unit)))
+        self.read_ahead.pop_front().map_or_else(|| self.read_unit(), |unit| Ok(Some(unit)))
     }
 
     /// Reads a byte, or a unit of UTF-16.
@@ -208,10 +209,10 @@ impl<R: Read> InputSplitter<R> {
 pub(super) const UTF8_MARK: &[u8] = &[0xef, 0xbb, 0xbf];
 
 /// The byte order marks of UTF-8 and UTF-16.
-const MARKS: [&[u8]; 3] = [UTF8_MARK, &[0xff, 0xfe], &[0xfe, 0xff]];
+const BOMS: [&[u8]; 3] = [UTF8_MARK, &[0xff, 0xfe], &[0xfe, 0xff]];
 
 /// The length of the longest mark.
-const MARK_LEN: usize = 3;
+const BOM_LEN: usize = 3;
 
 /// Maximum length of an entry, because it becomes one argument of a program.
 pub(super) const LINE_MAX: usize = WORD_MAX;

@@ -1,6 +1,10 @@
 //! The files that commands have returned into a directory. With them, an unedited returned file (a *result*), which may
 //! be replaced without a backup, can be told from the user's own work.
 //!
+//! Suppose that a command has returned `out.csv`, and a later command returns another `out.csv`. If the local file is
+//! still what the first command wrote, it may be overwritten. If the user has edited it meanwhile, it must not be lost.
+//! A *receipt* is the local record of the files that one command has returned.
+//!
 //! The result of a command that changes a file in place contains the user's work too. So a result is known only
 //! together with the version of the file that its command was sent.
 
@@ -27,6 +31,8 @@ pub(super) struct KnownResults {
 }
 
 impl KnownResults {
+    /// Adds the files that this process has just written. If it remembers too many, it forgets them, and reads the
+    /// receipts from the disk again when they are needed.
     pub(super) fn add(&mut self, receipt: &Receipt) {
         if self.own.len() >= NAMES_MAX {
             self.own.clear();

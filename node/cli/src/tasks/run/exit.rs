@@ -1,4 +1,7 @@
 //! The exit code for a command that has ended, as a shell or `timeout` would give it.
+//!
+//! `tenure run` executes a command as a task on some node, and should behave as if the command had run locally. So it
+//! exits with the command's own code, or with 128 plus the number of the signal that has killed the command.
 
 use std::ffi::OsStr;
 use std::path::Path;
@@ -13,15 +16,16 @@ use crate::shell::exit::Exit;
 use crate::shell::output::{Output, or_dash};
 use crate::tasks::outputs::CommandOutput;
 
-/// Returns the exit code. Prints the reason for a failure, unless the command has exited on its own.
+/// Returns the exit code. Prints the reason for a failure, unless the command has exited on its own. A `flaw` means
+/// that the command's output or files have not arrived intact, so even a successful command then counts as failed.
 pub(super) fn report(PrintedTask { task, flaw }: &PrintedTask, output: &Output) -> Exit {
     flaw.iter().for_each(|flaw| output.error(flaw));
     let (code, exit) = match (&task.state, failure_of_command(task)) {
         (TaskState::Done, _) => return if flaw.is_none() { Exit::OK } else { Exit::FAILED },
-        (TaskState::Failed, Some(FailureCause::Exited)) => return status(task),
+        (TaskState::Failed, Some(FailureCause::Exited)) => return failure_exit(task),
         (TaskState::Failed, Some(FailureCause::TimedOut)) => (Code::Timeout, Exit::TIMEOUT),
         (TaskState::Failed, Some(FailureCause::NotStarted)) => (Code::TaskFailed, NOT_STARTED),
-        _ => (Code::TaskFailed, status(task)),
+        _ => (Code::TaskFailed, failure_exit(task)),
     };
     let Task { id, state, message, .. } = task;
     // The usual form of an error would name the exit code that belongs to `code`, but this program exits with `exit`.
@@ -48,7 +52,7 @@ pub(super) fn hint(exit: Exit, program: &OsStr) -> Option<&'static str> {
 }
 
 /// Returns the exit code of a command that has not succeeded. It is never 0.
-fn status(task: &Task) -> Exit {
+fn failure_exit(task: &Task) -> Exit {
     let Report { exit_code, signal, .. } = CommandOutput::of(task).report;
     let code = exit_code.or(signal.map(|signal| signal.saturating_add(128)));
     code.and_then(|code| u8::try_from(code).ok()).filter(|code| *code != 0).map_or(Exit::FAILED, Exit)

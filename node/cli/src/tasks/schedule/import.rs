@@ -1,4 +1,8 @@
 //! `tenure schedule import`: each job of a crontab becomes a schedule that does what cron did.
+//!
+//! A *job* here is one line of a crontab, and is unrelated to `tenure job`. The name of its schedule is derived from
+//! the line, so importing the same crontab again replaces the schedules and adds no duplicates. A job's `order` is its
+//! command.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -69,8 +73,8 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     // Nodes of old releases do not know all fields of a command's payload.
     let has_old_nodes = !knows_places(cluster).await?;
     let wanted = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
-    let present = present(cluster).await?;
-    jobs::number(&mut jobs, &present);
+    let existing = existing_schedules(cluster).await?;
+    jobs::number(&mut jobs, &existing);
     if has_old_nodes {
         output.note(
             "until all nodes are upgraded, background programs are stopped when their job ends, \
@@ -79,32 +83,35 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     }
     for (job, schedule) in jobs.iter().zip(&wanted) {
         job.notes.iter().for_each(|note| output.note(format!("{}: {note}", job.place)));
-        let other = present.get(&job.name).and_then(|known| known.crontab.as_ref());
-        if let Some(other) = other.filter(|other| !other.is_empty() && Some(*other) != job.order.crontab.as_ref()) {
+        let other_crontab = existing.get(&job.name).and_then(|known| known.crontab.as_ref());
+        // A schedule of this name exists, and was imported from another crontab with the same line.
+        if let Some(other_crontab) = other_crontab
+            .filter(|other_crontab| !other_crontab.is_empty() && Some(*other_crontab) != job.order.crontab.as_ref())
+        {
             let advice = "to run both, give each crontab its own --name";
-            output.note(format!("{}: {other} has the same job, and it runs only once; {advice}", job.place));
+            output.note(format!("{}: {other_crontab} has the same job, and it runs only once; {advice}", job.place));
         }
-        let earlier = changes::earlier(job, schedule, &present);
+        let earlier = changes::earlier(job, schedule, &existing);
         let changes = earlier.map(|earlier| changes::between(earlier, schedule)).unwrap_or_default();
         if args.dry_run {
-            print_dry_run(job, schedule, &changes, present.contains_key(&job.name), output);
+            print_dry_run(job, schedule, &changes, existing.contains_key(&job.name), output);
         } else {
-            let was_paused = present.get(&job.former_name).is_some_and(|former| former.is_paused);
+            let was_paused = existing.get(&job.former_name).is_some_and(|former| former.is_paused);
             add(job, schedule, was_paused, cluster, frame).await.map_err(|error| error.cause(&job.place))?;
         }
         if let Some(earlier) = earlier {
             args.note_changes(job, earlier, &changes, output);
         }
     }
-    let former: BTreeSet<_> =
-        jobs.iter().map(|job| &job.former_name).filter(|name| present.contains_key(*name)).collect();
-    let mut obsolete = args.obsolete(&jobs, &present);
+    let under_former_names: BTreeSet<_> =
+        jobs.iter().map(|job| &job.former_name).filter(|name| existing.contains_key(*name)).collect();
+    let mut obsolete = args.obsolete(&jobs, &existing);
     if !args.prune {
         obsolete
             .drain(..)
             .for_each(|name| output.note(format!("{name} is not in the crontab any more; --prune removes it")));
     }
-    for name in former.into_iter().chain(obsolete) {
+    for name in under_former_names.into_iter().chain(obsolete) {
         remove(name, args.dry_run, cluster, output).await?;
     }
     Ok(())
@@ -139,6 +146,7 @@ impl Args {
             let changes: Vec<_> = changes.iter().map(FlagChange::to_string).collect();
             output.note(format!("{name} {verb} {}", changes.join(", ")));
         }
+        // The earlier schedule of this line has another name, so it stays beside the new one.
         if !self.prune && ![name, &job.former_name].contains(&&earlier.name) {
             output.note(format!("{name} does not replace {}, which has other --needs, so both run", earlier.name));
         }
@@ -151,10 +159,10 @@ impl Args {
 
     /// Refuses crontabs with invalid lines, or says that these are left out.
     fn check(&self, all: &[FoundCrontab], output: &Output) -> Result<(), Diagnostic> {
-        let of = |found: &FoundCrontab| -> Vec<String> {
+        let problems_of = |found: &FoundCrontab| -> Vec<String> {
             found.crontab.problems.iter().map(|(line, why)| format!("{}: {why}", found.place(*line))).collect()
         };
-        let problems: Vec<String> = all.iter().flat_map(of).collect();
+        let problems: Vec<String> = all.iter().flat_map(problems_of).collect();
         if !problems.is_empty() && !self.skip_invalid {
             let error = Diagnostic::new(Code::Invalid, "the crontab has lines that cannot become a schedule")
                 .hint("correct them, or leave them out with --skip-invalid");
@@ -183,7 +191,7 @@ impl Args {
     }
 
     /// Returns the schedules that came from these crontabs, and have no job in them.
-    fn obsolete<'a>(&self, jobs: &[Planned], present: &'a BTreeMap<String, Schedule>) -> Vec<&'a String> {
+    fn obsolete<'a>(&self, jobs: &[Planned], existing: &'a BTreeMap<String, Schedule>) -> Vec<&'a String> {
         let names = match &self.name {
             Some(name) => vec![name.clone()],
             None => self.files.iter().map(|file| sources::name_of(file)).filter(|name| !name.is_empty()).collect(),
@@ -194,13 +202,13 @@ impl Args {
         let is_ours =
             |crontab: &'a str| names.iter().any(|name| name == crontab || directory_of(crontab) == Some(name));
         let wanted: BTreeSet<_> = jobs.iter().map(|job| &job.name).collect_tree();
-        let ours = present.values().filter(|known| known.crontab.as_deref().is_some_and(is_ours));
+        let ours = existing.values().filter(|known| known.crontab.as_deref().is_some_and(is_ours));
         ours.map(|known| &known.name).filter(|name| !wanted.contains(name)).collect()
     }
 }
 
 /// Returns all existing schedules, by name.
-async fn present(cluster: &Cluster) -> Result<BTreeMap<String, Schedule>, Diagnostic> {
+async fn existing_schedules(cluster: &Cluster) -> Result<BTreeMap<String, Schedule>, Diagnostic> {
     let (mut pages, mut all) = (cluster.pages(schedules::LIST, PageQuery::default(), u32::MAX), BTreeMap::new());
     while let Some(page) = pages.next().await? {
         all.extend(page.schedules.into_iter().map(|schedule| (schedule.name.clone(), schedule)));
@@ -208,6 +216,7 @@ async fn present(cluster: &Cluster) -> Result<BTreeMap<String, Schedule>, Diagno
     Ok(all)
 }
 
+/// Adds or replaces the schedule of a job, and prints it. `is_paused` carries over the pause of its former schedule.
 async fn add(
     job: &Planned,
     schedule: &NewSchedule,

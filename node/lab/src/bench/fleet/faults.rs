@@ -1,4 +1,9 @@
-//! The part `faults`: a burst of tasks and three faults, one after the other in the same cluster.
+//! The part `faults` of `tenure bench fleet`: a burst of tasks and three faults, one after the other in the same
+//! cluster.
+//!
+//! After the burst, one long task is submitted for each worker. Then the master is killed, a third of the workers are
+//! frozen, and a third of the remaining workers are killed. Each of these phases measures how long the cluster takes to
+//! recover, and whether the fault has harmed healthy nodes or their tasks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -16,7 +21,9 @@ use crate::bench::tasks::batch;
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum FleetFault {
     MasterKilled,
+    /// Every third worker is frozen.
     ThirdFrozen,
+    /// Every third worker is killed.
     ThirdKilled,
 }
 
@@ -65,7 +72,7 @@ async fn survive(
         FleetFault::ThirdFrozen | FleetFault::ThirdKilled => fleet.workers().into_iter().skip(2).step_by(3).collect(),
     };
     fleet.exclude(&victims);
-    let spared = attempts_on_healthy_nodes(fleet, tasks).await?;
+    let attempts_before = attempts_on_healthy_nodes(fleet, tasks).await?;
 
     let begin = Instant::now();
     let processes = fleet.rig.own_mut()?;
@@ -73,13 +80,14 @@ async fn survive(
         FleetFault::ThirdFrozen => victims.iter().for_each(|index| processes.pause(*index)),
         FleetFault::MasterKilled | FleetFault::ThirdKilled => processes.kill_together(&victims),
     }
+    // The cluster has recovered when it accepts a write, and all tasks are on healthy nodes again.
     fleet.rig.client.kv().put("bench/fleet", "after").await?;
     until_assigned(fleet, tasks.len()).await?;
     let time = begin.elapsed();
 
     // A node that the fault has cut off from the master loses its session only after this time.
-    let session = fleet.sessions().await?.values().map(|view| view.ttl).max().unwrap_or_default();
-    tokio::time::sleep(session + Profile::LAN.renewal).await;
+    let longest_ttl = fleet.sessions().await?.values().map(|view| view.ttl).max().unwrap_or_default();
+    tokio::time::sleep(longest_ttl + Profile::LAN.renewal).await;
     // Gossip takes as long to declare a healthy node dead as a failed one. Waiting for a failed node to be reported
     // also proves that the logs show deaths.
     let wait = ConditionWait::begin();
@@ -88,7 +96,7 @@ async fn survive(
     }
     until_assigned(fleet, tasks.len()).await?;
     let mut needless = 0;
-    for (task, before) in spared {
+    for (task, before) in attempts_before {
         needless += u64::from(fleet.rig.client.task(task).view().await?.attempts.saturating_sub(before));
     }
     Ok(phase_figures(name, time, needless))
@@ -136,6 +144,7 @@ const FAULTS: [(&str, FleetFault); 3] = [
 
 const BURST: &str = "fleet.burst";
 
+/// The number of tasks in the burst for each slot.
 const BURST_ROUNDS: usize = 5;
 
 const SLEEP: &str = "tenure.sleep";

@@ -117,7 +117,7 @@ pub(super) async fn measure(args: &FleetArgs, length: Duration, output: &Output)
 
 /// Measures the parts `join` and `faults`, which share the largest cluster.
 async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
-    let (mut joins, mut of_faults) = (Vec::new(), Vec::new());
+    let (mut joins, mut fault_figures) = (Vec::new(), Vec::new());
     for size in args.sizes.iter().copied().collect_tree::<BTreeSet<usize>>() {
         let has_faults = args.wants(FleetPart::Faults) && size == args.largest();
         if !has_faults && !args.wants(FleetPart::Join) {
@@ -127,25 +127,25 @@ async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> R
         let baseline = PhaseBaseline::watch(&fleet).await?;
         joins.push(join::measure(&mut fleet, size, output).await?);
         if has_faults {
-            of_faults = faults::measure(&mut fleet, baseline, output).await?;
+            fault_figures = faults::measure(&mut fleet, baseline, output).await?;
         }
     }
     let mut figures = if args.wants(FleetPart::Join) { join::figures(&joins) } else { Vec::new() };
-    figures.extend(of_faults);
+    figures.extend(fault_figures);
     Ok(figures)
 }
 
 /// Measures the part `failover`, on three nodes.
 async fn killed_masters(secret: &Path, kills: usize, output: &Output) -> Result<Vec<Figure>, Diagnostic> {
     let mut rig = Rig::with(SLOTS_FEW, Some(secret), None).await?;
-    let mut spans = Vec::new();
+    let mut failover_times = Vec::new();
     for round in 1..=kills {
         rig.mend().await?;
-        let span = failover::kill_master(&mut rig).await?;
-        output.note(format!("fleet.failover {round}/{kills}: {:.0} ms", ms(span)));
-        spans.push(span);
+        let failover_time = failover::kill_master(&mut rig).await?;
+        output.note(format!("fleet.failover {round}/{kills}: {:.0} ms", ms(failover_time)));
+        failover_times.push(failover_time);
     }
-    let [median, max] = median_and_max("fleet.failover", &spans);
+    let [median, max] = median_and_max("fleet.failover", &failover_times);
     let ratio = Figure::new("fleet.failover.ratio", max.value / median.value, "");
     Ok(vec![median, max, ratio])
 }

@@ -1,4 +1,7 @@
 //! The script that each attempt runs, and the journal in which the script records its progress.
+//!
+//! This belongs to the demo of locks. Every attempt appends lines such as `t1#1 locks 17` to the journal, a plain file.
+//! The demo reads it to tell the user what the attempts do.
 
 /// One line of the journal: an attempt, its action, and its fencing token.
 pub(super) struct JournalLine {

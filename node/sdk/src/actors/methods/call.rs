@@ -1,4 +1,5 @@
-//! The call of a method by a client.
+//! A client's call of a method of a durable actor. It wraps a `Call`, and converts its error into the method's own
+//! error type.
 
 use std::marker::PhantomData;
 use std::time::Duration;

@@ -1,5 +1,9 @@
 //! The state of one instance of a sharded actor or a singleton, which its ractor callbacks and its host share: its
 //! start, its failure, and the message that the host has last handed over to it.
+//!
+//! ractor runs the application's actor, and does not tell a sender what has become of a message. The host must know
+//! that: if the instance ends, a message that it has not taken can go to the next instance, while any other message may
+//! have had an effect. So the wrapper around the actor's callbacks records here what happens.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
@@ -18,6 +22,7 @@ tokio::task_local! {
     pub(super) static CURRENT: Arc<ActorLifecycle>;
 }
 
+/// The shared state of one instance.
 #[derive(Default)]
 pub(in crate::actors) struct ActorLifecycle {
     /// Notified when `post_start` has succeeded.
@@ -63,6 +68,7 @@ impl ActorLifecycle {
         self.failure.lock().await.clone()
     }
 
+    /// Returns true while one of the actor's callbacks runs, because each holds the lock of `failure`.
     pub(in crate::actors) fn is_in_callback(&self) -> bool {
         self.failure.try_lock().is_err()
     }
@@ -72,8 +78,8 @@ impl ActorLifecycle {
     }
 
     /// Gives the instance a message by calling `send`. No handler begins meanwhile. `mark` puts a marker into the
-    /// mailbox before and after the message, from which the result finds out whether the instance has taken the
-    /// message.
+    /// mailbox before and after the message. From these markers, the returned `MessageInFlight` finds out whether the
+    /// instance has taken the message.
     pub(in crate::actors) fn hand_over(
         &self,
         actor: &ActorCell,

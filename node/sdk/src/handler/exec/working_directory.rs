@@ -1,5 +1,8 @@
 //! The choice of a command's working directory and home directory.
 //!
+//! A command is submitted in a directory of the client's machine, which the node that runs it may not have. The handler
+//! for commands calls `NodeDirectories::place` before each attempt to decide where it runs.
+//!
 //! The payload can name two working directories. `folder` is required: a node that lacks it declines the attempt.
 //! `preferred_folder` is optional: a node that lacks it can use a *substitute*, an empty temporary directory.
 //!
@@ -68,34 +71,35 @@ impl NodeDirectories {
 
     /// Chooses the directories of a command. Declines the attempt if a required directory or path is unusable.
     pub(super) fn place(&self, exec: &ExecPayload) -> Result<WorkingDirectory, TaskError> {
-        let mut place = WorkingDirectory::default();
-        place.home = match &exec.home {
-            Some(home) => Some(self.usable_or_substitute(home, &mut place)?),
-            None if self.has_home_in_data && !exec.env.contains_key("HOME") => Some(self.substitute(&mut place)?),
+        let mut chosen = WorkingDirectory::default();
+        chosen.home = match &exec.home {
+            Some(home) => Some(self.usable_or_substitute(home, &mut chosen)?),
+            None if self.has_home_in_data && !exec.env.contains_key("HOME") => Some(self.substitute(&mut chosen)?),
             None => None,
         };
-        place.folder = match (&exec.folder, &exec.preferred_folder) {
+        chosen.folder = match (&exec.folder, &exec.preferred_folder) {
             (Some(folder), _) => Some(PathBuf::from(&local_name(folder, exec).0)),
             (None, Some(preferred)) => {
                 let preferred = local_name(preferred, exec);
-                let folder = self.usable_or_substitute(preferred, &mut place)?;
-                place.lacks_preferred = folder.as_os_str() != preferred.0;
+                let folder = self.usable_or_substitute(preferred, &mut chosen)?;
+                chosen.lacks_preferred = folder.as_os_str() != preferred.0;
                 Some(folder)
             }
-            (None, None) if exec.home.is_some() => place.home.clone(),
-            (None, None) if self.runs_in_data => Some(self.substitute(&mut place)?),
+            (None, None) if exec.home.is_some() => chosen.home.clone(),
+            (None, None) if self.runs_in_data => Some(self.substitute(&mut chosen)?),
             (None, None) => None,
         };
-        if let Some(folder) = exec.folder.as_ref().and(place.folder.as_deref())
+        // A required directory has no substitute.
+        if let Some(folder) = exec.folder.as_ref().and(chosen.folder.as_deref())
             && let Some(why) = why_unusable(folder)
         {
             return Err(self.decline("directory", folder, &why));
         }
-        for path in exec.needs_paths.iter().map(|path| place.path_of(path)) {
+        for path in exec.needs_paths.iter().map(|path| chosen.path_of(path)) {
             fs::metadata(&path).map_err(|error| self.decline("path", &path, &error.to_string()))?;
         }
-        place.targets.0 = TargetFiles::watch(exec.targets.iter().map(|target| place.path_of(target)));
-        Ok(place)
+        chosen.targets.0 = TargetFiles::watch(exec.targets.iter().map(|target| chosen.path_of(target)));
+        Ok(chosen)
     }
 
     /// Returns the error that declines a command. The user sees its message if no other node can run the command
@@ -111,7 +115,7 @@ impl NodeDirectories {
     }
 
     /// Returns a directory, or the substitute if a command cannot start there.
-    fn usable_or_substitute(&self, Word(folder): &Word, place: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
+    fn usable_or_substitute(&self, Word(folder): &Word, chosen: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
         let folder = Path::new(folder);
         let is_data = || self.is_data(folder).then(|| "it is inside the node's data directory".to_owned());
         let Some(why) = why_unusable(folder).or_else(is_data) else { return Ok(folder.to_owned()) };
@@ -121,18 +125,19 @@ impl NodeDirectories {
         } else {
             format!("cannot be used on {node}: {why}")
         };
-        place.note = Some(format!("[tenure: `{}` {problem}; using an empty directory]\n", folder.display()));
-        self.substitute(place)
+        chosen.note = Some(format!("[tenure: `{}` {problem}; using an empty directory]\n", folder.display()));
+        self.substitute(chosen)
     }
 
-    fn substitute(&self, place: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
-        let folder = match place.substitute.take() {
+    /// Returns the path of the substitute, and creates it on first use. `HOME` and the working directory share one.
+    fn substitute(&self, chosen: &mut WorkingDirectory) -> Result<PathBuf, TaskError> {
+        let folder = match chosen.substitute.take() {
             Some(folder) => folder,
             None => self.create_empty_directory().map_err(|error| {
                 TaskError::retry(format!("cannot create a temporary working directory for the command: {error}"))
             })?,
         };
-        Ok(place.substitute.insert(folder).path().to_owned())
+        Ok(chosen.substitute.insert(folder).path().to_owned())
     }
 
     fn create_empty_directory(&self) -> io::Result<ScratchDirectory> {

@@ -1,4 +1,7 @@
 //! The waits for the end of a job, and for its results.
+//!
+//! Both are long polls, which `read_until` repeats. A *member* is a task of the job. A job is *closed* once it has all
+//! its tasks.
 
 use std::time::Duration;
 
@@ -79,6 +82,7 @@ struct ResultReader {
     calls: JobCalls,
     /// The number of the next member to read, or `None` after the last one.
     next: Option<u64>,
+    /// True if the job was closed at the last read. If its members end although it is not, it was cancelled.
     is_closed: bool,
 }
 
@@ -89,26 +93,28 @@ impl ResultReader {
             return if self.is_closed { Ok(None) } else { Err(Error::Job(JobRefusal::Cancelled)) };
         };
         let range = MemberRange::new(from, PAGE, MemberFilter::Ended);
-        let has_moved = move |page: &MemberPage| page.next != Some(from);
-        let obstacle = |page: &MemberPage| page.job.first_unfinished;
-        let page = read_until(&self.calls, |wait| self.calls.members(range, wait), has_moved, obstacle).await?;
+        let has_new_results = move |page: &MemberPage| page.next != Some(from);
+        let awaited_task = |page: &MemberPage| page.job.first_unfinished;
+        let page =
+            read_until(&self.calls, |wait| self.calls.members(range, wait), has_new_results, awaited_task).await?;
         Ok(Some((page.members, Self { calls: self.calls, next: page.next, is_closed: page.job.is_closed })))
     }
 }
 
-/// Repeats a waiting read until `is_awaited` accepts its response. If the caller is a handler, it meanwhile reports the
-/// task that `obstacle` finds in the last response, so that the cluster can detect a deadlock.
+/// Repeats a waiting read until `is_complete` accepts its response. If the caller is a handler, it meanwhile reports
+/// the task that `awaited_task` finds in the last response, so that the cluster can detect a deadlock.
 async fn read_until<T, F: Future<Output = Result<T, Error>>>(
     calls: &JobCalls,
     read: impl Fn(Duration) -> F,
-    is_awaited: impl Fn(&T) -> bool,
-    obstacle: impl Fn(&T) -> Option<TaskId>,
+    is_complete: impl Fn(&T) -> bool,
+    awaited_task: impl Fn(&T) -> Option<TaskId>,
 ) -> Result<T, Error> {
     let slot = &calls.client.slot;
     // A waiting handler lends its slot to other tasks, and must then say which task it waits for. Its first read is
     // short, so that it learns that task in time.
     let (mut next_wait, usual_wait) = if slot.can_lend() { (SHORT_WAIT, HANDLER_SLICE) } else { (SLICE, SLICE) };
     let reading = async {
+        // The slot stays lent for as long as this guard lives.
         let mut _lent = None;
         loop {
             // The first read does not wait if the job's id is unknown. Its response has the id, which distinguishes it
@@ -116,8 +122,8 @@ async fn read_until<T, F: Future<Output = Result<T, Error>>>(
             let wait = if calls.knows_id() { next_wait } else { Duration::ZERO };
             next_wait = usual_wait;
             match read(wait).await {
-                Ok(answer) if is_awaited(&answer) => return Ok(answer),
-                Ok(answer) => _lent = slot.lend(obstacle(&answer)),
+                Ok(answer) if is_complete(&answer) => return Ok(answer),
+                Ok(answer) => _lent = slot.lend(awaited_task(&answer)),
                 Err(error) if error.is_retryable() => tokio::time::sleep(PAUSE).await,
                 Err(error) => return Err(error),
             }

@@ -1,4 +1,7 @@
 //! Checks of the nodes: the master, disks, certificates and outputs.
+//!
+//! These checks are a part of the cluster's list of problems. Each node publishes its own *alarms* by gossip, so any
+//! node can report them for the whole cluster. The *store* here is the output store, a shared directory or a bucket.
 
 use std::time::{Duration, Instant};
 
@@ -25,7 +28,7 @@ pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &ProblemRep
 /// Reports frequent changes of the master. Three are tolerated, because a rolling restart of three nodes may cause that
 /// many.
 pub(super) fn master_changes(masters: &masters::MasterHistory, report: &ProblemReport) {
-    if let changes @ 4.. = masters.changes(Instant::now(), RECENT) {
+    if let changes @ 4.. = masters.changes(Instant::now(), MASTER_CHANGE_WINDOW) {
         let message = format!("the master has changed {changes} times within 15 minutes");
         let hint =
             "`tenure events` says why; `tenure doctor` checks disks and links; busy machines need the profile `wan`";
@@ -34,13 +37,14 @@ pub(super) fn master_changes(masters: &masters::MasterHistory, report: &ProblemR
 }
 
 pub(super) fn alarms(node: &dyn NodeAccess, report: &ProblemReport) {
-    let has_others = node.members().iter().skip(1).any(|member| member.presence != Presence::Left);
+    // The first member is this node. If it is alone, a single copy of each output is normal.
+    let has_other_nodes = node.members().iter().skip(1).any(|member| member.presence != Presence::Left);
     let mut lost = None;
     for (name, alarms) in node.alarms() {
         let found = [
             alarms.disk_percent.map(|percent| disk(&name, percent)),
             alarms.certificate_days.map(|days| certificate(&name, days)),
-            alarms.sole_outputs.filter(|_| has_others).map(|count| one_copy(&name, count)),
+            alarms.sole_outputs.filter(|_| has_other_nodes).map(|count| one_copy(&name, count)),
             alarms.store.map(|fault| store(&name, fault)),
             alarms.is_archive_failing.then(|| super::archive::failing(&name)),
             alarms.lacks_scratch_space.then(|| scratch_space(&name)),
@@ -81,6 +85,7 @@ fn one_copy(name: &str, count: u32) -> ClusterProblem {
     warning(ProblemCode::OneCopy, name, message, hint)
 }
 
+/// Returns the problem for outputs that no node has. It names a task only to a caller who may see commands.
 fn lost_outputs(LostOutputs { count, first }: LostOutputs, may_see_commands: bool) -> ClusterProblem {
     let task = may_see_commands.then(|| first.to_string());
     let which = match (&task, count) {
@@ -109,7 +114,7 @@ fn store(name: &str, fault: StoreFault) -> ClusterProblem {
 }
 
 /// The time for which a change of the master counts.
-const RECENT: Duration = Duration::from_mins(15);
+const MASTER_CHANGE_WINDOW: Duration = Duration::from_mins(15);
 
 #[cfg(test)]
 mod tests {
@@ -134,7 +139,10 @@ mod tests {
     fn changes_of_the_master_count_for_fifteen_minutes() {
         let (masters, begin) = (masters::MasterHistory::default(), Instant::now());
         (0..=4).for_each(|epoch| masters.note(begin, Some((NodeId(1), Epoch(epoch)))));
-        assert_eq!([14, 16].map(|minutes| masters.changes(begin + Duration::from_mins(minutes), RECENT)), [4, 0]);
+        assert_eq!(
+            [14, 16].map(|minutes| masters.changes(begin + Duration::from_mins(minutes), MASTER_CHANGE_WINDOW)),
+            [4, 0]
+        );
     }
 
     #[test]

@@ -1,4 +1,7 @@
 //! Checks of the tasks: those that no worker can run, schedules that skip, held tasks, and dead tasks.
+//!
+//! These checks are a part of the cluster's list of problems. Each adds its findings to the `ProblemReport`. *Dead*
+//! tasks have failed permanently or were lost, and *held* tasks wait for an operator after a restore or a recovery.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,18 +28,19 @@ pub(super) async fn stuck(
     workers: &CachedWorkers,
     report: &ProblemReport,
 ) -> Result<(), Error> {
-    let (all, pauses) = workers.with_pauses(client).await?;
+    let (worker_views, pauses) = workers.with_pauses(client).await?;
     let mut workers = WorkersByKind::new();
-    for view in all {
+    for view in worker_views {
         let worker = (view.node, &view.offer, pauses.workers.contains(&view.node));
         view.offer.kinds.iter().for_each(|kind| workers.entry(kind).or_default().push(worker));
     }
+    // Keep only the task types for which at least one worker can take work.
     workers.retain(|_, workers| workers.iter().any(|&(_, offer, is_drained)| offer.slots > 0 && !is_drained));
     let survey = survey(client, report).await?;
     survey.skipping.iter().for_each(|schedule| report.add(skipping(schedule)));
     unfit::tasks(client, master, &survey.demands, &workers, report).await?;
 
-    let due: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect_tree();
+    let kinds_with_due_tasks: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect_tree();
     let mut page = client.kinds(None, u32::MAX).await?;
     while let Some(last) = page.last() {
         page.iter().filter(|kind| kind.pause == Some(KindPause::Draining)).for_each(|kind| report.add(draining(kind)));
@@ -46,7 +50,10 @@ pub(super) async fn stuck(
             } else if !workers.contains_key(&*kind.kind) {
                 // The problem is critical if a task of this type could start already, or if the incomplete survey
                 // cannot rule that out.
-                report.add(critical_if(survey.is_cut || due.contains(&*kind.kind), without_worker(kind)));
+                report.add(critical_if(
+                    survey.is_cut || kinds_with_due_tasks.contains(&*kind.kind),
+                    without_worker(kind),
+                ));
             }
         }
         page = client.kinds(Some(last.kind.clone()), u32::MAX).await?;
@@ -58,13 +65,13 @@ pub(super) async fn stuck(
 /// incomplete. For an older cluster, it is empty and incomplete.
 async fn survey(client: &Client, report: &ProblemReport) -> Result<Survey, Error> {
     let Some(survey) = client.read_if_known::<Survey>(Query::Survey { prefix: String::new() }).await? else {
-        report.unchecked(SURVEYED, "some nodes run an earlier release");
+        report.unchecked(SURVEY_CHECKS, "some nodes run an earlier release");
         let mut empty = Survey::default();
         empty.is_cut = true;
         return Ok(empty);
     };
     if survey.is_cut {
-        report.unchecked(SURVEYED, "there are too many to look at all");
+        report.unchecked(SURVEY_CHECKS, "there are too many to look at all");
     }
     Ok(survey)
 }
@@ -125,7 +132,7 @@ pub(super) async fn held(client: &Client, report: &ProblemReport) -> Result<(), 
     Ok(())
 }
 
-/// Reports dead tasks. It counts only the newest ones, because each is read with its output.
+/// Reports dead tasks. It counts only the newest ones, because each task is read with its output, which is expensive.
 pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), Error> {
     if client.status().await?.failed == 0 {
         return Ok(());
@@ -182,7 +189,7 @@ impl DeadCounts {
 }
 
 /// The name of the checks that need a survey.
-const SURVEYED: &str = "labels of tasks, and schedules";
+const SURVEY_CHECKS: &str = "labels of tasks, and schedules";
 
 /// The greatest number of dead tasks that are counted.
 const DEAD_MAX: u64 = 100;

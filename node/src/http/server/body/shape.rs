@@ -1,5 +1,9 @@
 //! The shape of a JSON request: its lists and maps, each with a limit on the number of entries.
 //!
+//! Parsed JSON takes many times the memory of its text, so a small request with a million empty objects could be
+//! expensive. A route therefore checks the text against a `Shape` before it parses it. The shapes of the requests are
+//! in `shapes`.
+//!
 //! The check reads the text once and builds nothing. It stops at the first entry beyond a limit.
 //!
 //! # Invariants
@@ -53,6 +57,7 @@ impl Shape {
     /// Refuses JSON with a list or map that has too many entries.
     pub(super) fn check(&'static self, json: &[u8]) -> Result<(), Diagnostic> {
         let mut tally = ShapeTally::default();
+        // A syntax error is left to the parser. Only a refusal in `tally` matters here.
         let _ =
             ValueWalk { shape: self, tally: &mut tally }.deserialize(&mut serde_json::Deserializer::from_slice(json));
         tally.refusal.map_or(Ok(()), Err)

@@ -56,11 +56,13 @@ pub(super) async fn list(
 /// The conditions of a request, and the clients that read its tasks.
 struct ListRequest {
     client: Client,
-    /// The client for the details of the tasks that `client` has found.
+    /// The client for the details of the tasks that `client` has found. It is not restricted to the caller's
+    /// permissions, so `with_details` removes what the caller may not see.
     reader: Client,
     search: TaskSearch,
     once_key: Option<String>,
     command: Option<String>,
+    /// True if only the dead-letter queue is listed.
     is_dead: bool,
 }
 
@@ -71,29 +73,29 @@ struct TaskRow {
     details: Option<TaskDetails>,
 }
 
-/// Rows, and the last task that was checked if there may be more.
+/// The rows of a page, and the last task that was checked if more tasks may follow it.
 type RowPage = (Vec<TaskRow>, Option<TaskId>);
 
 impl ListRequest {
     /// Converts the parameters. An empty parameter is ignored.
     async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> HandlerResult<Self> {
-        let given = |text: Option<String>| text.filter(|text| !text.is_empty());
+        let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (stages, client, reader) = (stages_of(&query)?, state.client(headers), state.report_reader(headers));
         let mut since = state.answer(search::begin_of(&client, query.since)).await?;
-        if let Some(text) = given(query.since_date) {
+        if let Some(text) = non_empty(query.since_date) {
             let date = parse::past(&text).map_err(|why| Diagnostic::new(Code::Usage, why))?;
             let read = async { Ok::<Calendar, Error>(client.read(Query::Calendar).await?.try_into()?) };
             since = since.max(Some(state.answer(read).await?.time_of(date)));
         }
-        let mut search = TaskSearch::new(TaskFilter { stages, kind: given(query.kind), since });
-        (search.job, search.schedule) = (given(query.job), given(query.schedule));
+        let mut search = TaskSearch::new(TaskFilter { stages, kind: non_empty(query.kind), since });
+        (search.job, search.schedule) = (non_empty(query.job), non_empty(query.schedule));
         (search.parent, search.roots, search.held) = (query.parent, query.roots, query.held);
         Ok(Self {
             client,
             reader,
             search,
             once_key: query.once_key,
-            command: given(query.command),
+            command: non_empty(query.command),
             is_dead: query.dead,
         })
     }
@@ -130,6 +132,7 @@ impl ListRequest {
     /// Reads large pages until `limit` tasks have `text` in their summary, the one-line description of their input, or
     /// until the time limit of a search has passed.
     async fn page_with_command(&self, text: &str, mut range: TaskRange, limit: usize) -> Result<RowPage, Error> {
+        // The role `observer` may not see commands, so it must not be able to search them either.
         let (needed, found) = (ClientRole::Submitter, admission::own()?.role);
         if found < needed {
             return Err(Error::Denied(Forbidden::Role { needed, found }.to_string()));
@@ -157,8 +160,8 @@ impl ListRequest {
     /// Adds the details that the client may see. A list of dead tasks omits the tasks that need no replay.
     async fn with_details(&self, SearchResult { tasks, mut tenants, next }: SearchResult) -> Result<RowPage, Error> {
         let ids = Vec::from_iter(tasks.iter().map(|view| view.id));
-        let whole = details::rows(&self.reader, &ids).await?;
-        let visible: Vec<Option<TaskDetails>> = admission::visible(state::Answer::Details(whole))?.try_into()?;
+        let unfiltered = details::rows(&self.reader, &ids).await?;
+        let visible: Vec<Option<TaskDetails>> = admission::visible(state::Answer::Details(unfiltered))?.try_into()?;
         let rows = tasks
             .into_iter()
             .zip(visible)

@@ -29,7 +29,7 @@ numbered! {
         3, V8 => pub last_task: Option<TaskId>,
         /// The number of ticks that submitted no task.
         4, V8 => pub skipped: u64,
-        /// These ticks by reason, if there are any.
+        /// The numbers of skipped ticks by reason, if any tick was skipped.
         5, V8 => pub skips: Option<Skips>,
         /// Its finished runs.
         6, V8 => pub runs: RunSummary,
@@ -77,6 +77,7 @@ impl Schedules {
         match range {
             ScheduleRange::Named(name) => Vec::from_iter(self.records.get(&**name).map(|record| record.details(name))),
             ScheduleRange::Page { prefix, after, limit } => {
+                // A name that sorts before the prefix would start the list too early, so it is ignored.
                 let after = after.as_deref().filter(|after| *after >= prefix.as_str());
                 let begin = after.map_or(Bound::Included(prefix.as_str()), Bound::Excluded);
                 let records = self.records.range::<_, str>((begin, Bound::Unbounded));
@@ -93,7 +94,7 @@ impl ScheduleRecord {
         let Self { mut schedule, next, is_paused, last_tick, last_task, skipped, tally, runs, .. } = self.clone();
         // Earlier releases stored the tenant and the trace as labels. `lifted` moves them to the options.
         schedule.task = schedule.task.lifted();
-        let (skips, rest) =
+        let (skips, required_fields) =
             ((skipped > 0).then_some(tally.skips), ScheduleDetails::new(name.to_owned(), schedule, next));
         ScheduleDetails {
             is_paused,
@@ -103,7 +104,7 @@ impl ScheduleRecord {
             skips,
             runs,
             edition: Some(self.schedule.edition()),
-            ..rest
+            ..required_fields
         }
     }
 }

@@ -5,7 +5,8 @@
 //! clock is corrected, the schedule must not wait for a year. It returns to the first tick after the corrected time.
 //!
 //! A return can repeat ticks. Each tick of a cron expression stands for a specific piece of work, so such a schedule
-//! returns only after an error of hours. An interval promises a rate, so it returns after smaller errors, too.
+//! returns only after an error of hours. A schedule with a fixed interval promises a rate, so it returns after smaller
+//! errors, too.
 //!
 //! # Invariants
 //!
@@ -24,6 +25,7 @@ use crate::version::Version;
 #[derive(Clone, Copy)]
 pub(crate) struct LeaderClock {
     pub(crate) now: UnixTime,
+    /// The function that computes the next tick of a cron expression.
     pub(crate) cron: NextDate,
     pub(crate) version: Version,
 }
@@ -32,7 +34,7 @@ pub(crate) struct LeaderClock {
 struct Tolerance {
     /// The clock error up to which the schedule waits for its next tick instead of returning.
     error_ms: u64,
-    /// If a tick is later than this, the clock may have jumped over it.
+    /// If a tick is overdue by more than this, the clock may have jumped forward over it.
     late_ms: u64,
     /// The time by which a return shifts the ticks, so that repeated ticks get new idempotency keys.
     shift_ms: u64,
@@ -69,24 +71,24 @@ impl LeaderClock {
         if record.is_paused || !self.is_ahead(timing, record.next) {
             return None;
         }
-        let Timing::Every(span) = timing else { return timing.after(self.now, self.cron) };
-        let (first_ms, span_ms) = (self.now.0 + 1, u64::try_from(span.as_millis()).ok()?.max(1));
-        Some(UnixTime(first_ms + (record.next.0 - first_ms) % span_ms + self.tolerance(timing).shift_ms))
+        let Timing::Every(interval) = timing else { return timing.after(self.now, self.cron) };
+        let (first_ms, interval_ms) = (self.now.0 + 1, u64::try_from(interval.as_millis()).ok()?.max(1));
+        Some(UnixTime(first_ms + (record.next.0 - first_ms) % interval_ms + self.tolerance(timing).shift_ms))
     }
 
     /// Returns true if only a clock with more than the tolerated error can have chosen this next date: even a clock
     /// that is ahead by that error would have found an earlier tick.
     fn is_ahead(self, timing: &Timing, next: UnixTime) -> bool {
-        let latest = UnixTime(self.now.0.saturating_add(self.tolerance(timing).error_ms));
-        next > latest && timing.after(latest, self.cron).is_some_and(|after| after < next)
+        let latest_tolerated = UnixTime(self.now.0.saturating_add(self.tolerance(timing).error_ms));
+        next > latest_tolerated && timing.after(latest_tolerated, self.cron).is_some_and(|after| after < next)
     }
 
     fn tolerance(self, timing: &Timing) -> Tolerance {
         match timing {
-            Timing::Every(span) if self.version >= Version::V9 && !is_on(Bug::IntervalStaysAhead) => {
+            Timing::Every(interval) if self.version >= Version::V9 && !is_on(Bug::IntervalStaysAhead) => {
                 // With a tolerance below half the interval, a small step back just after a daily run would repeat that
                 // run immediately.
-                let half_ms = u64::try_from(span.as_millis() / 2).unwrap_or(u64::MAX);
+                let half_ms = u64::try_from(interval.as_millis() / 2).unwrap_or(u64::MAX);
                 Tolerance { error_ms: half_ms.clamp(SKEW_MS, AHEAD_MS), late_ms: JUMP_MS, shift_ms: 1 }
             }
             _ => Tolerance { error_ms: AHEAD_MS, late_ms: LATE_MS, shift_ms: 0 },
@@ -94,7 +96,8 @@ impl LeaderClock {
     }
 }
 
-/// The difference between the clocks of two leaders that moves no schedule, in milliseconds.
+/// The smallest clock error that is tolerated, in milliseconds. The clocks of two leaders may differ by this much
+/// without moving a schedule.
 const SKEW_MS: u64 = 5_000;
 
 /// A healthy leader proposes a due tick within this time, in milliseconds.

@@ -4,6 +4,10 @@
 //! Suppose that an order has charged a card and then failed to ship. Its replay keeps the step `charge`, and runs only
 //! `ship` again.
 //!
+//! The task that is repeated is the *original*, called `dead` in the code. `inherit_steps` runs when the replay is
+//! recorded, and `kept_steps` decides which steps it gets. A step's *key* is the idempotency key that its code can pass
+//! to other systems.
+//!
 //! A replay must take the branches that its original has taken. So it also keeps an error or a timeout if the task
 //! continued from there to another step, unless the last attempt has blamed that step for its failure.
 //!
@@ -11,7 +15,8 @@
 //! later ones, except for the finished steps that the operator keeps, and the patches that led to them. A *patch* is a
 //! step that only records which version of the code the task runs.
 //!
-//! A step whose children lack a result is continued: see [`super::former_children`].
+//! If some children of a step have no result, the replay *continues* that step with these *former children*: see
+//! [`super::former_children`].
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,10 +66,13 @@ impl Tasks {
         require(can_stay, RefusalCode::REPLAYED_UNKEPT, dead.0)
     }
 
+    /// Returns true if an operator may keep this step in a replay: it has work that was not undone, or children to
+    /// continue.
     fn can_keep(&self, dead: TaskId, step: &StepRecord) -> bool {
         self.workflows.has_lasting_work(dead, step) || self.children_to_continue(dead, step).is_some()
     }
 
+    /// Returns true if a task has finished without a result: it has failed, was lost, or was cancelled.
     pub(super) fn has_failed(&self, task: TaskId) -> bool {
         self.stage(task).is_some_and(|stage| stage.is_final() && stage != TaskStage::Done)
     }
@@ -115,20 +123,25 @@ impl Tasks {
     fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
         let (first_step, also_kept) = (options.from_step.take(), std::mem::take(&mut options.kept_steps));
         let record = self.records[&from].record();
-        let is_undone = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
+        let has_undone_steps = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
         let stage = record.state().stage();
-        if (is_undone && self.version < Version::V10) || !stage.is_final() || stage == TaskStage::Done {
+        if (has_undone_steps && self.version < Version::V10) || !stage.is_final() || stage == TaskStage::Done {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
-        let Options { key_round, restarts, .. } = if is_undone { Options::new() } else { record.options.unpack() };
-        let resumes = (!is_undone).then(|| Box::new(Resumed::of(&record)));
-        let is_first = |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (is_undone && step.has_undo);
-        let steps = self.kept_steps(&record, is_first, &also_kept);
+        let Options { key_round, restarts, .. } =
+            if has_undone_steps { Options::new() } else { record.options.unpack() };
+        // The keys of the steps are derived from the task in `resumes`. Without it, they are derived from the new task,
+        // so other systems do not mistake the repetition of undone work for a duplicate.
+        let resumes = (!has_undone_steps).then(|| Box::new(Resumed::of(&record)));
+        let is_first_repeated =
+            |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (has_undone_steps && step.has_undo);
+        let steps = self.kept_steps(&record, is_first_repeated, &also_kept);
         let (has_steps, attempts) = (!steps.is_empty() || restarts > 0, record.attempts);
         // The inherited steps are numbered from 1 again, so the positions that they refer to are converted, too.
         let positions = Vec::from_iter(steps.iter().map(|stored| stored.record.position()));
         let renumbered = |last| (positions.partition_point(|position| *position <= last) as u32, None);
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
+            // The children of a step form a job, which passes to the replay.
             let own = record.children.as_ref().map(|children| children.job);
             if let Some(job) = own.or(record.former_children.map(|(job, _)| job)) {
                 self.jobs.pass_on(job, to);
@@ -163,25 +176,25 @@ impl Tasks {
 
     /// Returns the steps that the replay of a task inherits, in their order.
     ///
-    /// This first drops the step that matches `is_first` and the later ones, except for those that are `also_kept`. Of
-    /// the remaining steps, it keeps the values and the failures that decided a branch, and reopens the steps whose
-    /// children can be continued. Finally, it drops the signals whose waits were dropped.
+    /// This first drops the step that matches `is_first_repeated` and the later ones, except for those that are
+    /// `also_kept`. Of the remaining steps, it keeps the values and the failures that decided a branch, and reopens the
+    /// steps whose children can be continued. Finally, it drops the signals whose waits were dropped.
     fn kept_steps(
         &self,
         dead: &Record,
-        is_first: impl Fn(&StepRecord) -> bool,
+        is_first_repeated: impl Fn(&StepRecord) -> bool,
         also_kept: &[String],
     ) -> Vec<StoredStep> {
         let mut steps: Vec<_> = self.workflows.steps_after(dead.id(), "").map(|it| StoredStep::clone(it)).collect();
         steps.order_by_key(|stored| stored.record.position());
-        let built_on = self.followed_steps(&steps);
-        if let Some(first) = steps.iter().position(|stored| is_first(&stored.record)) {
+        let followed = self.followed_steps(&steps);
+        if let Some(first) = steps.iter().position(|stored| is_first_repeated(&stored.record)) {
             let is_chosen = |step: &StepRecord| also_kept.contains(&step.name) && self.can_keep(dead.id(), step);
             let later = steps.split_off(first);
             let last_chosen = later.iter().map(|it| &it.record).rfind(|step| is_chosen(step)).map(StepRecord::position);
-            let leads_there = |step: &StepRecord| step.is_patch && Some(step.position()) < last_chosen;
+            let is_patch_before_chosen = |step: &StepRecord| step.is_patch && Some(step.position()) < last_chosen;
             // A signal stays if no attempt has reached it.
-            let stays = |step: &StepRecord| !step.was_reached() || is_chosen(step) || leads_there(step);
+            let stays = |step: &StepRecord| !step.was_reached() || is_chosen(step) || is_patch_before_chosen(step);
             steps.extend(later.into_iter().filter(|it| stays(&it.record)));
         }
         let keeps_decisions = self.version >= Version::V9 && !is_on(Bug::ReplaysDecisions);
@@ -189,12 +202,14 @@ impl Tasks {
         // its failure.
         let is_decision = |step: &StepRecord| {
             // A step without an attempt was inherited, so an earlier task continued after it.
-            let is_built_on = built_on.contains(&step.number) || step.attempt == 0;
-            keeps_decisions && is_built_on && step.blamed_by != Some(dead.attempts)
+            let was_followed = followed.contains(&step.number) || step.attempt == 0;
+            keeps_decisions && was_followed && step.blamed_by != Some(dead.attempts)
         };
         let is_kept = |step: &StepRecord| match (&step.outcome, &step.children) {
             (None, _) => false,
             (Some(StepOutcome::Value(_)), _) => true,
+            // A step that has waited for children stays if all have succeeded, or if the task has acted on their
+            // failure. Children that were only stopped because the task ended do not count as such a failure.
             (Some(StepOutcome::Joined { failed }), Some(StepChildren { job, .. })) => {
                 let is_whole = || *failed == 0 || (is_decision(step) && !self.jobs.is_cut_short(*job));
                 self.jobs.owner(*job) == Some(dead.id()) && is_whole()
@@ -210,9 +225,11 @@ impl Tasks {
             step.former_children = former_children;
             is_kept || former_children.is_some()
         });
+        // A signal may have won the race of a wait (`taken_by`). It is dropped with that wait, unless an attempt has
+        // reached the signal itself.
         let kept = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));
-        let lacks_taker = |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !kept.contains(wait));
-        steps.retain(|stored| stored.record.began.is_some() || !lacks_taker(&stored.record));
+        let lacks_its_wait = |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !kept.contains(wait));
+        steps.retain(|stored| stored.record.began.is_some() || !lacks_its_wait(&stored.record));
         steps
     }
 

@@ -1,7 +1,7 @@
 //! One queue of waiting tasks, which all have the same requirements.
 //!
-//! Each placement by the master compares the first tasks of many queues. A search in a long queue misses the CPU cache
-//! several times, so a queue stores its first tasks separately.
+//! Whenever the master assigns tasks to workers, it compares the first tasks of many queues. A search in a long queue
+//! misses the CPU cache several times, so a queue stores its first tasks separately.
 
 use std::cmp::Reverse;
 use std::ops::{Bound, Deref};
@@ -22,10 +22,10 @@ pub struct TaskQueue {
     /// The first task.
     head: Option<QueuePosition>,
     /// The first task of each priority below the head's priority. Most queues have none, and allocate nothing for them.
-    lower: OrdMap<Reverse<i32>, TaskId>,
+    lower_heads: OrdMap<Reverse<i32>, TaskId>,
     /// The time limit of each task whose limit differs from the previous task's. So equal tasks need no memory for
     /// their limits.
-    limits: OrdMap<QueuePosition, Option<Duration>>,
+    time_limit_changes: OrdMap<QueuePosition, Option<Duration>>,
 }
 
 impl TaskQueue {
@@ -38,20 +38,20 @@ impl TaskQueue {
     /// Returns the first task of each priority, from the lowest priority upwards.
     #[doc(hidden)]
     pub fn firsts(&self) -> impl Iterator<Item = QueuePosition> {
-        let lower = (!self.lower.is_empty()).then(|| self.lower.iter().rev());
-        lower.into_iter().flatten().map(|(&priority, &task)| (priority, task)).chain(self.head)
+        let lower_heads = (!self.lower_heads.is_empty()).then(|| self.lower_heads.iter().rev());
+        lower_heads.into_iter().flatten().map(|(&priority, &task)| (priority, task)).chain(self.head)
     }
 
     /// Returns the time limit of the task at this place or, if there is none, of the task before it.
     #[doc(hidden)]
     pub fn time_limit(&self, place: QueuePosition) -> Option<Duration> {
-        if self.limits.is_empty() { None } else { *self.limits.get_prev(&place)?.1 }
+        if self.time_limit_changes.is_empty() { None } else { *self.time_limit_changes.get_prev(&place)?.1 }
     }
 
     /// Returns the later tasks at which the time limit changes.
     #[doc(hidden)]
     pub fn time_limits_after(&self, place: QueuePosition) -> impl Iterator<Item = (QueuePosition, Option<Duration>)> {
-        self.limits
+        self.time_limit_changes
             .range::<_, QueuePosition>((Bound::Excluded(place), Bound::Unbounded))
             .map(|(&at, &limit)| (at, limit))
     }
@@ -59,18 +59,21 @@ impl TaskQueue {
     /// Adds a task. Returns true if it is new.
     pub(super) fn insert(&mut self, place @ (priority, task): QueuePosition, limit: Option<Duration>) -> bool {
         if self.time_limit(place) != limit {
-            // `limits` stores only the changes. The following task must keep its limit, so it may need its own entry.
+            // Only the changes of the limit are stored. The following task must keep its limit, so it may need its own
+            // entry.
             let next = self.places.get_next(&place).map(|&next| (next, self.time_limit(next)));
             [(place, limit)].into_iter().chain(next).for_each(|(at, limit)| self.set_time_limit(at, limit));
         }
+        // Priorities are `Reverse`, so `head.0 < priority` means that the new task has a lower priority than the head.
+        // In the last arm, the new task becomes the head, and the old head is the first task of a lower priority.
         match self.head {
             Some(head) if head.0 == priority => self.head = Some(head.min(place)),
             Some(head) if head.0 < priority => {
-                if self.lower.get(&priority).is_none_or(|first| task < *first) {
-                    self.lower.insert(priority, task);
+                if self.lower_heads.get(&priority).is_none_or(|first| task < *first) {
+                    self.lower_heads.insert(priority, task);
                 }
             }
-            _ => self.lower.extend(self.head.replace(place)),
+            _ => self.lower_heads.extend(self.head.replace(place)),
         }
         self.places.insert(place).is_none()
     }
@@ -78,29 +81,30 @@ impl TaskQueue {
     /// Removes a task. Returns true if it was there.
     pub(super) fn remove(&mut self, place @ (priority, task): QueuePosition) -> bool {
         let was_there = self.places.remove(&place).is_some();
-        if let Some(limit) = self.limits.remove(&place)
+        // The next task may have taken its time limit from the removed one.
+        if let Some(limit) = self.time_limit_changes.remove(&place)
             && let Some(&next) = self.places.get_next(&place)
         {
-            self.set_time_limit(next, self.limits.get(&next).copied().unwrap_or(limit));
+            self.set_time_limit(next, self.time_limit_changes.get(&next).copied().unwrap_or(limit));
         }
         if self.head == Some(place) {
             self.head = self.places.get_min().copied();
             if let Some((next, _)) = self.head.filter(|head| head.0 != priority) {
-                self.lower.remove(&next);
+                self.lower_heads.remove(&next);
             }
-        } else if self.lower.get(&priority) == Some(&task) {
+        } else if self.lower_heads.get(&priority) == Some(&task) {
             match self.places.get_next(&place).filter(|next| next.0 == priority) {
-                Some(&(_, next)) => self.lower.insert(priority, next),
-                None => self.lower.remove(&priority),
+                Some(&(_, next)) => self.lower_heads.insert(priority, next),
+                None => self.lower_heads.remove(&priority),
             };
         }
         was_there
     }
 
     fn set_time_limit(&mut self, place: QueuePosition, limit: Option<Duration>) {
-        self.limits.remove(&place);
+        self.time_limit_changes.remove(&place);
         if self.time_limit(place) != limit {
-            self.limits.insert(place, limit);
+            self.time_limit_changes.insert(place, limit);
         }
     }
 }

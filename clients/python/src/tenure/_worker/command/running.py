@@ -1,4 +1,8 @@
-"""Runs a worker for a command, until a signal or an error ends it."""
+"""Runs a worker for a command, until a signal or an error ends it.
+
+This is the last part of ``python3 -m tenure worker``, after its options are parsed. *Command* means that command line
+here, and not a task that runs a program.
+"""
 
 from __future__ import annotations
 
@@ -33,8 +37,8 @@ def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
 
     notes = Notes(event=lambda line: log([line]), routine=(lambda lines: None) if options["quiet"] else log)
     try:
-        about = {"name": options["name"], "labels": dict(options["label"]), "offer": _offer(options)}
-        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, reloads=options["reload"], **about)
+        identity = {"name": options["name"], "labels": dict(options["label"]), "offer": _offer(options)}
+        supervisor = Supervisor(plan, _connect, notes, ttl=10.0, reloads=options["reload"], **identity)
     except ValueError as error:
         say(f"error: {error}")
         return 2
@@ -50,6 +54,7 @@ def run(modules: Sequence[str], options: Mapping[str, Any]) -> int:
 
 
 def _offer(options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the resources that the worker offers, from ``--cpus``, ``--memory``, ``--gpus`` and ``--resource``."""
     standard = {name: options[name] for name in ("cpus", "memory", "gpus") if options[name] is not None}
     amounts = {**dict(options["resource"]), **standard}
     for name, amount in options["resource"]:
@@ -59,6 +64,7 @@ def _offer(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _connect(settings: Mapping[str, str]) -> Transport:
+    """Find the cluster as a default client does, with the environment variables that a child process has reported."""
     os.environ.update(settings)
     return Client()._http
 

@@ -1,5 +1,9 @@
 //! `tenure map --job` and `tenure job`: runs that the cluster owns, so that they outlive this process.
 //!
+//! A plain `tenure map` needs its process until the last line is done. With `--job`, the process sends all lines to the
+//! cluster, and then only *attaches*: it prints the outputs in order, and can be stopped and started again. This file
+//! has the verbs and their entry points.
+//!
 //! # Invariants
 //!
 //! * A signal or `--timeout` ends only this process. The job keeps running.
@@ -172,9 +176,9 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
                 let job = JobHandle::find(&name, frame).await?;
                 Attachment::new(&job, &LinePrinter::new(&results, frame, None)?, IfMissing::Report, from).run().await
             };
-            return until_stopped(work, || detached(&name), frame).await;
+            return until_stopped(work, || advice_after_detach(&name), frame).await;
         }
-        Verb::Wait { name } => return until_stopped(wait(&name, frame), || detached(&name), frame).await,
+        Verb::Wait { name } => return until_stopped(wait(&name, frame), || advice_after_detach(&name), frame).await,
         Verb::Retry(args) => retry::run(args, frame).await?,
         Verb::Set(args) => settings::set(args, frame).await?,
         Verb::Pause { name } => settings::set_paused(&name, true, frame).await?,
@@ -191,23 +195,24 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
     Ok(Exit::OK)
 }
 
-/// Creates or resumes the job of `tenure map`. All lines share the options of `task`, and `wanted` has the settings and
-/// the dependencies of the job. Attaches if there is a printer.
+/// Creates or resumes the job of `tenure map`. All lines share the options of `task`, and `new_job` has the settings
+/// and the dependencies of the job. Attaches if there is a printer.
 pub(super) async fn map(
     name: &str,
     input: Input,
     task: NewTask,
-    wanted: NewJob,
+    new_job: NewJob,
     printer: Option<LinePrinter>,
     frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
+    // If the output of a line is lost, the line runs again, provided that the user allows it to run twice.
     let if_missing = if may_run_twice(&task) { IfMissing::Remake } else { IfMissing::Report };
     let is_uploaded = Cell::new(false);
     let work = async {
         if input.sends_files() {
-            sent_files::warn_of_dependencies(&wanted.after, &frame.cluster()?, &frame.output).await;
+            sent_files::warn_of_dependencies(&new_job.after, &frame.cluster()?, &frame.output).await;
         }
-        let (handle, job) = JobInput::read(name, input, task, frame).await?.send(wanted).await?;
+        let (handle, job) = JobInput::read(name, input, task, frame).await?.send(new_job).await?;
         is_uploaded.set(true);
         if let Some(printer) = &printer {
             return Attachment::new(&handle, printer, if_missing, 1).run().await;
@@ -219,7 +224,12 @@ pub(super) async fn map(
         view::note_retry(&job, &handle).await;
         Ok(Exit::OK)
     };
-    until_stopped(work, || if is_uploaded.get() { detached(name) } else { job_input::RESUME.to_owned() }, frame).await
+    until_stopped(
+        work,
+        || if is_uploaded.get() { advice_after_detach(name) } else { job_input::RESUME.to_owned() },
+        frame,
+    )
+    .await
 }
 
 async fn wait(name: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
@@ -268,7 +278,8 @@ async fn until_stopped(
     }
 }
 
-fn detached(name: &str) -> String {
+/// Returns the advice for a user who has stopped this process while the job keeps running.
+fn advice_after_detach(name: &str) -> String {
     let name = quoted(name);
     format!(
         "the job keeps running; `tenure job attach {name}` prints its outputs, and `tenure job cancel {name}` stops it"

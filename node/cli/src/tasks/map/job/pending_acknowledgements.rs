@@ -1,5 +1,6 @@
-//! Tells the cluster which outputs of a job `--results` has saved, so that it may evict their files. The API calls this
-//! a *delivery*.
+//! The nodes keep the large outputs of a job in files, for a client that may attach later. Once `tenure map --job` or
+//! `tenure job attach` has written an output into the directory of `--results`, those files are not needed any more.
+//! This module tells the cluster so, and the cluster may then evict them. The API calls this a *delivery*.
 //!
 //! # Invariants
 //!
@@ -66,6 +67,8 @@ impl<'a> PendingAcknowledgements<'a> {
             let (count, mut request) = (batch.len(), DeliverJobTasks::default());
             request.tasks = sync_tasks(batch).await;
             request.id = Some(self.job.id);
+            // The batch stays queued only after an error that a retry may cure. If the directory cannot be made
+            // durable, or the cluster refuses the delivery, the batch is dropped, and its files stay in the cluster.
             if sync(vec![directory.path.clone()]).await
                 && let Err(error) = self.job.cluster.call(jobs::DELIVER, &self.job.name, &request).await
                 && error.code.is_retryable()

@@ -13,7 +13,7 @@
 //!
 //! * A limit has at most one claim. An older task takes it from a younger one, so each task gets it eventually.
 //! * A task has the claims of all its limits or of none. So no two tasks keep permits from each other.
-//! * A task with a claim is waiting in line or is admitted.
+//! * A task with a claim is waiting in line for its permits, or is *admitted*: it has them, and waits for a worker.
 
 use std::sync::Arc;
 
@@ -35,15 +35,17 @@ impl Permits {
     /// Gives a task the claims of its limits, unless an older task has one of them. Returns true if it gets them.
     pub(super) fn claim(&mut self, id: TaskId) -> bool {
         let names = &self.tasks[&id].names;
-        let others: Vec<TaskId> = names.iter().filter_map(|name| self.claims.get(name)).copied().collect();
-        let is_oldest = !names.is_empty() && others.iter().all(|other| id < *other);
+        let rivals: Vec<TaskId> = names.iter().filter_map(|name| self.claims.get(name)).copied().collect();
+        let is_oldest = !names.is_empty() && rivals.iter().all(|rival| id < *rival);
         if is_oldest {
-            others.into_iter().for_each(|other| self.set_claim(other, false));
+            rivals.into_iter().for_each(|rival| self.set_claim(rival, false));
             self.set_claim(id, true);
         }
         is_oldest
     }
 
+    /// Gives a task the claims of all its limits, or takes them away. Each limit then checks again whether the tasks at
+    /// the front of its line may take permits.
     pub(super) fn set_claim(&mut self, id: TaskId, has_claim: bool) {
         let Some(task) = self.tasks.get(&id).filter(|it| self.has_claim(id, it) != has_claim).cloned() else { return };
         for name in &task.names {
