@@ -14,6 +14,8 @@ import tenure
 
 PHASES = 3
 
+JOINS = ["gather", "race", "race", "open-race"]
+
 #: The queued signals of each workflow. It takes those that its waits have left over at its end.
 MESSAGES = [f"message-{number}" for number in range(8)]
 
@@ -31,6 +33,8 @@ class Phase:
     #: `gather`, `race`, or `open-race`, which does not cancel its losers.
     join: str
     branches: list[list[Action]]
+    #: The step after a race has the `same` name for each winner or its `own` name, or is a `blocking` one.
+    follower: str
 
 
 @dataclass
@@ -41,11 +45,13 @@ class World:
     versions: list[list[Phase]]
     #: The changes between the versions.
     changes: list[str]
+    #: True if the function has a checkpoint, which skips its first step.
+    has_checkpoint: bool
     #: True while a child fails, until the test mends that and replays the task.
     is_down: bool = False
     #: The number of attempts that may still be cut short.
     crashes: int = 3
-    #: The winners on which a step has acted, by their phases.
+    #: The winners that the function has seen when it passed the step after their race, by their phases.
     winners: dict[int, set[int]] = field(default_factory=lambda: defaultdict(set))
     #: The messages that the function has seen, and the waits for which a step has acted on each.
     received: set[str] = field(default_factory=set)
@@ -83,7 +89,10 @@ def draw(seed: int, ways: list[str]) -> World:
         for branch in branches:
             if dice.random() < 0.15:
                 branch.insert(0, action(is_patched=True))
-        return Phase(dice.choice(["gather", "race", "race", "open-race"]), branches)
+        return Phase(dice.choice(joins), branches, dice.choice(["same", "own", "blocking"]))
+
+    # A checkpoint hides whether the function has skipped a race whose losers continue.
+    joins, has_checkpoint = dice.choice([(JOINS, False), (JOINS, False), (JOINS[:-1], True), (JOINS[:1], False)])
 
     versions, changes = [[phase() for _ in range(PHASES)]], []
     for _ in range(2 if ways else 0):
@@ -104,7 +113,7 @@ def draw(seed: int, ways: list[str]) -> World:
                 branch[place] = replace(old, name=next(names))
             elif len(branch) > 1:
                 del branch[place]
-    return World(dice, versions, changes)
+    return World(dice, versions, changes, has_checkpoint)
 
 
 @tenure.task(retries=0)
@@ -159,6 +168,9 @@ async def follow(world: World, branch: list[Action]) -> None:
 @tenure.task(retries=10, backoff=0.001, jitter="none")
 async def changing(seed: int) -> None:
     run, world = tenure.current(), WORLDS[seed]
+    if world.has_checkpoint and not run.resume(False):
+        await run.step_async("prepare", str)
+        await run.checkpoint_async(True)
     for number, phase in enumerate(world.deploy_at_random()):
         tasks = [asyncio.ensure_future(follow(world, branch)) for branch in phase.branches]
         if phase.join != "gather":
@@ -168,7 +180,11 @@ async def changing(seed: int) -> None:
             for loser in losers if phase.join == "race" else ():
                 loser.cancel()
             winner = min(map(tasks.index, done))
-            await run.step_async(f"{number}/won-{winner}", world.winners[number].add, winner)
+            if phase.follower == "blocking":
+                run.step(f"{number}/won-{winner}", str)
+            else:
+                await run.step_async(f"{number}/won-{winner if phase.follower == 'own' else ''}", str)
+            world.winners[number].add(winner)
         await asyncio.gather(*tasks, return_exceptions=True)
         await run.spawn_async(f"{number}/report", report.with_args(seed, number))
         await run.sleep_async(f"{number}/boundary", 0.01)

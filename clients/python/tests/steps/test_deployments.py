@@ -39,8 +39,9 @@ def check(seed: int, pause: str | None) -> None:
     if pause is None:
         assert world.received == {*MESSAGES} and len(world.payments) == 1, (seed, world)
     else:
-        is_expected = "another winner" in pause or "whose signal the task has received" in pause
-        assert seed % len(WAYS) >= 2 and is_expected, (seed, pause, world)
+        has_race = any(phase.join != "gather" for phase in world.versions[0])
+        is_explained = "whose signal the task has received" in pause or (has_race and " a race " in pause)
+        assert seed % len(WAYS) >= 2 and is_explained, (seed, pause, world)
 
 
 class WithoutCluster(unittest.TestCase):

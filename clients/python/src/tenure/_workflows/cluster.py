@@ -91,6 +91,16 @@ class ClusterStore(TaskRequests):
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
         return self._change(name, kind, "wait", {"for": "time" if kind == "sleep" else kind, **end})
 
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+        body = {"fence": self._attempt.fence, "name": name, "losers": losers, "is_open_race": is_open}
+        try:
+            self._send_until_answered("POST", f"{self._path}/win", body)
+        except TenureError as error:
+            if isinstance(error, (Lost, Stopped)) or error.code == "quota":
+                raise _pause("", f"the race that the step `{name}` has won cannot be stored", error) from None
+            return False  # A cluster before version 11 stores no races.
+        return True
+
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         # With this id, the cluster can tell whether a worker of an earlier release has already queued the signal again.
         id = f"requeued-{key_hash(self._attempt.key_of(record['name']))}"
@@ -215,7 +225,7 @@ class ClusterStore(TaskRequests):
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
-                if needs_upgrade(error) and not (_needs_version_9(body or {}) or "is_patch" in (body or {})):
+                if needs_upgrade(error) and not _needs_version_9(body or {}) and NEWER.isdisjoint(body or ()):
                     note = "the step waits for an upgrade"
                 elif held is not None and error.code == "quota":
                     note, shortest, longest = (
@@ -268,6 +278,9 @@ NO_SOURCE = "(cancelled)"
 
 #: The fields that a step can do without. They were added in releases 0.9.0 and 0.10.0, and older nodes refuse them.
 OPTIONAL = frozenset({"error_detail", "is_patch"})
+
+#: The fields of the requests that do not wait for an upgrade, because a task can continue without them.
+NEWER = frozenset({"is_patch", "losers"})
 
 #: The first and the longest pause in seconds before a request is sent again.
 PAUSE_MIN = 0.02

@@ -1,8 +1,9 @@
 """The steps that a deployment has added in front of stored steps of an ``async`` function.
 
-Suppose that two branches race, that the first has won with its step ``quote``, and that a deployment then adds a step
-``check`` in front of ``quote``. In the next attempt, ``check`` has to run, while the stored outcome of the second
-branch is available immediately. So the second branch would overtake ``quote``, and the race would get another winner.
+Suppose that two branches append to a shared list, that the first came first with its step ``quote``, and that a
+deployment then adds a step ``check`` in front of ``quote``. In the next attempt, ``check`` has to run, while the stored
+outcome of the second branch is available immediately. So the second branch would overtake ``quote``, and the list would
+get another order.
 
 The sequencer therefore holds such outcomes back until the added step has returned. Later attempts must do the same,
 although they find the added step stored like any other. So the attempt first stores a *marker* step. The markers divide
@@ -57,15 +58,11 @@ class Deployments:
             and self._generation(record) > generation
         ]
 
-    def pass_over(self, name: str, operations: Collection[Operation]) -> None:
-        """Stop expecting the unreached steps that ended before this one, and note them in the added operations."""
+    def pass_over(self, name: str) -> None:
+        """Stop expecting the unreached steps that ended before this one."""
         generation, before = self._generation(self._records[name]), self._records.orders[name]
         unreached = self._records.unreached(self._reached, before=before)
-        if passed := [it for it in unreached if self._generation(it) >= generation]:
-            self._records.stop_expecting({it["name"] for it in passed})
-            for operation in operations:
-                if self._generation(self._records.get(operation.name)) > self._generation(passed[0]):
-                    operation.overtaken_step = operation.overtaken_step or passed[0]
+        self._records.stop_expecting({it["name"] for it in unreached if self._generation(it) >= generation})
 
     def is_ahead(self, operations: Collection[Operation]) -> bool:
         """Return true if the new work of these open operations comes before stored steps, and has no marker yet."""

@@ -11,8 +11,8 @@ import asyncio
 import enum
 import inspect
 import sys
-from collections.abc import Collection, Iterator
-from typing import Any
+from collections.abc import Collection, Iterable, Iterator
+from typing import TYPE_CHECKING, Any
 
 from .._attempt.context import CURRENT
 from .._attempt.state import state_of
@@ -20,6 +20,9 @@ from .._attempt.steps import STEP
 from ..attempts import Attempt
 from ..steps._coroutines import TURNS
 from .stacks import callbacks_of, calls_of, without_queued
+
+if TYPE_CHECKING:
+    from .operations import Operation
 
 
 class Activity(enum.IntEnum):
@@ -94,13 +97,22 @@ def is_cancelled_at_rest(task: Any) -> bool:
 
 def is_racing(task: object) -> bool:
     """Return true if ``as_completed`` or ``wait(FIRST_COMPLETED)`` awaits this task."""
-    for callback, _ in callbacks_of(task):
-        owner = getattr(callback, "__qualname__", "").partition(".")[0]
-        if owner in ("as_completed", "_AsCompletedIterator"):
-            return True
-        if owner == "_wait" and inspect.getclosurevars(callback).nonlocals.get("return_when") == "FIRST_COMPLETED":
-            return True
-    return False
+    return any(_is_of_race(callback) for callback, _ in callbacks_of(task))
+
+
+def rivals_of(winner: Operation, operations: Iterable[Operation]) -> list[Operation]:
+    """Return the operations whose tasks race with the winner's task in an ``as_completed`` or a ``wait``."""
+    if not (races := [callback for callback, _ in callbacks_of(winner.task) if _is_of_race(callback)]):
+        return []
+    others = (it for it in operations if it is not winner)
+    return [it for it in others if any(callback in races for callback, _ in callbacks_of(it.task))]
+
+
+def _is_of_race(callback: Any) -> bool:
+    owner = getattr(callback, "__qualname__", "").partition(".")[0]
+    if owner == "_wait":
+        return inspect.getclosurevars(callback).nonlocals.get("return_when") == "FIRST_COMPLETED"
+    return owner in ("as_completed", "_AsCompletedIterator")
 
 
 def _timers_of(attempt: Attempt) -> Iterator[asyncio.TimerHandle]:

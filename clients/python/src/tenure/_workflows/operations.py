@@ -38,7 +38,7 @@ from ..steps.errors import StepAborted, StepFailed, Suspended
 from .deployments import Deployments
 from .dropped_signals import Progress
 from .event_loop import is_cancelled_at_rest, is_racing
-from .reactions import Reaction, Runner
+from .races import Races
 from .records import Record, Records, Store, check_name
 from .sequencer import Sequencer
 from .setbacks import Setbacks
@@ -57,6 +57,7 @@ class Operations:
         #: The names of the steps that this attempt has reached.
         self.names: set[str] = set()
         self.deployments = Deployments(store, records, self.names)
+        self.races = Races(store, records, self.names)
         self.active: set[Operation] = set()
         #: The parked operations, each with the step that it awaits.
         self.parked: dict[Operation, str] = {}
@@ -193,21 +194,21 @@ class Operations:
             ending.needs_resume = True
             ending.pause += f"; the code of the step `{self.cut_off}` was cancelled, and a resume runs it again"
 
-    def check_last_race(self, left: Iterable[Operation]) -> None:
-        """Pause the task if its round ends after a race that may have a new winner. ``left`` are still open."""
+    def decide_race(self, left: Iterable[Operation] = ()) -> None:
+        """Note the race that the function has just decided, if there is one. The ``left`` operations lose it, too."""
         try:
             sequencer = self.sequencer()
         except RuntimeError:
             return  # Blocking code has no event loop, and so no races.
         for operation in left:
             sequencer.note_loser(operation)
-        sequencer.check(sequencer.reaction, is_last=True)
+        sequencer.decide_race()
 
     async def close(self, error: BaseException | None) -> None:
         """End the parked operations that an ``async`` function has left behind, and wait for the active ones."""
         self.is_closed, self.has_failed = True, error is not None
         if error is None or isinstance(error, Fatal):
-            self.check_last_race([*self.active, *self.parked])
+            self.decide_race([*self.active, *self.parked])
         try:
             if self.parked:
                 await pass_turns()  # The function may have cancelled them just now.
@@ -237,7 +238,7 @@ class Operation:
         self._operations = operations
         self._attempt = operations.attempt
         self._state = operations.state
-        self._is_new = is_new
+        self.is_new = is_new
         self._has_code = has_code
         self._outer = step if (step := STEP.get(None)) in self._state.steps.running else None
         self._sequencer = operations.sequencer() if is_async else None
@@ -250,11 +251,6 @@ class Operation:
         self.sources: Collection[str] = ()
         #: The point of the attempt at which it began.
         self.progress = operations.progress
-        #: The reaction in which it began, and the number of the outcome that has caused it.
-        self.reaction: Reaction | None = None
-        self.after = 0
-        #: A stored step that other outcomes have overtaken, and that this added operation may precede in its branch.
-        self.overtaken_step: Record | None = None
         self.is_async = is_async
         self.task = asyncio.current_task() if is_async else None
         #: The logical time (``Operations.changes``) at which it began.
@@ -280,11 +276,6 @@ class Operation:
     def look_for_cancellation(self) -> None:
         """Note a cancellation. Before Python 3.11, a task shows it only until the task runs again."""
         self._was_cancelled |= is_cancelled_at_rest(self.task)
-
-    @property
-    def runner(self) -> Runner:
-        follows = self.reaction.winner.name if self.reaction and self.reaction.task is self.task else None
-        return Runner(self.name, self.after, self.overtaken_step, follows)
 
     @property
     def is_dropped(self) -> bool:
@@ -315,6 +306,8 @@ class Operation:
             await self._leave(interruption)
             raise
         self._operations.last_return = self._operations.changes
+        if self.step is not None:
+            self._operations.races.received.setdefault(self.step, self._operations.changes)
         if error is not None:
             self._operations.setbacks.note_failure(error.step, self.began, self._operations.changes)
         if error is not None or self.has_setback:
@@ -396,7 +389,7 @@ class Operation:
         if self._state.ending.stop_at is not None:
             self._operations.grace = min(self._operations.grace, SHORT_GRACE)
         self.refuse_if_late()
-        if self._is_new:
+        if self.is_new:
             self._operations.claim(self.name)
             self._operations.refuse_after_timeout(self.name)
         self._operations.move(self, is_active=True)

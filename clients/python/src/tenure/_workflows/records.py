@@ -61,6 +61,9 @@ class Store(Protocol):
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         """Take back a wait for a signal. Unless it ``is_cancelled``, it keeps a signal that code has received."""
 
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+        """Add losers to the race that a finished step has won. Returns false if the store cannot keep them."""
+
     def undone_step(self, task: str, name: str) -> Record | None:
         """Return the step of another task that this task undoes."""
 
@@ -323,6 +326,9 @@ STEPS_MAX = 1000
 UNDOS_MAX = 64
 CHILDREN_MAX = 100_000
 LEVELS_MAX = 16
+
+#: The number of losers that a step keeps of its race.
+LOSERS_MAX = 16
 
 #: The longest wait, in seconds.
 WAIT_MAX = 366 * 24 * 3600

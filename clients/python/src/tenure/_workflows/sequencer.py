@@ -18,7 +18,7 @@ stored. A call of ``patched`` also comes first. If its result is false, it retur
 it keeps its place in the order.
 
 Steps that a deployment has added in front of stored steps come before the outcomes that would overtake those stored
-steps (``deployments.py``). If the function may still have changed a decision, the task pauses (``reactions.py``).
+steps (``deployments.py``). An operation that has lost a race is *held* until it loses that race again (``races.py``).
 """
 
 from __future__ import annotations
@@ -39,11 +39,11 @@ from .event_loop import (
     activity_of,
     has_busy_branch,
     has_foreign_work,
-    is_racing,
     limits_foreign_future,
+    rivals_of,
     timeouts_of,
 )
-from .reactions import Reaction
+from .races import Reaction, pause_for_loser
 from .records import Records
 
 if TYPE_CHECKING:
@@ -56,6 +56,7 @@ class Sequencer:
     def __init__(self, operations: Operations, records: Records) -> None:
         self._operations = operations
         self._records = records
+        self._races = operations.races
         self._open: set[Operation] = set()
         self._task: asyncio.Task[None] | None = None
         #: The times at which delays end, by their reasons: a cancelled operation, a stored step or a missing number.
@@ -63,14 +64,12 @@ class Sequencer:
         #: True while the function reacts to an outcome. Each attempt repeats a cancellation that happens meanwhile.
         self.is_reacting = False
         #: The reaction to the last outcome with a number.
-        self.reaction: Reaction | None = None
-        self._last_order = 0
+        self._reaction: Reaction | None = None
         #: The logical time of the last change before an idle period, and the real time at which that period began.
         self._idle_since = -1, 0.0
 
     def add(self, operation: Operation) -> None:
         self._open.add(operation)
-        operation.reaction, operation.after = self.reaction, self._last_order
         if self._task is None or self._task.done():
             self.is_reacting = True
             # In an empty context, the task does not count as work of the function. It is created directly, because a
@@ -80,17 +79,25 @@ class Sequencer:
     def discard(self, operation: Operation) -> None:
         self._open.discard(operation)
 
-    def note_loser(self, operation: Operation) -> None:
-        """Note that an operation has lost to the last outcome."""
-        if (reaction := self.reaction) and operation.reaction is not reaction:
-            reaction.losers.append(operation.runner)
+    def note_loser(self, operation: Operation, *, continues: bool = False) -> None:
+        """Note that an operation has lost to the last outcome, if it was open by then."""
+        reaction, name = self._reaction, operation.name
+        if reaction and operation.began <= reaction.began and operation.step and name not in self._races.received:
+            # The function may await the result of a handle again.
+            reaction.losers[name] = not operation.is_new or (continues and reaction.losers.get(name, True))
 
-    def check(self, reaction: Reaction | None, *, is_last: bool = False) -> None:
-        """Pause the task if a reaction may contradict an earlier attempt."""
-        pause = reaction and reaction.contradiction(self._records, self._operations.names)
-        # Work outside of steps may still lead to the step that is left out.
-        is_last |= self._operations.is_closed
-        if pause and (is_last or not has_foreign_work(self._operations.attempt, self._operations.tasks())):
+    def decide_race(self) -> None:
+        """Find the operations that have lost to the last outcome. Pause the task if that contradicts a stored race."""
+        if (reaction := self._reaction) is None or self._operations.state.ending.error is not None:
+            return
+        if reaction.rivals and reaction.task and reaction.task.done():
+            for rival in reaction.rivals:
+                self.note_loser(rival, continues=True)
+            reaction.rivals = []
+        for operation in self._open if self.is_reacting else ():
+            if operation.is_dropped:
+                self.note_loser(operation)
+        if pause := self._races.decide(reaction):
             self._operations.abort(pause)
 
     async def _run(self) -> None:
@@ -115,7 +122,12 @@ class Sequencer:
         if self.is_reacting:
             for operation in self._open:
                 operation.is_cancelled_in_order |= operation.is_cancelling
+        self.decide_race()
         self.is_reacting = False
+        if (reaction := self._reaction) and reaction.task and not reaction.task.done():
+            # The winner's branch continues outside of steps, so its race may end at any point of the order.
+            if self._races.losers_to(reaction.winner) and reaction.task not in self._operations.tasks():
+                self._waive_if_busy(reaction.winner)
 
     async def _take_action(self) -> None:
         """Take one action while the function is at rest: give a turn, open the gates, or wait for something."""
@@ -123,7 +135,10 @@ class Sequencer:
             self._operations.release(*self._open)
             await self._until_change()
             return
-        candidates = self._candidates()
+        held = self._held()
+        if not (candidates := self._candidates(held)):
+            await self._await_winner(min(held, key=self._rank).name)
+            return
         operation = min(candidates, key=self._rank)
         order = self._rank(operation)[0]
         # An infinite order means that no candidate has an outcome.
@@ -139,15 +154,32 @@ class Sequencer:
         else:
             await self._give_turn(operation)
 
-    def _candidates(self) -> Collection[Operation]:
+    def _held(self) -> set[Operation]:
+        """Return the losers of stored races that would otherwise return or run before they have lost again."""
+        ready = (it for it in self._open if it.step and (it.is_at_gate or it.step in self._records.orders))
+        return set() if self._operations.is_closed else {it for it in ready if self._races.winner_over(it.name)}
+
+    def _candidates(self, held: set[Operation]) -> Collection[Operation]:
         """Return the open operations, or only the added ones if the next outcome would overtake a stored step."""
         candidates: Collection[Operation] = self._open
-        while (first := min(candidates, key=self._rank)).step in self._records.orders:
+        if held:
+            # The held operations must not depend on a wait, which may take a year and may belong to another branch.
+            others = self._open - held
+            candidates = [it for it in others if self._rank(it)[0] < inf or it.kind not in ("sleep", "signal")]
+        while candidates and (first := min(candidates, key=self._rank)).step in self._records.orders:
             skipped = self._operations.deployments.skipped_by(first.step)
             if not (added := skipped and self._operations.deployments.added_since(skipped, candidates)):
                 break
             candidates = added
         return candidates
+
+    async def _await_winner(self, loser: str) -> None:
+        """Pause the task for a held operation, unless work outside of steps may still lead to its winner."""
+        is_busy = has_busy_branch(self._operations.attempt, self._operations.tasks())
+        if self._awaits_cancellation() or (is_busy and self._may_delay(loser, DELAY_MAX)):
+            await self._until_change(CHECK_INTERVAL)
+        else:
+            self._operations.abort(pause_for_loser(loser, self._races.winner_over(loser)))
 
     async def _open_gates(self, gated: Collection[Operation]) -> None:
         if not (gated := {*gated} - self._queued_waits()):
@@ -157,9 +189,6 @@ class Sequencer:
             self._operations.attempt, self._operations.tasks()
         ):
             self._operations.deployments.needs_marker = True
-        for operation in gated:
-            if operation.name not in self._records.reopened:
-                self.check(operation.reaction)
         self._operations.release(*sorted(gated, key=lambda it: it.began))
         await asyncio.sleep(0)
 
@@ -232,17 +261,18 @@ class Sequencer:
         await asyncio.sleep(0)
 
     def _begin_reaction(self, winner: Operation, step: str) -> None:
-        self._operations.deployments.pass_over(step, self._open)
-        self._last_order = self._records.orders[step]
-        highest = max(self._last_order, self.reaction.highest if self.reaction else 0)
-        self.reaction = Reaction(winner.runner._replace(name=step), winner.task, highest)
-        orders, markers = self._records.orders, self._records.markers
-        # The rivals are the other open operations that may have won in an earlier attempt.
-        rivals = [
-            it for it in self._open - {winner} if it.is_at_gate or it.overtaken_step or markers or it.name in orders
-        ]
-        if rivals and is_racing(winner.task):
-            self.reaction.rivals = [it.runner for it in rivals]
+        self._operations.deployments.pass_over(step)
+        self._reaction = None
+        if self._records.orders[step]:
+            rivals = sorted(rivals_of(winner, self._open), key=lambda it: it.began)
+            self._reaction = Reaction(step, winner.task, self._operations.changes, rivals)
+        if (losers := self._races.losers_to(step)) and not {it.name for it in self._open}.issuperset(losers):
+            self._waive_if_busy(step)  # The branch of a loser may still be on its way there.
+
+    def _waive_if_busy(self, winner: str) -> None:
+        """Give up on repeating a race if work outside of steps takes part, because its timing differs each time."""
+        if has_busy_branch(self._operations.attempt, self._operations.tasks()):
+            self._races.waive(winner)
 
     def _awaits_cancellation(self) -> bool:
         """Return true while a cancelled step cleans up. In a later attempt, that step ends immediately."""

@@ -378,7 +378,7 @@ class Workflow:
             others = {*self.operations.active, *self.operations.parked} - {operation}
             if running := [it.name for it in others if not it.is_dropped]:
                 raise Mistake(f"the task restarts during the step `{min(running)}`; await that first")
-            self.operations.check_last_race(others)
+            self.operations.decide_race(others)
             self.operations.refuse_after_ending()
             for request in self.operations.beginning.copy():
                 request.wait()  # Its wait may take a signal, which the restart would discard.
@@ -429,6 +429,11 @@ class Workflow:
         """Wait until an operation may do something that has no stored outcome."""
         if operation.step is not None:
             await operation.pass_gate()
+        if operation.step is None or not operation.is_async:  # The sequencer does this before it opens a gate.
+            self.operations.decide_race()
+            self.operations.refuse_after_ending()
+        if self.operations.races.unstored:
+            await operation.request(self.operations.races.store)
         if self._abandoned:
             await operation.request(self._abandoned.withdraw)
         if not is_patch:

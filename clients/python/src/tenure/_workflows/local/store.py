@@ -25,7 +25,7 @@ from ..._submission.undo import describe_undo
 from ...batch.uploads import describe_member
 from ...errors import Mistake
 from ...tasks import Call
-from ..records import CHILDREN_MAX, LEVELS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
+from ..records import CHILDREN_MAX, LEVELS_MAX, LOSERS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
 from .inbox import Inbox
 
 #: A call with the description of its task.
@@ -134,6 +134,13 @@ class LocalStore:
         with self._lock:
             self.spawned.setdefault(key, (call, describe(call, (), {**options, "key": key})))
             return f"t{[*self.spawned].index(key) + 1}"
+
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+        with self._lock:
+            step = self.round.steps[name]
+            known = [*dict.fromkeys([*step.get("losers", ()), *losers])]
+            step.update(losers=known[:LOSERS_MAX], is_open_race=step.get("is_open_race", False) or is_open)
+            return True
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         name = record["name"]
@@ -324,6 +331,9 @@ class EagerStore:
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
         self._run_child(call, describe(call, (), {**options, "key": key}))
         return f"t{next(self._ids)}"
+
+    def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
+        return False
 
     def withdraw(self, record: Record, *, is_cancelled: bool) -> Record:
         self._inbox.put_back(record["name"])

@@ -1,0 +1,173 @@
+"""The races that an ``async`` function has decided. They keep their winners (W27 in ``docs/internals/rules.md``).
+
+Suppose that the step ``quote`` beats the sleep ``limit``, and the function cancels that sleep. It elapses in the
+cluster all the same. If a deployment then adds a step in front of ``quote``, the stored outcome of ``limit`` is
+available first, and the race would get another winner. So the attempt stores the names of the *losers* in the step of
+the winner, before it begins any further work.
+
+An operation loses to an outcome if the function reacts by cancelling it, or if that outcome ends another branch of the
+same ``asyncio.wait`` or ``as_completed``. A race is *open* if a loser may still return to the function afterwards.
+
+A later attempt *repeats* a stored race when the same step wins again, or when all its losers lose again. Until then:
+
+* The losers neither return nor run. If only waits are left beside them, the task pauses.
+* No other race may be decided in its place. If one is, the task pauses.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+from collections.abc import Collection, Iterator
+from dataclasses import dataclass, field
+from functools import cached_property
+from math import inf
+from typing import TYPE_CHECKING, Any
+
+from ..steps.errors import Suspended
+from .deployments import began_since
+from .records import LOSERS_MAX, Record, Records, Store
+
+if TYPE_CHECKING:
+    from .operations import Operation
+
+
+@dataclass
+class Reaction:
+    """The part of an attempt between the outcome of the step ``winner`` and the next outcome."""
+
+    winner: str
+    task: asyncio.Task[Any] | None
+    #: The logical time (``Operations.changes``) at which it began.
+    began: int
+    #: The operations in the other branches of a ``wait`` or ``as_completed``. They lose if the winner's branch ends.
+    rivals: list[Operation]
+    #: The names of the operations that have lost, each with true if its step may still return to the function.
+    losers: dict[str, bool] = field(default_factory=dict)
+    #: The number of losers that :meth:`Races.decide` has seen.
+    decided: int = 0
+    #: The stored race that it has repeated.
+    race: Record | None = None
+
+
+class Races:
+    """The stored races that an attempt has yet to repeat, and the new ones that it has yet to store.
+
+    A stored race is the record of its winner. ``reached`` has the names that the attempt has used so far.
+    """
+
+    def __init__(self, store: Store, records: Records, reached: Collection[str]) -> None:
+        self._store = store
+        self._records = records
+        self._reached = reached
+        #: The steps whose outcomes the function has received, each with the logical time of its first return.
+        self.received: dict[str, int] = {}
+        #: The reactions with losers that the cluster lacks, by the steps that are to keep them.
+        self.unstored: dict[str, Reaction] = {}
+        self._repeated: set[str] = set()
+        self._is_refused = False
+        self._lock = threading.Lock()
+
+    def winner_over(self, name: str) -> str | None:
+        """Return the winner of a stored race in which this step has yet to lose."""
+        races = self._by_loser.get(name, ()) if self._records.is_read else ()
+        return next((it["name"] for it in races if self._is_pending(it)), None)
+
+    def losers_to(self, winner: str) -> Collection[str]:
+        """Return the losers of the stored race that this step has won, unless the attempt has repeated it."""
+        race = self._by_winner.get(winner)
+        return race["losers"] if race and self._is_pending(race) else ()
+
+    def waive(self, winner: str) -> None:
+        """Stop expecting the attempt to repeat the race that this step has won."""
+        self._repeated.add(winner)
+
+    def decide(self, reaction: Reaction) -> Suspended | None:
+        """Note the new losers of a reaction. Returns a pause if they contradict an earlier attempt."""
+        if reaction.decided == len(reaction.losers):
+            return None
+        reaction.decided = len(reaction.losers)
+        race = reaction.race = reaction.race or self._by_winner.get(reaction.winner) or self._with_losers(reaction)
+        if (race is None or race["name"] != reaction.winner) and (pause := self._contradiction(reaction)):
+            return pause
+        if race is None:
+            self.unstored[reaction.winner] = reaction
+            return None
+        self._repeated.add(race["name"])
+        # A race stays in the step of its first winner, even if a deployment has renamed that step.
+        if len(race["losers"]) < LOSERS_MAX and reaction.losers.keys() - race["losers"]:
+            self.unstored[race["name"]] = reaction
+        return None
+
+    def store(self) -> None:
+        """Store the new races in their order. This blocks."""
+        with self._lock:
+            for winner, reaction in self.unstored.copy().items():
+                losers = reaction.losers.copy()
+                # A race that is missing in front of a stored one would count as a change of the code.
+                if not self._is_refused:
+                    is_open = any(losers.values())
+                    self._is_refused = not self._store.win(winner, [*losers][:LOSERS_MAX], is_open=is_open)
+                del self.unstored[winner]
+
+    def _with_losers(self, reaction: Reaction) -> Record | None:
+        """Return the first pending race whose losers have all lost in this reaction."""
+        return next((it for it in self._pending() if reaction.losers.keys() >= {*it["losers"]}), None)
+
+    def _contradiction(self, reaction: Reaction) -> Suspended | None:
+        """Return a pause if a step that has won no stored race decides one differently."""
+        wins = f"`{reaction.winner}` wins a race against"
+        known = reaction.race["losers"] if reaction.race else ()
+        if loser := next((it for it in reaction.losers if it not in known and self._was_received(it)), None):
+            return _pause(f"{wins} `{loser}`, whose outcome an earlier attempt has received")
+        if not reaction.race and (race := next((it for it in self._pending() if self._is_replaced(it, reaction)), None)):
+            earlier = f"an earlier attempt saw `{race['name']}` win against `{race['losers'][0]}`"
+            return _pause(f"{wins} `{min(reaction.losers)}`, but {earlier}")
+        return None
+
+    def _was_received(self, name: str) -> bool:
+        """Return true if an earlier attempt has passed the outcome of this step on its way to a stored race."""
+        last = next(reversed(self._by_winner.values()), None)
+        has_ended_by_then = last is not None and 0 < self._records.orders.get(name, 0) <= last["end_order"]
+        return has_ended_by_then and not any(map(self._is_pending, self._by_loser.get(name, ())))
+
+    def _is_replaced(self, race: Record, reaction: Reaction) -> bool:
+        """Return true if the function has neither passed a stored race, nor is still on its way there."""
+        winner = self._records.get(reaction.winner)
+        # A checkpoint skips races. A replay resets `attempt` to 0, and may repeat any race in front of this one.
+        if self._records.has_checkpoint or not race.get("attempt") or winner is None or began_since(race, winner):
+            return False
+        following = (it["name"] for it in self._records.earlier if it is not race and began_since(it, race))
+        return self.received.get(next(following, ""), inf) >= reaction.began
+
+    def _pending(self) -> Iterator[Record]:
+        return filter(self._is_pending, self._by_winner.values())
+
+    def _is_pending(self, race: Record) -> bool:
+        """Return true if the attempt has yet to repeat a stored race."""
+        # A checkpoint may skip the winner of an open race, and resume where the function awaits a loser.
+        may_be_skipped = self._records.has_checkpoint and race.get("is_open_race") and race["name"] not in self._reached
+        return race["name"] not in self._repeated and not may_be_skipped
+
+    @cached_property
+    def _by_winner(self) -> dict[str, Record]:
+        """The races of earlier attempts, in the order in which they were decided."""
+        races = (it for it in self._records.earlier if it.get("losers"))
+        return {it["name"]: it for it in sorted(races, key=lambda it: it["end_order"])}
+
+    @cached_property
+    def _by_loser(self) -> dict[str, list[Record]]:
+        races: dict[str, list[Record]] = {}
+        for race in self._by_winner.values():
+            for loser in race["losers"]:
+                races.setdefault(loser, []).append(race)
+        return races
+
+
+def pause_for_loser(loser: str, winner: str | None) -> Suspended:
+    """Return the pause for a loser that the function still awaits, although nothing but waits can come before it."""
+    return _pause(f"`{loser}` has lost a race to `{winner}` in an earlier attempt, and could win it in this one")
+
+
+def _pause(contradiction: str) -> Suspended:
+    return Suspended("", f"{contradiction}; deploy the earlier code again, or put the change behind `patched_async`")

@@ -1,0 +1,97 @@
+"""A race keeps its winner across a deployment, or its task pauses."""
+
+from __future__ import annotations
+
+import itertools
+import unittest
+from contextlib import ExitStack
+from typing import Any
+
+import tenure.testing
+from steps import cases, races
+from steps.races import CASES, Case
+from tenure._workflows.local.task import Stuck
+
+#: The branches of the old code. The first one wins.
+OLD = ("step-quote", "limit")
+
+#: The changes after which the task continues with the same winner.
+HARMLESS = [
+    OLD,
+    ("step-notice step-quote", "limit"),
+    ("step-quote step-notice", "limit"),
+    ("call-notice step-quote", "limit"),
+    ("step-quote call-notice", "limit"),
+    ("step-price", "limit"),
+    ("step-quote", "step-notice limit"),
+    ("step-quote", "limit-renamed"),
+]
+
+#: The changes that would give the race to the limit.
+HARMFUL = [("nap step-quote", "limit"), ("step-quote nap", "limit")]
+
+SHAPES = [
+    {"join": join, "follower": follower, "has_checkpoint": has_checkpoint}
+    for join, follower, has_checkpoint in itertools.product(
+        ("cancel", "continue"), ("same", "own", "blocking"), (False, True)
+    )
+    if not (join == "continue" and has_checkpoint)
+]
+
+
+def pause_of(case: Case, workflow: Any = races.contest) -> str | None:
+    CASES["local"] = case
+    try:
+        tenure.testing.run(workflow.with_args("local"))
+    except Stuck as stuck:
+        return str(stuck)
+    return None
+
+
+class WithoutCluster(unittest.TestCase):
+    def test_an_added_or_renamed_step_keeps_the_winner(self) -> None:
+        for new, shape in itertools.product(HARMLESS, SHAPES):
+            with self.subTest(new=new, **shape):
+                assert (pause := pause_of(case := Case(OLD, new, **shape))) is None, pause
+                assert {*case.winners} == {0} and len({*case.ran}) == len(case.ran), case
+
+    def test_an_added_wait_pauses_the_task_before_the_loser_returns(self) -> None:
+        for new, shape in itertools.product(HARMFUL, SHAPES):
+            with self.subTest(new=new, **shape):
+                assert "`limit` has lost a race to `step-quote`" in (pause_of(case := Case(OLD, new, **shape)) or "")
+                assert {*case.winners} == {0}, case
+
+    def test_a_shortened_loser_pauses_the_task(self) -> None:
+        for shape in SHAPES:
+            with self.subTest(**shape):
+                case = Case(("nap", "step-first limit"), ("nap", "step-first"), **shape)
+                assert "`step-first` wins a race against `nap`" in (pause_of(case) or "")
+
+    def test_a_loser_that_continues_must_lose_each_of_its_races(self) -> None:
+        case = Case(("step-one", "step-two"), ("step-one", "nap step-two"))
+        assert "`limit` has lost a race to `step-two`" in (pause_of(case, races.rounds) or "")
+        assert {*case.winners} == {0}, case
+
+    def test_a_gather_is_no_race(self) -> None:
+        for old in (OLD, ("step-a step-b", "step-c nap-d"), ("call-a nap-b", "call-c step-d")):
+            for added, place in itertools.product(("step-new", "call-new", "nap-new"), range(4)):
+                new, (branch, is_last) = [*old], divmod(place, 2)
+                new[branch] = f"{old[branch]} {added}" if is_last else f"{added} {old[branch]}"
+                with self.subTest(new=new):
+                    assert (pause := pause_of(Case(old, (new[0], new[1]), "gather"))) is None, pause
+
+    def test_a_checkpoint_may_skip_a_race_whose_loser_continues(self) -> None:
+        assert tenure.testing.run(races.resumed_before_limit.with_args()) == "elapsed"
+
+
+class WithCluster(cases.Base):
+    @classmethod
+    def connect(cls, stack: ExitStack) -> tenure.Client:
+        return stack.enter_context(tenure.testing.cluster(races, slots=4))
+
+    def test_the_cluster_keeps_the_losers_of_a_race(self) -> None:
+        CASES["stored"] = case = Case(("step-quote", "limit"), ("step-quote", "limit"), follower="blocking")
+        (task := self.client.submit(races.contest, "stored")).result(60)
+        steps = self.client._http.send("GET", f"/v1/tasks/{task.id}/steps").json()["steps"]
+        losers = {it["name"]: it["losers"] for it in steps if "losers" in it}
+        assert losers == [{"step-quote": ["limit"]}, {"limit": ["step-quote"]}][case.winners[0]], steps
