@@ -11,6 +11,7 @@ fn a_deployment_changes_no_decision_and_loses_no_signal() {
             node.task::<collect>()
                 .task::<listen>()
                 .task::<offer>()
+                .task::<tender>()
                 .task::<tally>()
                 .task::<browse>()
                 .task::<account>()
@@ -34,6 +35,7 @@ fn a_deployment_changes_no_decision_and_loses_no_signal() {
             a_wait_after_a_checkpoint_does_not_count_as_added(client).await;
             an_added_step_keeps_the_winner_of_a_race(client).await;
             an_added_wait_that_would_change_the_winner_pauses_the_task(client).await;
+            a_change_at_the_end_of_the_winning_branch_keeps_the_winner(client).await;
         },
     );
 }
@@ -326,5 +328,48 @@ async fn an_added_step_keeps_the_winner_of_a_race(client: &Client) {
 async fn an_added_wait_that_would_change_the_winner_pauses_the_task(client: &Client) {
     let task = deploy_after_race(client, "added wait").await;
     let why = until_paused(client, task).await.why;
-    assert!(why.contains("the new step `audit` has lost a race"), "{why}");
+    assert!(why.contains("`deadline` has lost a race to `quote`"), "{why}");
+}
+
+/// Races a quote against a deadline, with the same step after either winner. New code adds a step or a wait at the
+/// end of the quote's branch.
+#[task]
+async fn tender(cx: &TaskCx, case: String) -> Result<String, TaskError> {
+    if case.contains("checkpoint") && cx.resume::<u32>().await?.is_none() {
+        cx.checkpoint(&1_u32).await?;
+    }
+    let quote = async {
+        cx.sleep("quote", DAY).await?;
+        if is_deployed(&case) && case.contains("step") {
+            cx.step("audit", |_| async { Ok(note(&case, "audit")) }).await?;
+        } else if is_deployed(&case) {
+            cx.sleep("audit", DAY).await?;
+        }
+        Ok::<(), TaskError>(())
+    };
+    let winner = tokio::select! {
+        biased;
+        quoted = quote => quoted.map(|()| "quote")?,
+        slept = cx.sleep("deadline", DAY) => slept.map(|()| "deadline")?,
+    };
+    cx.sleep("rest", DAY).await?;
+    Ok(winner.into())
+}
+
+async fn a_change_at_the_end_of_the_winning_branch_keeps_the_winner(client: &Client) {
+    for case in ["last step", "last wait", "last step after a checkpoint", "last wait after a checkpoint"] {
+        let task = client.submit::<tender>(case.into()).await.unwrap();
+        until_awaiting(client, task.id(), "quote").await;
+        client.skip_wait(task.id(), "quote").await.unwrap();
+        until_awaiting(client, task.id(), "rest").await;
+        client.skip_wait(task.id(), "deadline").await.unwrap();
+        note(case, "deployed");
+        client.skip_wait(task.id(), "rest").await.unwrap();
+        if case.contains("step") {
+            assert_eq!(task.result().await.unwrap(), "quote", "{case}");
+        } else {
+            let why = until_paused(client, task.id()).await.why;
+            assert!(why.contains("`deadline` has lost a race to `quote`"), "{case}: {why}");
+        }
+    }
 }

@@ -51,6 +51,10 @@ endpoints! {
     WITHDRAW: Endpoint<Name, UnparsedBody<WithdrawStep>, ChangedStep> =
         POST "/v1/tasks/{id}/steps/withdraw", "withdrawStep", repeatable;
 
+    /// Record that a finished step has won a race between branches of the handler, so that later attempts can keep that
+    /// decision. This needs cluster version 11.
+    WIN: Endpoint<Name, UnparsedBody<WinStep>, ChangedStep> = POST "/v1/tasks/{id}/steps/win", "winStep", repeatable;
+
     /// Submit the child tasks of a step. Children that already exist are compared with the request instead of being
     /// submitted again.
     CHILDREN: Endpoint<Name, UnparsedBody<NewStepChildren>, ChangedStep> =
@@ -198,6 +202,12 @@ pub struct Step {
     /// and for a step that finished before cluster version 10.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub end_order: Option<u32>,
+    /// The steps of other branches that lost a race when the handler received the outcome of this step.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub losers: Vec<String>,
+    /// True if one of the `losers` may still return to the handler, because its branch was not cancelled.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub is_open_race: bool,
     /// True if the step has finished and was not undone, but a replay of the task would run it again, because an earlier
     /// step was undone. To prevent that, list the step in the replay's `keep_steps`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -469,6 +479,24 @@ pub struct WithdrawStep {
     pub requeued_as: Option<String>,
 }
 
+/// A finished step that has won a race between branches of the handler.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(deny_unknown_fields)]
+#[non_exhaustive]
+pub struct WinStep {
+    /// The fencing token of the attempt.
+    pub fence: u64,
+    /// The name of the step that has won.
+    pub name: String,
+    /// The names of the steps that have lost, whether or not they are stored. They are added to the `losers` of the
+    /// step, which keeps at most 16.
+    pub losers: Vec<String>,
+    /// True if one of them may still return to the handler, because its branch was not cancelled. The default is false.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_open_race: bool,
+}
+
 /// A sleep or a wait for a signal that is to end immediately.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
@@ -511,6 +539,8 @@ impl Step {
             written: record.written.iter().map(|hash| format!("{hash:016x}")).collect(),
             is_draining: record.is_draining,
             end_order: (record.end_order > 0).then_some(record.end_order),
+            losers: record.losers.clone(),
+            is_open_race: record.is_open_race,
             is_repeated_by_replay: record.is_repeated_by_replay,
             repeated_in_children: record.repeated_in_children.clone(),
             kept_in_children: record.kept_in_children.clone(),

@@ -60,6 +60,11 @@ pub(crate) async fn knows_withdrawals(client: &Client) -> bool {
     knows(client, Version::V11).await
 }
 
+/// Returns true if the cluster stores the losers of a race. Tries for as long as the attempt runs.
+pub(crate) async fn knows_wins(client: &Client) -> bool {
+    knows(client, Version::V11).await
+}
+
 /// Waits until the cluster knows pauses. An older master would fail the task permanently, or could not read the report.
 pub(crate) async fn await_pauses(client: &Client, on_wait: impl Fn(Error) + Send) {
     // After an error, the master decides.

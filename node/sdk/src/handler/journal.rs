@@ -51,6 +51,8 @@ pub(crate) struct StepJournal {
     pub(crate) lost_race: OnceLock<TaskError>,
     /// Set when the stored steps have been read.
     pub(crate) loaded: OnceCell<()>,
+    /// The requests that store the races of this attempt, once there is one.
+    pub(crate) storing_wins: Mutex<Option<StoringWins>>,
     /// The steps that have begun in this attempt and have not returned to the handler yet.
     open: Mutex<OpenSteps>,
     facts: Mutex<JournalFacts>,
@@ -100,6 +102,9 @@ struct JournalFacts {
 
 /// A batch of withdrawals that is in flight. It yields the records of the waits.
 pub(crate) type Withdrawals = Shared<BoxFuture<'static, Vec<StepRecord>>>;
+
+/// The requests that store decided races. They yield false if the cluster is too old for that.
+pub(crate) type StoringWins = Shared<BoxFuture<'static, Result<bool, Error>>>;
 
 /// An outcome that a handler may catch, or may take as a reason to fail.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -222,6 +227,7 @@ impl StepJournal {
         let received = facts.stored.values().filter(|it| it.can_withdraw && !it.is_unreceived);
         facts.received = received.filter_map(|it| Some((it.name.clone(), it.ended?))).collect();
         self.open().note_unreached(facts.stored.values());
+        self.open().races.note_stored(&facts.stored);
     }
 
     /// Notes that the handler has dropped a wait that may take a signal.

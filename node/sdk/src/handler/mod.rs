@@ -14,6 +14,7 @@ mod newer_input;
 pub(crate) mod open_steps;
 pub mod outputs;
 pub(crate) mod passage;
+pub(crate) mod races;
 pub mod reports;
 pub mod slot;
 pub mod tarball;

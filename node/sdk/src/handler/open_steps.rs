@@ -12,8 +12,9 @@
 //!
 //! A deployment may have **added** a step in front of stored steps. The added step has no outcome, or its outcome is
 //! newer than the outcomes of all steps behind it. It goes first whenever the next stored step in the order is one that
-//! the handler has not reached, because the handler may reach that step only through the added one. Otherwise a race
-//! that was decided long ago would get another winner.
+//! the handler has not reached, because the handler may reach that step only through the added one. Otherwise the
+//! branches would finish in another order. A step that has lost a stored race is **held** until it loses again (see
+//! `races`).
 //!
 //! A handler may also hold a step without polling it, as a buffered stream does. A **roll call** finds such steps: it
 //! wakes the steps, and counts for each one the wake-ups that no poll has followed.
@@ -29,6 +30,8 @@ use std::task::Waker;
 
 use protocol::ClusterTime;
 use protocol::state::StepRecord;
+
+use crate::handler::races::{Contradiction, Races};
 
 /// The steps that have begun in an attempt and have not returned.
 #[derive(Default)]
@@ -47,6 +50,9 @@ pub(crate) struct OpenSteps {
     /// The number and the end time of the last step that has returned in the stored order.
     last_end: StepEndMark,
     ends: EndOrder,
+    /// The value of `newest` when a step last returned an outcome. Only steps up to this ticket can lose to it.
+    rivals: StepTicket,
+    pub(crate) races: Races,
 }
 
 /// The [`StepRecord::end_order`] of the steps, as far as the attempt knows them.
@@ -126,6 +132,8 @@ pub(crate) enum NextStepEvent {
     Await(StepTicket),
     /// Another step has ended before the one that could return, and the attempt must learn which one.
     Read,
+    /// This step is held, and nothing but waits can come before it.
+    Held(StepTicket),
     /// No step waits for its turn.
     Nothing,
 }
@@ -183,6 +191,7 @@ impl OpenSteps {
     /// Notes whether the handler has read or stored a checkpoint.
     pub(crate) fn note_checkpoint(&mut self, has_checkpoint: bool) {
         self.ends.has_checkpoint = has_checkpoint;
+        self.races.note_checkpoint(has_checkpoint);
     }
 
     /// Notes that a wait is withdrawn.
@@ -204,11 +213,40 @@ impl OpenSteps {
 
     /// Removes a step that returns to the handler.
     pub(crate) fn leave(&mut self, ticket: StepTicket) {
-        if let Some(step) = self.steps.remove(&ticket).filter(|step| !step.is_start) {
-            self.is_order_stored = self.ends.by_name.contains_key(&step.name);
+        match self.steps.remove(&ticket) {
+            Some(step) if step.is_start => self.races.note_start(step.name),
+            Some(step) => {
+                let end = self.ends.by_name.get(&step.name).copied();
+                (self.is_order_stored, self.rivals) = (end.is_some(), self.newest);
+                self.races.note_return(step.name, end.and_then(|end| end.time));
+            }
+            None => {}
         }
         (self.overtaken, self.is_reacting) = (self.newest, true);
         self.changes += 1;
+    }
+
+    /// Notes that the handler has dropped this step in reaction to the last outcome.
+    pub(crate) fn note_loser(&mut self, ticket: StepTicket) {
+        if let Some(step) = self.steps.get(&ticket).filter(|step| ticket <= self.rivals && !step.is_start) {
+            self.races.note_loser(&step.name, self.ends.by_name.get(&step.name).map_or(0, |end| end.order));
+        }
+    }
+
+    /// Notes that this step returns to a handler that may be busy outside of steps. The branch of a loser may then
+    /// still be on its way, so that the handler need not repeat the race which the step has won.
+    pub(crate) fn note_busy_return(&mut self, ticket: StepTicket) {
+        let steps = &self.steps;
+        if let Some(winner) = steps.get(&ticket) {
+            self.races.waive_unless_open(&winner.name, |loser| steps.values().any(|step| step.name == loser));
+        }
+    }
+
+    /// Returns the reason why the handler must not await a held step.
+    pub(crate) fn contradiction_of(&self, ticket: StepTicket) -> Contradiction {
+        let loser = self.name(ticket);
+        let winner = self.races.winner_over(&loser).unwrap_or_default().to_owned();
+        Contradiction::Awaited { loser, winner }
     }
 
     pub(crate) fn remove(&mut self, ticket: StepTicket) {
@@ -329,18 +367,21 @@ impl OpenSteps {
         self.is_reacting = false;
     }
 
-    /// Returns the next event of a handler that is at rest. Only the steps that the handler polls are considered.
+    /// Returns the next event of a handler that is at rest. Only the steps that the handler polls are considered, and
+    /// a held step only if no other step can proceed.
     ///
     /// 1. If no step has a position in the order, the steps without an outcome may begin.
     /// 2. Otherwise the step with the lowest position is the candidate, but a step that was added before it goes first.
     /// 3. The candidate returns, unless it is still working, or the attempt must first read the steps again.
     pub(crate) fn next(&self) -> NextStepEvent {
-        let polled = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != StepPhase::Halted);
+        let live = || self.steps.iter().filter(|(_, step)| step.is_polled() && step.phase != StepPhase::Halted);
+        let polled = || live().filter(|(_, step)| !self.is_held(step));
         let Some((rank, ticket)) = polled().filter_map(|(ticket, step)| Some((self.rank(step)?, *ticket))).min() else {
             return if polled().any(|(_, step)| step.phase == StepPhase::Beginning) {
                 NextStepEvent::Begin
             } else {
-                NextStepEvent::Nothing
+                let held = live().find(|(_, step)| self.is_held(step)).filter(|_| !self.has_active());
+                held.map_or(NextStepEvent::Nothing, |(ticket, _)| NextStepEvent::Held(*ticket))
             };
         };
         let end = self.ends.by_name.get(&self.steps[&ticket].name).filter(|_| rank > 0).copied().unwrap_or_default();
@@ -373,6 +414,9 @@ impl OpenSteps {
         let (changes, mut has_woken) = (self.changes, false);
         let mut claimed = BTreeSet::<String>::new();
         for (ticket, step) in &mut self.steps {
+            if next == NextStepEvent::Begin && !step.is_start && self.races.winner_over(&step.name).is_some() {
+                continue;
+            }
             // A step does not begin yet if an earlier step is about to wait for one of the same events.
             let is_queued = step.unsent_sources.iter().any(|source| claimed.contains(source));
             if next == NextStepEvent::Begin && step.is_polled() {
@@ -393,6 +437,12 @@ impl OpenSteps {
             has_woken = true;
         }
         has_woken
+    }
+
+    /// Returns true if a step has lost a pending race, and would otherwise return or begin.
+    fn is_held(&self, step: &OpenStep) -> bool {
+        let is_ready = || step.phase == StepPhase::Beginning || self.ends.by_name.contains_key(&step.name);
+        !step.is_start && self.races.winner_over(&step.name).is_some() && is_ready()
     }
 
     /// Returns true if a step was added by a deployment: it began only after `end`, and the handler has not reached a

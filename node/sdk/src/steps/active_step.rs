@@ -32,6 +32,7 @@ use protocol::text::abridged;
 use serde::Serialize;
 
 use super::dropped_signals::{Reopening, pause_before_work};
+use super::wins::{decide_race, store_wins};
 use super::withdrawals::{await_withdrawals, withdraw_waits};
 use crate::client::until_answered;
 use crate::compat;
@@ -157,8 +158,13 @@ impl<'a> ActiveStep<'a> {
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
             self.wait_in_phase(StepPhase::Beginning).await;
         }
-        // New work follows. First withdraw the waits that the handler has dropped, so that they take no further signal.
+        // New work follows. First store the races that the handler has decided, and withdraw the waits that it has
+        // dropped, so that they take no further signal.
         if known.as_ref().is_none_or(|record| !self.is_start && !is_finished(record)) {
+            decide_race(self.cx.journal());
+            self.stop_if_halted().await;
+            let stored = store_wins(self.cx).await;
+            self.value_or_halt(stored).await;
             withdraw_waits(self.cx).await;
         }
         known
@@ -390,6 +396,7 @@ impl<'a> ActiveStep<'a> {
             journal.halt(TaskError::suspended(Suspension::pause("", &why)));
         } else if has_lost_race && is_order_stored {
             // Every attempt decides this race alike. If the loser is a wait for a signal, it must be withdrawn.
+            journal.open().note_loser(self.ticket);
             self.may_take_signal.get().into_iter().for_each(|()| journal.note_cancelled(&self.name));
         } else if has_lost_race {
             let why = format!(

@@ -33,6 +33,7 @@ use tokio::time::{Instant, Sleep, sleep};
 
 use super::active_step::{pause_beside_wait, quoted, warn_of_other_work};
 use super::dropped_signals::pause_before_end;
+use super::wins::{decide_race, pause_for};
 use super::withdrawals::withdraw_waits;
 use crate::handler::open_steps::{NextStepEvent, StepPhase};
 use crate::handler::slot::{Slot, SlotWait};
@@ -54,6 +55,9 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         Poll::Pending => Box::pin(WorkflowDriver::new(cx, handler).run()).await,
     };
     let Some(journal) = cx.begun_journal() else { return returned };
+    if !returned.as_ref().is_err_and(TaskError::is_retryable) {
+        decide_race(journal);
+    }
     // A halt replaces whatever the handler has returned. A race that the next attempt may decide differently replaces
     // only a result.
     let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
@@ -176,6 +180,11 @@ impl<'a> WorkflowDriver<'a> {
         }
         self.restless_polls = 0;
         journal.open().note_rest();
+        decide_race(journal);
+        if journal.halted_by().is_some() {
+            context.waker().wake_by_ref();
+            return Poll::Pending;
+        }
         // The local variables `probe` and `waker` hold two of the references. A handler that keeps waking itself counts
         // as one further clone.
         let other_work = self.other_work(&waker, Arc::strong_count(&probe) - 2 + usize::from(is_woken));
@@ -206,7 +215,7 @@ impl<'a> WorkflowDriver<'a> {
         let order = match next {
             NextStepEvent::Nothing => return Poll::Ready(()),
             NextStepEvent::Return(_, order) => order,
-            NextStepEvent::Begin => u32::MAX,
+            NextStepEvent::Begin | NextStepEvent::Held(_) => u32::MAX,
             NextStepEvent::Await(_) => 0,
             NextStepEvent::Read => {
                 if self.reading.is_none() {
@@ -221,10 +230,23 @@ impl<'a> WorkflowDriver<'a> {
         // so.
         let is_behind = || journal.open().lacks_end_before(order);
         let has_active = journal.open().has_active();
-        if other_work == OtherWork::Certain && !has_active && is_behind() {
+        // Before a pause, a doubt is enough for that.
+        let is_doubtful = matches!(next, NextStepEvent::Held(_)) && other_work != OtherWork::None;
+        if (other_work == OtherWork::Certain || is_doubtful) && !has_active && is_behind() {
             ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP))).as_mut().poll(context));
         } else if order > 0 {
             self.catching_up.take_if(|timer| !timer.is_elapsed());
+        }
+        match next {
+            NextStepEvent::Held(ticket) => {
+                let contradiction = journal.open().contradiction_of(ticket);
+                journal.halt(pause_for(&contradiction));
+                context.waker().wake_by_ref();
+            }
+            NextStepEvent::Return(ticket, _) if other_work != OtherWork::None => {
+                journal.open().note_busy_return(ticket)
+            }
+            _ => {}
         }
         if journal.open().proceed(next) {
             // The handler may hold the step without polling it, and then the next one needs its turn.

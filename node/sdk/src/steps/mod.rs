@@ -28,6 +28,7 @@ mod started;
 mod tries;
 mod undone;
 mod waits;
+mod wins;
 mod withdrawals;
 
 pub use self::children::{Child, ChildError, Children};

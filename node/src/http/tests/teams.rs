@@ -94,6 +94,7 @@ const REQUESTS: &[(May, &str)] = &[
     ),
     (WRITE, r#"POST /v1/tasks/$running/steps/blame {"fence": $fence, "name": "a"}"#),
     (WRITE, r#"POST /v1/tasks/$running/steps/withdraw {"fence": $fence, "name": "a"}"#),
+    (WRITE, r#"POST /v1/tasks/$running/steps/win {"fence": $fence, "name": "a", "losers": ["b"]}"#),
     (WRITE, r#"POST /v1/tasks/$running/steps/retry {"fence": $fence, "name": "a", "tries": 1, "error": "no"}"#),
     (WRITE, r#"POST /v1/tasks/$waiting/signals/a/queue {"value": "yes"}"#),
     (WRITE, r#"POST /v1/signals {"task": {"kind": "$pjob", "once_key": "@pentity"}, "name": "a"}"#),
@@ -332,8 +333,8 @@ async fn expect(teams: &TwoTeams, role: ClientRole, request: &str, is_allowed: b
     // A worker and its attempts exist only for the token that has registered it.
     let is_refused = status == 403 || (request.contains("/v1/workers/") && [404, 409].contains(&status));
     let is_impossible = match status {
-        // No task of a team has a wait.
-        404 if request.contains("/steps/withdraw") => true,
+        // No task of a team has a wait or a finished step.
+        404 if request.contains("/steps/withdraw") || request.contains("/steps/win") => true,
         // Only some kinds of right can be settled, or have something to forget.
         404 | 422 => request.contains("/settle") || (request.starts_with("DELETE") && request.ends_with(".held")),
         // No task of a team is paused.

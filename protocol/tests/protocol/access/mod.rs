@@ -32,7 +32,7 @@ use ClientRole::{Admin, Observer, Operator, Submitter};
 use Prefixed::{Allowed, LookedUp, Refused};
 
 /// The lowest role for each request. A row also holds for all variants below it, unless they have rows of their own.
-const REQUESTS: [(&str, ClientRole, Prefixed); 156] = [
+const REQUESTS: [(&str, ClientRole, Prefixed); 157] = [
     ("RequestBody::Register", Submitter, Allowed),
     ("RequestBody::Renew", Submitter, LookedUp),
     ("RequestBody::HandOver", Operator, Refused),
@@ -91,6 +91,7 @@ const REQUESTS: [(&str, ClientRole, Prefixed); 156] = [
     ("RequestBody::Write::Step::Retry", Submitter, LookedUp),
     ("RequestBody::Write::Step::Patch", Submitter, LookedUp),
     ("RequestBody::Write::Step::Withdraw", Submitter, LookedUp),
+    ("RequestBody::Write::Step::Win", Submitter, LookedUp),
     ("RequestBody::Write::Remedy", Submitter, LookedUp),
     ("RequestBody::Write::SignalWithStart", Submitter, Refused),
     ("RequestBody::Write::Schedule", Operator, Refused),

@@ -9,7 +9,7 @@ use api::diagnostic::Code::{Invalid, TooLarge, Usage};
 use api::types::{JobSetting, ScheduleSetting};
 use protocol::state::bounds::{
     MAX_ACCESS_RULES, MAX_ACTOR_STEPS, MAX_AFTER, MAX_BATCH, MAX_EFFECTS, MAX_HEADERS, MAX_KINDS, MAX_LABELS,
-    MAX_SHARDS, MAX_SOURCES, MAX_STEPS, MAX_TASK_LIMITS, MAX_TASK_STEPS, MAX_TREE_STEPS,
+    MAX_LOSERS, MAX_SHARDS, MAX_SOURCES, MAX_STEPS, MAX_TASK_LIMITS, MAX_TASK_STEPS, MAX_TREE_STEPS,
 };
 use protocol::state::{NewJob, Resources, Upload};
 
@@ -84,6 +84,9 @@ pub(crate) const SUSPENSION: Shape = Object(&[
 ]);
 
 pub(crate) const STEP_WAIT: Shape = Object(&[("of", List(Count::new(MAX_SOURCES, "names in `of`", Invalid), &Plain))]);
+
+pub(crate) const STEP_WIN: Shape =
+    Object(&[("losers", List(Count::new(MAX_LOSERS, "names in `losers`", Invalid), &Plain))]);
 
 pub(crate) const WITH_TASK: Shape = Object(&[("task", TASK)]);
 

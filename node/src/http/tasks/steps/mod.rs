@@ -17,7 +17,7 @@ use api::tasks::{signals, steps};
 use api::types::{
     BlameStep, ChangedStep, NewSignal, NewStepChildren, NewStepUndo, NewStepWait, QueueSignal, QueuedSignal,
     ResumeTask, ResumedTask, RetryStep, SignalWithStart, SignalledTask, SkipStep, Step, Steps, StepsQuery, StoreStep,
-    WithdrawStep,
+    WinStep, WithdrawStep,
 };
 use axum::http::HeaderMap;
 use protocol::state::{
@@ -47,6 +47,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(steps::BLAME, blame);
     routes.add(steps::WAIT, wait);
     routes.add(steps::WITHDRAW, withdraw);
+    routes.add(steps::WIN, win);
     routes.add(steps::CHILDREN, children);
     routes.add(steps::SKIP, skip);
     routes.add(signals::SIGNAL, signal);
@@ -159,9 +160,31 @@ async fn withdraw(
 ) -> HandlerResult<ChangedStep> {
     let WithdrawStep { fence, name, is_cancelled, requeued_as, .. } = read(body, r#"{"fence": 7, "name": "next"}"#)?;
     let action = StepAction::Withdraw { fence: Fence(fence), is_cancelled, requeued_as };
+    change_existing(&state, &headers, (id, name), action).await
+}
+
+async fn win(
+    state: HttpState,
+    headers: HeaderMap,
+    id: Name,
+    body: UnparsedBody<WinStep>,
+) -> HandlerResult<ChangedStep> {
+    let example = r#"{"fence": 7, "name": "quote", "losers": ["limit"]}"#;
+    let WinStep { fence, name, losers, is_open_race, .. } = read(body::counted(body, &shapes::STEP_WIN)?, example)?;
+    let action = StepAction::Win { fence: Fence(fence), losers, is_open: is_open_race };
+    change_existing(&state, &headers, (id, name), action).await
+}
+
+/// Changes a step for an attempt, with an action that does not create the step.
+async fn change_existing(
+    state: &HttpState,
+    headers: &HeaderMap,
+    (id, name): (Name, Name),
+    action: StepAction,
+) -> HandlerResult<ChangedStep> {
     // The fencing token is checked first, so only the step can be missing.
     let missing = Diagnostic::new(Code::NotFound, format!("{id} has no step `{}`", name.escape_debug()));
-    let changed = change_for_attempt(&state, &headers, (id, name), action).await;
+    let changed = change_for_attempt(state, headers, (id, name), action).await;
     changed.map_err(|why| if why.code == Code::NotFound { missing } else { why })
 }
 

@@ -94,6 +94,10 @@ pub(super) const FLOODS: &[(&str, Flood, &[&str])] = &[
         r#"POST /v1/tasks/@running/steps/wait {"fence": @fence, "name": "{n}", "for": "signal"}"#,
         r#"POST /v1/tasks/@running/steps/withdraw {"fence": @fence, "name": "{n}"}"#,
     ]),
+    ("POST /v1/tasks/{id}/steps/win", Steps, &[
+        r#"POST /v1/tasks/@running/steps/store {"fence": @fence, "name": "{n}"}"#,
+        r#"POST /v1/tasks/@running/steps/win {"fence": @fence, "name": "{n}", "losers": ["limit"]}"#,
+    ]),
     ("POST /v1/tasks/{id}/steps/blame", Steps, &[
         r#"POST /v1/tasks/@running/steps/blame {"fence": @fence, "name": "{n}"}"#,
     ]),

@@ -12,6 +12,8 @@ pub const MAX_STEP_VALUE: usize = 256 * 1024;
 pub const MAX_STEP_VALUES: usize = 4 * 1024 * 1024;
 /// The greatest number of signals and steps that can compete in one race.
 pub const MAX_SOURCES: usize = 64;
+/// The greatest number of losers that a step keeps of the race between branches that it has won.
+pub const MAX_LOSERS: usize = 16;
 /// The greatest number of queued signals of one task that no wait has taken.
 pub const MAX_QUEUED_SIGNALS: usize = 1_000;
 /// The number of consumed signals of one task whose ids are kept, so that duplicates are recognised.

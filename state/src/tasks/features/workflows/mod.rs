@@ -14,6 +14,7 @@
 //! | `waits`, `signal_queues`, `first` | sleeps and signals, queued signals, and races |
 //! | `starters`, `undelivered` | signals that start a task, and signals that a task has not received |
 //! | `withdrawals` | waits that give their signals back |
+//! | `wins` | the races between branches that a worker has decided |
 //! | `order` | the order in which steps end, and the steps that a worker lacks |
 //! | `children`, `former_children` | the jobs of steps, and the children that a replay continues |
 //! | `suspensions`, `restarts` | the end of an attempt whose task continues |
@@ -52,6 +53,7 @@ mod tries;
 mod undelivered;
 mod unread;
 mod waits;
+mod wins;
 mod withdrawals;
 
 use std::ops::Bound;

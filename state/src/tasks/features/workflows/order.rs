@@ -18,7 +18,6 @@ use super::bounds::MAX_INLINE_CHILD;
 use super::records::StoredStep;
 use super::{StepPage, StepQuery, StepRecord, Workflows};
 use crate::Refused;
-use crate::digest::{Tag, fingerprint};
 use crate::tasks::Tasks;
 use crate::types::TaskId;
 use crate::version::Version;
@@ -60,7 +59,10 @@ impl Tasks {
         let (recomputed, cursor) = self.workflows.cursors(query.task, known.last_end);
         // If the steps that the worker has read still have the same hash, they are left out of the response.
         let is_partial = known.last_end > 0 && recomputed == known;
-        let is_new = |stored: &StoredStep| !is_partial || !(1..=known.last_end).contains(&stored.record.end_order);
+        // The hash does not cover the losers of a step, so the response has each step that may have got some since.
+        let is_new = |StoredStep { record, .. }: &StoredStep| {
+            !is_partial || !(1..=known.last_end).contains(&record.end_order) || record.won_after >= known.last_end
+        };
         let page = self.page_of_steps(query, is_new, |record| self.with_small_children(record, query))?;
         Ok(NewSteps { page, is_partial, cursor })
     }
@@ -75,7 +77,7 @@ impl Tasks {
 
 impl Workflows {
     /// Returns the greatest end order that a step of the task has, or had before it was withdrawn.
-    fn last_end(&self, task: TaskId) -> u32 {
+    pub(super) fn last_end(&self, task: TaskId) -> u32 {
         self.steps_after(task, "").map(|it| it.record.end_order.max(it.record.withdrawn_end)).max().unwrap_or(0)
     }
 
@@ -83,7 +85,7 @@ impl Workflows {
     fn cursors(&self, task: TaskId, last_end: u32) -> (StepCursor, StepCursor) {
         let (mut known, mut all) = (StepCursor::default(), StepCursor::default());
         for stored in self.steps_after(task, "").filter(|stored| stored.record.end_order > 0) {
-            let (order, hash) = (stored.record.end_order, fingerprint(Tag::Step, stored));
+            let (order, hash) = (stored.record.end_order, stored.hash_without_race());
             all.add(order, hash);
             if order <= last_end {
                 known.add(order, hash);

@@ -126,9 +126,16 @@ numbered! {
         37, V11 => pub kept_in_children: Vec<String>,
         /// If it has taken a signal: the first attempt whose code can see that signal.
         38, V11 => pub first_reader: u32,
+        /// The steps of other branches that have lost when the handler received its outcome. See
+        /// [`Win`](super::StepAction::Win).
+        39, V11 => pub losers: Vec<String>,
+        /// True if one of these losers may still return to the handler.
+        40, V11 => pub is_open_race: bool,
+        /// The greatest [`Self::end_order`] of the task when the step last got a loser.
+        41, V11 => pub won_after: u32,
         /// Up to 16 steps of its children and their descendants whose undo has failed, each with its
         /// [`Self::failed_undo`]. Only in the response to a query about a task that has ended without a result.
-        39, V11 => pub failed_undos_in_children: Vec<(UndoneStep, TaskId)>,
+        42, V11 => pub failed_undos_in_children: Vec<(UndoneStep, TaskId)>,
     }
 }
 
@@ -266,7 +273,9 @@ impl StepRecord {
         let paths: usize =
             self.repeated_in_children.iter().chain(&self.kept_in_children).map(|path| 5 + path.len()).sum();
         let undos: usize = self.failed_undos_in_children.iter().map(|(step, _)| 25 + step.name.len()).sum();
-        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + paths + undos
+        let losers: usize = self.losers.iter().map(|name| LOSER_BYTES + name.len()).sum();
+        let lists = paths + undos + losers;
+        STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + lists
     }
 
     /// Returns its value, if it is a signal that no attempt has reached and no wait has taken.
@@ -403,6 +412,9 @@ pub fn key_hash(key: &str) -> u64 {
 
 /// Memory of an awaited name in addition to the string itself, in bytes.
 const SOURCE_BYTES: usize = 96;
+
+/// Memory of the name of a loser in addition to the string itself, in bytes.
+const LOSER_BYTES: usize = 32;
 
 /// Memory of a step and its indexes in addition to its strings, in bytes.
 pub(super) const STEP_BYTES: usize = 576;

@@ -146,6 +146,15 @@ pub enum StepAction {
         /// The id under which a worker of release 0.10.0 has queued the signal of the cancelled wait again, if it has.
         requeued_as: Option<String>,
     },
+    /// Records that the finished step has won a race between branches of the handler. See [`StepRecord::losers`].
+    Win {
+        /// The fencing token of the attempt.
+        fence: Fence,
+        /// The names of the steps that have lost. They are added to the stored ones, of which there are at most 16.
+        losers: Vec<String>,
+        /// True if one of them may still return to the handler.
+        is_open: bool,
+    },
 }
 
 /// A part of the children of a step.
@@ -250,7 +259,7 @@ impl StepAction {
             | Self::Send { .. }
             | Self::Retry { .. } => Version::V9,
             Self::Patch { .. } => Version::V10,
-            Self::Withdraw { .. } => Version::V11,
+            Self::Withdraw { .. } | Self::Win { .. } => Version::V11,
             _ => Version::V8,
         };
         self.tasks().iter().map(|task| task.options.fields_since()).fold(own, Ord::max)
@@ -269,7 +278,7 @@ impl StepAction {
             Self::Signal(value) | Self::Patch { value, .. } => value.len(),
             Self::Send { id, value } => id.len() + value.len(),
             Self::Withdraw { requeued_as, .. } => size_of_texts(requeued_as),
-            Self::First { of, .. } => size_of_texts(of),
+            Self::First { of: names, .. } | Self::Win { losers: names, .. } => size_of_texts(names),
             Self::Sleep { .. } | Self::AwaitSignal { .. } | Self::Skip | Self::Blame { .. } => 0,
         }
     }
@@ -291,6 +300,7 @@ impl StepAction {
             | Self::Retry { .. }
             | Self::Patch { .. }
             | Self::Withdraw { .. }
+            | Self::Win { .. }
             | Self::Skip => Vec::new(),
         }
     }

@@ -118,6 +118,7 @@ impl State {
             StepAction::Withdraw { fence, is_cancelled, requeued_as } => {
                 tasks.withdraw(target, *fence, (*is_cancelled, requeued_as.as_deref()), step)
             }
+            StepAction::Win { fence, losers, is_open } => tasks.record_win(target, *fence, (losers, *is_open)),
             StepAction::Skip => tasks.skip(target, step),
         }?;
         let stored = tasks.workflows.step(task, name).or_else(|| tasks.workflows.step(task, &unread?));

@@ -1,4 +1,4 @@
-//! Tests of the steps of tasks (W1 to W27). Golden scripts show the rules, and these tests have their edges.
+//! Tests of the steps of tasks (W1 to W28). Golden scripts show the rules, and these tests have their edges.
 
 mod archive;
 mod child_keys;
@@ -16,6 +16,7 @@ mod restarts;
 mod serial_runs;
 mod starters;
 mod waits;
+mod wins;
 mod withdrawals;
 
 use super::deadlocks::{limited, under};

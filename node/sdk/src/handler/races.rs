@@ -1,0 +1,213 @@
+//! The races that a handler has decided. They keep their winners (W28 in `docs/internals/rules.md`).
+//!
+//! Suppose that the step `quote` beats the sleep `limit` in a `select!`. The sleep elapses in the cluster all the same.
+//! If a deployment then adds a step in front of `quote`, the stored outcome of `limit` is available first, and the race
+//! would get another winner. So the attempt stores the names of the **losers**, the steps that the handler drops in
+//! reaction to an outcome, in the step of the winner (see `steps::wins`).
+//!
+//! A later attempt **repeats** a stored race when the same step wins again, or when all its losers lose again. Until
+//! then, the race is **pending**:
+//!
+//! * Its losers are **held**: they neither return nor begin. If only waits are left beside them, the task pauses.
+//! * No other race may be decided in its place. If one is, the task pauses.
+
+use std::collections::{BTreeMap, HashMap, HashSet};
+
+use protocol::ClusterTime;
+use protocol::state::StepRecord;
+use protocol::state::bounds::MAX_LOSERS;
+
+/// The stored races that an attempt has yet to repeat, and the new ones that it has yet to store.
+#[derive(Default)]
+pub(crate) struct Races {
+    /// The races of earlier attempts, in the order in which they were decided.
+    stored: Vec<StoredRace>,
+    /// The indexes in `stored` of the races that each step has lost.
+    by_loser: HashMap<String, Vec<usize>>,
+    /// The index in `stored` of the race that each step has won.
+    by_winner: HashMap<String, usize>,
+    /// The steps whose outcomes the handler has received.
+    received: HashSet<String>,
+    /// The steps that have handles, through which the handler can await them again.
+    started: HashSet<String>,
+    reaction: Option<Reaction>,
+    unstored: Vec<Win>,
+    /// True if the handler may skip stored races because of a checkpoint.
+    has_checkpoint: bool,
+}
+
+/// The losers to add to the step of a winner.
+pub(crate) struct Win {
+    pub(crate) winner: String,
+    pub(crate) losers: Vec<String>,
+    /// True if a loser may still return to the handler.
+    pub(crate) is_open: bool,
+}
+
+/// A decision of this attempt that differs from an earlier one.
+pub(crate) enum Contradiction {
+    /// The handler awaits a loser, and only waits can come before it.
+    Awaited { loser: String, winner: String },
+    /// A step has lost although an earlier attempt has received its outcome.
+    Received { loser: String, winner: String },
+    /// Another race has taken the place of the one that `earlier` has won.
+    Replaced { loser: String, winner: String, earlier: String },
+}
+
+struct StoredRace {
+    win: Win,
+    /// The end number and the beginning of the winner.
+    order: u32,
+    began: Option<ClusterTime>,
+    /// The step that began next after the end of the winner.
+    follower: Option<String>,
+    /// True if a replay has inherited it. The replay may run any race in front of it again.
+    is_inherited: bool,
+    is_repeated: bool,
+}
+
+/// The part of an attempt between the outcome of the step `winner` and the next outcome.
+struct Reaction {
+    winner: String,
+    ended: Option<ClusterTime>,
+    /// The steps that have lost, with their end numbers. The number is zero if a step has not ended.
+    losers: BTreeMap<String, u32>,
+    is_decided: bool,
+    /// The index of the stored race that it has repeated.
+    race: Option<usize>,
+}
+
+impl Races {
+    /// Notes the steps that were stored before this attempt.
+    pub(crate) fn note_stored(&mut self, steps: &BTreeMap<String, StepRecord>) {
+        let mut winners: Vec<&StepRecord> = steps.values().filter(|step| !step.losers.is_empty()).collect();
+        if winners.is_empty() {
+            return;
+        }
+        winners.sort_by_key(|step| step.end_order);
+        let mut begun: Vec<&StepRecord> = steps.values().filter(|step| step.began.is_some()).collect();
+        begun.sort_by_key(|step| (step.began, step.number));
+        for (index, step) in winners.into_iter().enumerate() {
+            self.by_winner.insert(step.name.clone(), index);
+            for loser in &step.losers {
+                self.by_loser.entry(loser.clone()).or_default().push(index);
+            }
+            let later = &begun[begun.partition_point(|other| other.began < step.ended)..];
+            self.stored.push(StoredRace {
+                win: Win { winner: step.name.clone(), losers: step.losers.clone(), is_open: step.is_open_race },
+                order: step.end_order,
+                began: step.began,
+                follower: later.iter().find(|other| other.name != step.name).map(|other| other.name.clone()),
+                is_inherited: step.attempt == 0,
+                is_repeated: false,
+            });
+        }
+    }
+
+    pub(crate) fn note_checkpoint(&mut self, has_checkpoint: bool) {
+        self.has_checkpoint = has_checkpoint;
+    }
+
+    /// Notes that the handler gets a handle for this step.
+    pub(crate) fn note_start(&mut self, name: String) {
+        self.started.insert(name);
+    }
+
+    /// Notes that the outcome of a step returns to the handler.
+    pub(crate) fn note_return(&mut self, winner: String, ended: Option<ClusterTime>) {
+        let reaction = Reaction { winner, ended, losers: BTreeMap::new(), is_decided: true, race: None };
+        self.received.extend(self.reaction.replace(reaction).map(|last| last.winner));
+    }
+
+    /// Notes that the handler has dropped a step with this end number, in reaction to the last outcome.
+    pub(crate) fn note_loser(&mut self, name: &str, order: u32) {
+        if let Some(reaction) = &mut self.reaction
+            && reaction.winner != name
+            && !self.received.contains(name)
+        {
+            reaction.losers.insert(name.to_owned(), order);
+            reaction.is_decided = false;
+        }
+    }
+
+    /// Returns the winner of a pending race that this step has lost.
+    pub(crate) fn winner_over(&self, name: &str) -> Option<&str> {
+        let mut races = self.by_loser.get(name)?.iter().map(|index| &self.stored[*index]);
+        races.find(|race| self.is_pending(race)).map(|race| race.win.winner.as_str())
+    }
+
+    /// Stops expecting the handler to repeat the race that this step has won, unless all its losers are open.
+    pub(crate) fn waive_unless_open(&mut self, winner: &str, is_open: impl Fn(&str) -> bool) {
+        if let Some(index) = self.by_winner.get(winner) {
+            let race = &mut self.stored[*index];
+            race.is_repeated |= !race.win.losers.iter().all(|loser| is_open(loser));
+        }
+    }
+
+    /// Compares the new losers of the last outcome with the stored races, and keeps those that must be stored.
+    pub(crate) fn decide(&mut self) -> Result<(), Contradiction> {
+        let Some(reaction) = self.reaction.as_ref().filter(|reaction| !reaction.is_decided) else { return Ok(()) };
+        let own = self.by_winner.get(&reaction.winner).copied();
+        let has_same_losers = |race: &StoredRace| {
+            self.is_pending(race) && race.win.losers.iter().all(|loser| reaction.losers.contains_key(loser))
+        };
+        let index = reaction.race.or(own).or_else(|| self.stored.iter().position(has_same_losers));
+        let known = index.map(|index| &self.stored[index].win);
+        if own.is_none() {
+            self.check(reaction, known)?;
+        }
+        let is_new = |loser: &&String| known.is_none_or(|win| !win.losers.contains(*loser));
+        let room = MAX_LOSERS.saturating_sub(known.map_or(0, |win| win.losers.len()));
+        let losers: Vec<String> = reaction.losers.keys().filter(is_new).take(room).cloned().collect();
+        // A race stays in the step of its first winner, even if a deployment has renamed that step.
+        let winner = known.map_or(&reaction.winner, |win| &win.winner).clone();
+        let is_open = losers.iter().any(|loser| self.started.contains(loser));
+        if !losers.is_empty() {
+            self.unstored.push(Win { winner, losers, is_open });
+        }
+        if let Some(index) = index {
+            self.stored[index].is_repeated = true;
+        }
+        if let Some(reaction) = &mut self.reaction {
+            (reaction.is_decided, reaction.race) = (true, index);
+        }
+        Ok(())
+    }
+
+    /// Returns the wins that the cluster lacks, in their order.
+    pub(crate) fn take_unstored(&mut self) -> Vec<Win> {
+        std::mem::take(&mut self.unstored)
+    }
+
+    /// Checks the decision of a step that has won no stored race. It may repeat the `known` race of another step.
+    fn check(&self, reaction: &Reaction, known: Option<&Win>) -> Result<(), Contradiction> {
+        let (winner, last) = (reaction.winner.clone(), self.stored.last().map_or(0, |race| race.order));
+        for (loser, order) in &reaction.losers {
+            let is_known = known.is_some_and(|win| win.losers.contains(loser)) || self.winner_over(loser).is_some();
+            // An earlier attempt has passed this outcome on its way to the last stored race.
+            if !is_known && (1..=last).contains(order) {
+                return Err(Contradiction::Received { loser: loser.clone(), winner });
+            }
+        }
+        if known.is_some() || self.has_checkpoint {
+            return Ok(());
+        }
+        // The handler has neither passed such a race, nor is it still on its way there.
+        let is_replaced = |race: &&StoredRace| {
+            let is_passed = race.follower.as_ref().is_some_and(|follower| self.received.contains(follower));
+            self.is_pending(race) && !race.is_inherited && !is_passed && race.began < reaction.ended
+        };
+        match (self.stored.iter().find(is_replaced), reaction.losers.keys().next()) {
+            (Some(race), Some(loser)) => {
+                Err(Contradiction::Replaced { loser: loser.clone(), winner, earlier: race.win.winner.clone() })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn is_pending(&self, race: &StoredRace) -> bool {
+        // A checkpoint may skip the winner of an open race, and resume where the handler awaits a loser.
+        let may_be_skipped = self.has_checkpoint && race.win.is_open;
+        !race.is_repeated && !may_be_skipped
+    }
+}

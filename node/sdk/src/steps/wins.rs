@@ -1,0 +1,87 @@
+//! The requests that store the races which a handler has decided, and the pauses for races that it decides differently
+//! (see `handler::races`).
+//!
+//! # Invariants
+//!
+//! * A race is stored before any work that begins after its decision.
+//! * Races are stored in their order, and none after a refusal. A race that is missing in front of a stored one would
+//!   count as a change of the code.
+
+use futures_util::FutureExt as _;
+use protocol::client::CallWork;
+use protocol::state::{Operation, StepAction, StepRecord, Suspension};
+
+use super::active_step::quoted;
+use crate::client::until_answered;
+use crate::compat;
+use crate::error::Error;
+use crate::handler::journal::{StepJournal, StoringWins};
+use crate::handler::races::{Contradiction, Win};
+use crate::handler::task_cx::TaskCx;
+use crate::handler::task_error::TaskError;
+
+/// Notes the race that the handler has just decided, if there is one. Halts the handler if that contradicts an earlier
+/// attempt.
+pub(super) fn decide_race(journal: &StepJournal) {
+    let decided = journal.open().races.decide();
+    if let Err(contradiction) = decided {
+        journal.halt(pause_for(&contradiction));
+    }
+}
+
+/// Waits until the cluster has all races that the handler has decided, unless it is too old to store them.
+pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
+    let wins = cx.journal().open().races.take_unstored();
+    let storing = {
+        let mut storing = cx.journal().storing_wins.lock();
+        if !wins.is_empty() {
+            let earlier = storing.take();
+            *storing = Some(send(cx, earlier, wins));
+        }
+        storing.clone()
+    };
+    match storing {
+        Some(storing) => storing.await.map(|_| ()),
+        None => Ok(()),
+    }
+}
+
+/// Returns a future that stores these wins after the earlier ones.
+fn send(cx: &TaskCx, earlier: Option<StoringWins>, wins: Vec<Win>) -> StoringWins {
+    let (client, task, fence) = (cx.client().clone(), cx.task(), cx.fence());
+    let requests = async move {
+        let is_supported = match earlier {
+            Some(earlier) => earlier.await?,
+            None => compat::steps::knows_wins(&client).await,
+        };
+        if is_supported {
+            for Win { winner: name, losers, is_open } in wins {
+                let action = StepAction::Win { fence, losers, is_open };
+                let answer = until_answered(&client, CallWork::Write(Operation::Step { task, name, action })).await?;
+                StepRecord::try_from(answer)?;
+            }
+        }
+        Ok::<bool, Error>(is_supported)
+    };
+    requests.boxed().shared()
+}
+
+/// Returns the pause of a task whose code contradicts an earlier attempt.
+pub(super) fn pause_for(contradiction: &Contradiction) -> TaskError {
+    let what = match contradiction {
+        Contradiction::Awaited { loser, winner } => {
+            let (loser, winner) = (quoted(loser), quoted(winner));
+            format!("{loser} has lost a race to {winner} in an earlier attempt, and could win it in this one")
+        }
+        Contradiction::Received { loser, winner } => {
+            let (loser, winner) = (quoted(loser), quoted(winner));
+            format!("{winner} wins a race against {loser}, whose outcome an earlier attempt has received")
+        }
+        Contradiction::Replaced { loser, winner, earlier } => {
+            let (loser, winner, earlier) = (quoted(loser), quoted(winner), quoted(earlier));
+            format!("{winner} wins a race against {loser}, but an earlier attempt saw {earlier} win")
+        }
+    };
+    let why = format!("{what}; deploy the earlier code again, or put the change behind `patched`");
+    TaskError::suspended(Suspension::pause("", &why))
+}

@@ -1,0 +1,59 @@
+//! The races between branches of a handler, which keep their winners (W28 in `docs/internals/rules.md`).
+//!
+//! Suppose that the step `quote` beats the sleep `limit`, and the handler drops that sleep. Only the worker sees this
+//! decision. It stores the names of the **losers** in the step of the winner, so that a later attempt can keep the
+//! decision even if its code has changed. The cluster does not interpret these names, and a loser need not be stored.
+//!
+//! # Invariants
+//!
+//! * Only a step with an [end number](super::order) has losers, and the list only grows.
+//! * A win does not make a worker read its cached steps again, except for the winner.
+
+use super::bounds::MAX_LOSERS;
+use super::records::StoredStep;
+use super::steps::{TargetStep, check_name};
+use crate::Refused;
+use crate::digest::{Tag, fingerprint};
+use crate::tasks::Tasks;
+use crate::types::Fence;
+
+impl Tasks {
+    /// Adds losers to the race that a step has won. Does nothing if the step has no end number.
+    pub(super) fn record_win(
+        &mut self,
+        target: TargetStep<'_>,
+        fence: Fence,
+        (losers, is_open): (&[String], bool),
+    ) -> Result<(), Refused> {
+        self.attempt_for_steps(target.task, fence)?;
+        losers.iter().try_for_each(|name| check_name(name))?;
+        let mut stored = StoredStep::clone(self.workflows.step(target.task, target.name).ok_or(Refused::NotFound)?);
+        let (record, mut has_grown) = (&mut stored.record, false);
+        for loser in losers {
+            if record.losers.len() < MAX_LOSERS && !record.losers.contains(loser) {
+                record.losers.push(loser.clone());
+                has_grown = true;
+            }
+        }
+        if !has_grown || record.end_order == 0 {
+            return Ok(());
+        }
+        record.is_open_race |= is_open;
+        record.won_after = self.workflows.last_end(target.task);
+        self.workflows.admit_step(target, &stored.record)?;
+        self.workflows.put(target.task, stored);
+        Ok(())
+    }
+}
+
+impl StoredStep {
+    /// Returns its hash for a cursor, which leaves out the race that it has won.
+    pub(super) fn hash_without_race(&self) -> u64 {
+        if self.record.losers.is_empty() {
+            return fingerprint(Tag::Step, self);
+        }
+        let mut plain = self.clone();
+        (plain.record.losers, plain.record.is_open_race, plain.record.won_after) = (Vec::new(), false, 0);
+        fingerprint(Tag::Step, &plain)
+    }
+}
