@@ -77,7 +77,7 @@ WORLDS: dict[int, World] = {}
 
 
 def draw(seed: int, ways: list[str]) -> World:
-    """Return a workflow with two deployments, each of which makes changes in these ways."""
+    """Return a workflow with up to two deployments, each of which makes changes in these ways."""
     dice, names = random.Random(seed), (f"s{number}" for number in itertools.count())
 
     def action(is_patched: bool = False) -> Action:
@@ -91,13 +91,14 @@ def draw(seed: int, ways: list[str]) -> World:
                 branch.insert(0, action(is_patched=True))
         return Phase(dice.choice(joins), branches, dice.choice(["same", "own", "blocking"]))
 
-    # A checkpoint hides whether the function has skipped a race whose losers continue.
+    # With a checkpoint, an open race or one whose branches have all changed looks like a race that was skipped.
     joins, has_checkpoint = dice.choice([(JOINS, False), (JOINS, False), (JOINS[:-1], True), (JOINS[:1], False)])
 
     versions, changes = [[phase() for _ in range(PHASES)]], []
-    for _ in range(2 if ways else 0):
+    most_changes = 1 if has_checkpoint else 2
+    for _ in range(most_changes if ways else 0):
         versions.append(copy.deepcopy(versions[-1]))
-        for _ in range(dice.randint(1, 2)):
+        for _ in range(dice.randint(1, most_changes)):
             way, branch = dice.choice(ways), dice.choice(dice.choice(versions[-1]).branches)
             place = dice.randrange(len(branch))
             changes.append(f"{way} at {branch[place].name}")
@@ -136,11 +137,12 @@ def report(seed: int, phase: int) -> None:
     run.step("report", WORLDS[seed].reports[phase].add, run.task)
 
 
-async def perform(world: World, action: Action) -> None:
+async def perform(world: World, action: Action) -> bool:
+    """Run an action, and return true unless a patch has left it out."""
     run, name = tenure.current(), action.name
     for patch, answer in action.conditions:
         if await run.patched_async(patch) != answer:
-            return
+            return False
     if action.kind == "step":
         await run.step_async(name, asyncio.sleep, world.dice.choice([0, 0.004]))
     elif action.kind == "call":
@@ -149,6 +151,7 @@ async def perform(world: World, action: Action) -> None:
         await run.sleep_async(name, world.dice.choice([0, 0.01, 0.05]))
     else:
         await receive(world, name, 0.2)
+    return True
 
 
 async def receive(world: World, name: str, timeout: float) -> Any:
@@ -159,10 +162,13 @@ async def receive(world: World, name: str, timeout: float) -> Any:
     return message
 
 
-async def follow(world: World, branch: list[Action]) -> None:
+async def follow(world: World, branch: list[Action]) -> bool:
+    """Run a branch, and return true if it had any step."""
+    has_step = False
     for action in branch:
-        await perform(world, action)
+        has_step |= await perform(world, action)
         world.may_crash()
+    return has_step
 
 
 @tenure.task(retries=10, backoff=0.001, jitter="none")
@@ -184,7 +190,8 @@ async def changing(seed: int) -> None:
                 run.step(f"{number}/won-{winner}", str)
             else:
                 await run.step_async(f"{number}/won-{winner if phase.follower == 'own' else ''}", str)
-            world.winners[number].add(winner)
+            if tasks[winner].result():  # A branch that wins without any step leaves no trace.
+                world.winners[number].add(winner)
         await asyncio.gather(*tasks, return_exceptions=True)
         await run.spawn_async(f"{number}/report", report.with_args(seed, number))
         await run.sleep_async(f"{number}/boundary", 0.01)

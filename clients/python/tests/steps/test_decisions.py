@@ -38,7 +38,7 @@ class Decisions(cases.Base):
 
     def test_a_task_pauses_if_its_race_has_another_winner_and_resumes_after_a_rollback(self) -> None:
         task = self.offer_after("wait")
-        assert "`limit` wins against `notice`" in self.settled(task)["pause"]["why"]
+        assert "`limit` has lost a race to `quote`" in self.settled(task)["pause"]["why"]
         SEEN["wait-code"].clear()
         self.client._http.send("POST", f"/v1/tasks/{task.id}/resume", {})
         task.result(60)
@@ -62,7 +62,7 @@ class Decisions(cases.Base):
         task.skip("limit")
         SEEN["approval-code"].append("deployed")
         task.signal("signed", None)
-        assert "`limit` wins against `manager`" in self.settled(task)["pause"]["why"]
+        assert "`limit` has lost a race to `approval`" in self.settled(task)["pause"]["why"]
         task.cancel()
 
     def test_a_signal_in_a_checkpoint_is_not_received_again(self) -> None:
