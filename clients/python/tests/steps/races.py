@@ -28,9 +28,12 @@ class Case:
 
 CASES: dict[str, Case] = {}
 
+#: The branches of a race in which the loser ends, too. It precedes each `gather`.
+QUICK = ("step-north", "step-south")
+
 
 @tenure.task(retries=0)
-def errand() -> None:
+def chore() -> None:
     pass
 
 
@@ -40,7 +43,7 @@ async def follow(case: Case, branch: str) -> None:
         if name.startswith("step"):
             await run.step_async(name, case.ran.append, name)
         elif name.startswith("call"):
-            await run.call_async(name, errand.with_args())
+            await run.call_async(name, chore.with_args())
         else:
             await run.sleep_async(name, 0.01 if name.startswith("nap") else 0.5)
 
@@ -50,6 +53,7 @@ async def race(case: Case) -> None:
     branches = [asyncio.ensure_future(follow(case, it)) for it in (case.new if case.is_deployed else case.old)]
     if case.join == "gather":
         await asyncio.gather(*branches)
+        return
     done, _ = await asyncio.wait(branches, return_when=asyncio.FIRST_COMPLETED)
     winner = min(map(branches.index, done))
     branches[winner].result()
@@ -70,6 +74,10 @@ async def contest(key: str) -> None:
     if case.has_checkpoint and not run.resume(False):
         await run.step_async("prepare", str)
         await run.checkpoint_async(True)
+    if case.join == "gather":
+        quick = [asyncio.ensure_future(follow(case, it)) for it in QUICK]
+        await asyncio.wait(quick, return_when=asyncio.FIRST_COMPLETED)
+        quick[0].cancel(), quick[1].cancel()
     await race(case)
     await run.sleep_async("rest", 0.6)
     case.is_deployed = True
@@ -78,7 +86,7 @@ async def contest(key: str) -> None:
 
 
 @tenure.task(retries=0)
-async def rounds(key: str) -> None:
+async def relay_race(key: str) -> None:
     """Race one limit against two branches in turn. The deployment changes the second branch."""
     run, case = tenure.current(), CASES[key]
     limit = asyncio.ensure_future(follow(case, "limit"))
@@ -92,6 +100,24 @@ async def rounds(key: str) -> None:
     await run.sleep_async("rest", 0.6)
     case.is_deployed = True
     await run.sleep_async("deployment", 0.01)
+
+
+@tenure.task(retries=0)
+async def busy_branches(join: str) -> None:
+    """Let a loser reach its wait outside of steps, which takes longer than the stored outcome of the winner."""
+    run = tenure.current()
+
+    async def slow() -> None:
+        await asyncio.sleep(0.01)
+        await run.sleep_async("limit", 60)
+
+    loser, winner = asyncio.ensure_future(slow()), asyncio.ensure_future(run.step_async("quote", asyncio.sleep, 0.05))
+    await asyncio.wait([loser, winner], return_when=asyncio.FIRST_COMPLETED)
+    if join == "cancel":
+        loser.cancel()
+    await run.sleep_async("rest", 120)
+    await asyncio.gather(loser, return_exceptions=True)
+    await race(Case(QUICK, QUICK))
 
 
 @tenure.task(retries=0)

@@ -69,16 +69,20 @@ class WithoutCluster(unittest.TestCase):
 
     def test_a_loser_that_continues_must_lose_each_of_its_races(self) -> None:
         case = Case(("step-one", "step-two"), ("step-one", "nap step-two"))
-        assert "`limit` has lost a race to `step-two`" in (pause_of(case, races.rounds) or "")
+        assert "`limit` has lost a race to `step-two`" in (pause_of(case, races.relay_race) or "")
         assert {*case.winners} == {0}, case
 
-    def test_a_gather_is_no_race(self) -> None:
+    def test_a_gather_after_a_race_may_gain_a_step(self) -> None:
         for old in (OLD, ("step-a step-b", "step-c nap-d"), ("call-a nap-b", "call-c step-d")):
             for added, place in itertools.product(("step-new", "call-new", "nap-new"), range(4)):
                 new, (branch, is_last) = [*old], divmod(place, 2)
                 new[branch] = f"{old[branch]} {added}" if is_last else f"{added} {old[branch]}"
                 with self.subTest(new=new):
                     assert (pause := pause_of(Case(old, (new[0], new[1]), "gather"))) is None, pause
+
+    def test_work_outside_of_steps_causes_no_pause(self) -> None:
+        for join in ("cancel", "continue"):
+            tenure.testing.run(races.busy_branches.with_args(join))
 
     def test_a_checkpoint_may_skip_a_race_whose_loser_continues(self) -> None:
         assert tenure.testing.run(races.resumed_before_limit.with_args()) == "elapsed"

@@ -1,4 +1,4 @@
-"""The races that an ``async`` function has decided. They keep their winners (W27 in ``docs/internals/rules.md``).
+"""The races that an ``async`` function has decided. They keep their winners (W28 in ``docs/internals/rules.md``).
 
 Suppose that the step ``quote`` beats the sleep ``limit``, and the function cancels that sleep. It elapses in the
 cluster all the same. If a deployment then adds a step in front of ``quote``, the stored outcome of ``limit`` is
@@ -120,7 +120,9 @@ class Races:
         known = reaction.race["losers"] if reaction.race else ()
         if loser := next((it for it in reaction.losers if it not in known and self._was_received(it)), None):
             return _pause(f"{wins} `{loser}`, whose outcome an earlier attempt has received")
-        if not reaction.race and (race := next((it for it in self._pending() if self._is_replaced(it, reaction)), None)):
+        if not reaction.race and (
+            race := next((it for it in self._pending() if self._is_replaced(it, reaction)), None)
+        ):
             earlier = f"an earlier attempt saw `{race['name']}` win against `{race['losers'][0]}`"
             return _pause(f"{wins} `{min(reaction.losers)}`, but {earlier}")
         return None

@@ -124,10 +124,15 @@ class Sequencer:
                 operation.is_cancelled_in_order |= operation.is_cancelling
         self.decide_race()
         self.is_reacting = False
-        if (reaction := self._reaction) and reaction.task and not reaction.task.done():
-            # The winner's branch continues outside of steps, so its race may end at any point of the order.
-            if self._races.losers_to(reaction.winner) and reaction.task not in self._operations.tasks():
-                self._waive_if_busy(reaction.winner)
+        self._waive_if_winner_is_busy()
+
+    def _waive_if_winner_is_busy(self) -> None:
+        """Notice that the winner's branch continues outside of steps, so that its race may end at any point."""
+        reaction = self._reaction
+        if reaction is None or reaction.task is None or not self._races.losers_to(reaction.winner):
+            return
+        if not reaction.task.done() and reaction.task not in self._operations.tasks():
+            self._waive_if_busy(reaction.winner)
 
     async def _take_action(self) -> None:
         """Take one action while the function is at rest: give a turn, open the gates, or wait for something."""
