@@ -12,10 +12,11 @@ use std::collections::BTreeMap;
 
 use api::diagnostic::{Code, Diagnostic};
 use api::endpoint::is_set;
-use axum::body::Body;
+use axum::body::{Body, Bytes};
 use axum::extract::Request;
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Uri, header};
 use axum::response::{IntoResponse as _, Response};
+use futures_util::stream;
 use serde_json::value::RawValue;
 
 use super::entrance::NextLayer;
@@ -74,7 +75,11 @@ pub(crate) async fn marked(response: Response) -> Response {
     }
     head.headers.remove(header::CONTENT_LENGTH);
     // The routes limit the size of their responses, so no limit is needed here.
-    let bytes = axum::body::to_bytes(body, usize::MAX).await.unwrap_or_default();
+    let bytes = match axum::body::to_bytes(body, usize::MAX).await {
+        Ok(bytes) => bytes,
+        // The response breaks off, as it would without the marks.
+        Err(error) => return Response::from_parts(head, Body::from_stream(stream::iter([Err::<Bytes, _>(error)]))),
+    };
     Response::from_parts(head, with_field(&bytes).map_or_else(|_| Body::from(bytes), Body::from))
 }
 
