@@ -1,6 +1,9 @@
 //! Encoding of the headers and members in the packets of foca, the library that implements SWIM.
 //!
-//! A packet has a header, then a count and that many members, and then broadcast items, each after its length.
+//! A packet has a header, then a count and that many members, and then broadcast *items*, each after its length. An
+//! item is a fact of our own that gossip spreads, such as the current master. foca calls `Codec`. The free functions
+//! `scan`, `with_members`, `header_and_items` and `compose` let the rest of this crate inspect, change and create
+//! packets.
 //!
 //! The encoding is written by hand for two reasons. A packet is a sequence of parts, and each must be read from the
 //! front of the remaining bytes. And a full packet holds about 35 identities, so every byte of an identity counts.

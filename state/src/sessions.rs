@@ -68,7 +68,8 @@ impl<T: Clone> Sessions<T> {
         Some(session)
     }
 
-    /// Moves a session's deadline to its full time to live from now, unless the deadline is later already. Returns the deadline.
+    /// Moves a session's deadline to its full time to live from now, unless the deadline is later already. Returns the
+    /// deadline.
     pub(super) fn renew(&mut self, id: SessionId, now: ClusterTime) -> Option<ClusterTime> {
         let ttl = self.live.get(&id)?.ttl;
         self.revive(id, ttl, now)
@@ -139,7 +140,8 @@ impl<T: Clone> Sessions<T> {
         self.live.len()
     }
 
-    /// Returns the hash of all times to live and deadlines. The contents of the sessions are hashed by `clients` and `nodes`.
+    /// Returns the hash of all times to live and deadlines. The contents of the sessions are hashed by `clients` and
+    /// `nodes`.
     pub(super) fn digest(&self) -> Sum {
         self.digest
     }

@@ -1,5 +1,9 @@
 //! Recovery of a data directory: creates a new cluster from the data of one node.
 //!
+//! Suppose that two of three voters have lost their disks, so the cluster can never have a quorum again. An operator
+//! stops the surviving node and recovers its directory. The node then starts as the only voter of a new cluster, with
+//! the data that it had.
+//!
 //! 1. The old files are copied, and the copy is read. So the directory does not change until the new files are
 //!    complete.
 //! 2. The new files are written in a directory inside the data directory. One rename makes them valid.
@@ -93,7 +97,7 @@ impl Recovery {
     /// Returns true if the directory is the result of a recovery, and no node has used it since.
     #[must_use]
     pub fn is_done_already(&self) -> bool {
-        let has_old_files = self.directory.file(&format!("{ASIDE}0")).exists();
+        let has_old_files = self.directory.file(&format!("{OLD_FILES_PREFIX}0")).exists();
         has_old_files && self.damaged.is_none() && self.remembered.is_unused()
     }
 
@@ -135,8 +139,8 @@ pub(super) fn begin_anew(
         return Err(error);
     }
     directory.sync()?;
-    let aside = complete(directory)?;
-    Ok(aside.expect("there is an exchange to complete"))
+    let old_files = complete(directory)?;
+    Ok(old_files.expect("there is an exchange to complete"))
 }
 
 /// Writes the files of a new cluster with this name, durably.
@@ -177,7 +181,7 @@ pub(super) fn complete(directory: &LockedDirectory) -> Result<Option<PathBuf>, S
         locked_directory::sync(&files)?;
     }
     remove(&files)?;
-    directory.set_aside(EXCHANGE, ASIDE).map(Some)
+    directory.set_aside(EXCHANGE, OLD_FILES_PREFIX).map(Some)
 }
 
 /// Completes an interrupted recovery. Called before anything in the directory is read.
@@ -212,7 +216,7 @@ impl RecoveredLog {
                 copy(&directory.file(JOURNAL), &draft.join(JOURNAL))?;
                 Some(directory.file(JOURNAL))
             };
-            Ok((DiskStore::open(&draft, unix_ms, UNUSED)?.load()?, journal))
+            Ok((DiskStore::open(&draft, unix_ms, PLACEHOLDER_NODE)?.load()?, journal))
         };
         let read = read();
         remove(&draft)?;
@@ -329,7 +333,7 @@ const EXCHANGE: &str = "recovery";
 const NEW: &str = "new";
 
 /// The first part of the names of directories with old files. A number follows.
-const ASIDE: &str = "before-recovery-";
+const OLD_FILES_PREFIX: &str = "before-recovery-";
 
 /// Files in the data directory that the crate `node` writes: the cluster's name, the addresses of its members, and the
 /// join list of the last start.
@@ -341,4 +345,4 @@ const JOIN: &str = "join";
 const CHUNKS_PER_COMMIT: usize = 64;
 
 /// A placeholder for the identity that `DiskStore::open` would give to a new log. A copied log has one already.
-const UNUSED: protocol::NodeId = protocol::NodeId(u64::MAX);
+const PLACEHOLDER_NODE: protocol::NodeId = protocol::NodeId(u64::MAX);

@@ -1,5 +1,8 @@
 //! File operations on the segments of one class of tasks, in the directory of the task history.
 //!
+//! The history sorts finished tasks into three classes, each with its own files (see `class`). It numbers the tasks in
+//! the order in which they finish, with *serial numbers*.
+//!
 //! A *segment* is one file. Its *head* (`Segment`) summarises it, and its name has the serial number after which it
 //! begins. An *excerpt* is a part of a segment that is stored as a segment of its own.
 
@@ -34,7 +37,7 @@ impl ClassDirectory {
             Err(error) if error.kind() == ErrorKind::NotFound => return Ok(Vec::new()),
             entries => entries?.collect::<io::Result<Vec<_>>>()?,
         };
-        let (mut segments, mut headless) = (Vec::new(), Vec::new());
+        let (mut segments, mut damaged_heads) = (Vec::new(), Vec::new());
         for entry in entries {
             let (path, name) = (entry.path(), entry.file_name().to_string_lossy().into_owned());
             if name.starts_with(DRAFT) {
@@ -42,14 +45,14 @@ impl ClassDirectory {
             } else if let Some(after) = self.class.serial_in(&name) {
                 match Segment::read(&path)? {
                     Some(segment) => segments.push(segment),
-                    None => headless.push((path, after)),
+                    None => damaged_heads.push((path, after)),
                 }
             }
         }
         // A replica that is replaying its log has an earlier time than the files. So a rebuilt head gets the latest
         // time at which any segment has received a record (`times.1`), if that is later.
         let now = segments.iter().map(|segment| segment.times.1).fold(now, Ord::max);
-        for (path, after) in headless {
+        for (path, after) in damaged_heads {
             segments.extend(self.rebuild(&path, after, now)?);
         }
         segments.order_by_key(|segment| segment.after);

@@ -127,12 +127,12 @@ impl<A> Request<A> {
         self
     }
 
-    /// Builds the HTTP request for the node at `origin`. `share` is the time limit that the node is given.
-    pub(crate) fn to_http(&self, origin: &str, share: Duration) -> Result<http::Request<Full<Bytes>>, Diagnostic> {
+    /// Builds the HTTP request for the node at `origin`. The node is told to respond within `limit`.
+    pub(crate) fn to_http(&self, origin: &str, limit: Duration) -> Result<http::Request<Full<Bytes>>, Diagnostic> {
         let mut message = http::Request::builder()
             .method(self.method.clone())
             .uri(format!("{origin}{}", self.path))
-            .header("x-timeout-ms", share.as_millis().to_string())
+            .header("x-timeout-ms", limit.as_millis().to_string())
             .header(http::header::USER_AGENT, HeaderValue::from_static("tenure"))
             // Without this header, a proxy may use any compression (RFC 9110, 12.5.3).
             .header(http::header::ACCEPT_ENCODING, HeaderValue::from_static("identity"))

@@ -1,4 +1,7 @@
 //! Errors in the arguments, with tips for common mistakes.
+//!
+//! clap parses the command line. If that fails, `with_tip` improves clap's error, and `print` shows it. For example,
+//! `tenure map echo {}` gets the tip to put `--` before the command. A *verb* is a subcommand, such as `map`.
 
 use std::ffi::OsString;
 
@@ -39,6 +42,7 @@ pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Ite
     let mut words: Vec<String> = words.map_while(|word| word.into_string().ok()).collect();
     let separator = words.iter().position(|word| word == "--");
     words.truncate(separator.unwrap_or(words.len()));
+    // The innermost subcommand that the words name, such as `ls` in `tenure task ls`.
     let verb = words.iter().fold(tenure, |verb, word| verb.find_subcommand(word).unwrap_or(verb));
     let tips = match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
         (ErrorKind::InvalidSubcommand, Some(ContextValue::String(guess))) => {
@@ -60,7 +64,7 @@ pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Ite
         (ErrorKind::MissingRequiredArgument, _) => Vec::from_iter(tip_for_list(verb, &words)),
         _ => Vec::new(),
     };
-    remove_far_names(&mut error);
+    remove_dissimilar_suggestions(&mut error);
     if !tips.is_empty() {
         error.remove(ContextKind::SuggestedSubcommand);
         error.remove(ContextKind::SuggestedArg);
@@ -70,7 +74,7 @@ pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Ite
 }
 
 /// Removes the names that clap suggests only because they share some letters, such as `--stale` for `--tail`.
-fn remove_far_names(error: &mut clap::Error) {
+fn remove_dissimilar_suggestions(error: &mut clap::Error) {
     let [verb, flag, similar] = [ContextKind::InvalidSubcommand, ContextKind::InvalidArg, ContextKind::SuggestedArg]
         .map(|kind| error.get(kind).map(ToString::to_string).unwrap_or_default());
     if let Some(ContextValue::Strings(mut names)) = error.remove(ContextKind::SuggestedSubcommand) {

@@ -1,6 +1,8 @@
 //! A cluster of child processes, each of which runs one node.
 //!
-//! This file starts the processes and observes them. `faults.rs` kills, freezes and partitions them.
+//! `tenure dev`, the demo, benchmarks and tests use it. This file starts the processes and observes them. `faults.rs`
+//! kills, freezes and partitions them. A child is either the binary `tenure`, which gets its settings as flags, or an
+//! *application* that embeds a node, and gets them in environment variables.
 //!
 //! # Invariants
 //!
@@ -75,11 +77,12 @@ impl Processes {
             (None, None) => unreachable!("one of the two was just made"),
         };
         std::fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
-        let for_nodes = if settings.network.is_none() { settings.nodes * 2 } else { 0 };
-        let for_zookeeper = if settings.zookeeper.is_some_and(|first| first.port() == 0) { settings.nodes } else { 0 };
-        let ports = reserve_ports(for_nodes + for_zookeeper).map_err(io("find free ports"))?;
+        // Each node needs one port for links and one for HTTP. In its own network namespace, it uses the fixed `PORTS`.
+        let node_port_count = if settings.network.is_none() { settings.nodes * 2 } else { 0 };
+        let zookeeper_port_count = if settings.zookeeper.is_some_and(|first| first.port() == 0) { settings.nodes } else { 0 };
+        let ports = reserve_ports(node_port_count + zookeeper_port_count).map_err(io("find free ports"))?;
         let mut free: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
-        let spare = free.split_off(for_nodes);
+        let zookeeper_ports = free.split_off(node_port_count);
         let addresses: Vec<SocketAddr> = match &settings.network {
             None => free,
             Some(network) => {
@@ -92,7 +95,7 @@ impl Processes {
             let Settings { http, zookeeper, .. } = processes.settings;
             let node = processes.push_node(pair[0], pair[1])?;
             node.http = http.map_or(pair[1], |first| nth_address(first, index, || pair[1].port()));
-            node.zookeeper = zookeeper.map(|first| nth_address(first, index, || spare[index].port()));
+            node.zookeeper = zookeeper.map(|first| nth_address(first, index, || zookeeper_ports[index].port()));
         }
         for index in 0..processes.nodes.len() {
             processes.restart(index)?;
@@ -342,6 +345,7 @@ impl Processes {
     fn wrapped(&self, index: usize, program: &Path) -> Command {
         let mut wrapper = self.settings.network.as_ref().map_or(Vec::new(), |network| network.wrapper(index));
         wrapper.extend_from_slice(&self.settings.wrapper);
+        // A hidden subcommand of the program starts the node in a new Unix session, and still ties it to this process.
         if self.settings.is_detached && index < self.settings.nodes {
             let (program, parent) = (program.display().to_string(), std::process::id().to_string());
             wrapper.extend([program, sdk::handler::exec::WRAPPER.into(), parent, "--detach".into(), "--".into()]);

@@ -29,10 +29,11 @@ impl SizeLimit {
             (self.peaks, self.period_end) = ([self.peaks[1], 0], now + PERIOD);
         }
         self.peaks[1] = self.peaks[1].max(budget - margin);
-        let room = self.peaks[0].max(self.peaks[1]).saturating_sub(guaranteed);
-        // Each change of the limit is a log entry, so it changes in steps.
+        let available = self.peaks[0].max(self.peaks[1]).saturating_sub(guaranteed);
+        // Each change of the limit is a log entry, so the limit is rounded down to a multiple of `step`, a power of two
+        // of at most half the margin.
         let step = 1 << (margin / 2).max(1).ilog2();
-        if room >= wanted { wanted } else { room - room % step }
+        if available >= wanted { wanted } else { available - available % step }
     }
 }
 

@@ -1,5 +1,8 @@
 //! Inputs of the client, its requests to nodes, and their responses.
 //!
+//! The client is the state machine that talks to the cluster for an application. The application starts a *call*, and
+//! the client sends a *request* for it. Each time that it sends the request is one *try*.
+//!
 //! # Invariants
 //!
 //! * A request carries all that identifies it when it arrives twice: its origin, and for a write also its session and

@@ -1,5 +1,8 @@
 //! The replicated log in memory, with the position up to which it is durable.
 //!
+//! The log does not hold all entries. A snapshot replaces the old ones, and the *base* is the last entry that was
+//! removed in this way. For example, with the base 100 and three entries, the log holds the indexes 101 to 103.
+//!
 //! # Invariants
 //!
 //! * Entries follow `base` without a gap. Their epochs and times never decrease.
@@ -37,7 +40,7 @@ impl Log {
     /// Removes the entries up to `base`, which must be one of them.
     pub(super) fn compact(&mut self, base: LogId) {
         self.base_time = self.time_at(base.index).expect("an entry that is held becomes the base");
-        self.entries.drain(..=self.place(base.index));
+        self.entries.drain(..=self.position(base.index));
         self.base = base;
     }
 
@@ -60,7 +63,7 @@ impl Log {
     /// Removes the entry at `from` and all later ones.
     pub(super) fn truncate(&mut self, from: Index) {
         assert!(from > self.base.index, "the base is never truncated");
-        self.entries.truncate(self.place(from));
+        self.entries.truncate(self.position(from));
         self.durable = self.durable.min(Index(from.0 - 1));
     }
 
@@ -95,7 +98,7 @@ impl Log {
         if index == self.base.index {
             return Some(self.base_time);
         }
-        (index > self.base.index).then(|| self.entries.get(self.place(index)))?.map(|entry| entry.time)
+        (index > self.base.index).then(|| self.entries.get(self.position(index)))?.map(|entry| entry.time)
     }
 
     /// Returns the epoch of the entry at `index`, if the log knows it.
@@ -106,7 +109,7 @@ impl Log {
         if index < self.base.index {
             return None;
         }
-        self.entries.get(self.place(index)).map(|entry| entry.id.epoch)
+        self.entries.get(self.position(index)).map(|entry| entry.id.epoch)
     }
 
     /// Returns the epoch and index of the entry at `index`, if the log knows them.
@@ -119,8 +122,8 @@ impl Log {
         if self.entries.is_empty() {
             return &[];
         }
-        let start = self.place(from.max(self.base.index.next())).min(self.entries.len());
-        let end = if to <= self.base.index { 0 } else { self.place(to.min(self.last().index)) + 1 };
+        let start = self.position(from.max(self.base.index.next())).min(self.entries.len());
+        let end = if to <= self.base.index { 0 } else { self.position(to.min(self.last().index)) + 1 };
         &self.entries[start..end.max(start)]
     }
 
@@ -129,16 +132,18 @@ impl Log {
         self.range(from, self.last().index)
     }
 
-    /// Returns the last entry at or before `at` whose epoch is not above `epoch`. Up to there, two logs may be equal
-    /// (R2, R6 in `docs/internals/rules.md`).
+    /// Returns the last entry at or before `at` whose epoch is not above `epoch`, or else the base. If another log has
+    /// an entry of `epoch` at `at`, the two logs can match at most up to the returned entry. After a rejected append,
+    /// the follower and the leader use this to skip many conflicting entries at once (R2, R6 in
+    /// `docs/internals/rules.md`).
     pub(super) fn agreement(&self, at: Index, epoch: Epoch) -> LogId {
-        let end = self.place(at.min(self.last().index).max(self.base.index).next());
+        let end = self.position(at.min(self.last().index).max(self.base.index).next());
         let held = self.entries[..end].partition_point(|entry| entry.id.epoch <= epoch);
-        held.checked_sub(1).map_or(self.base, |place| self.entries[place].id)
+        held.checked_sub(1).map_or(self.base, |position| self.entries[position].id)
     }
 
     /// Returns the position in `entries` of the entry at `index`, which must be after the base.
-    fn place(&self, index: Index) -> usize {
+    fn position(&self, index: Index) -> usize {
         usize::try_from(index.0 - self.base.index.0 - 1).expect("the log fits into memory")
     }
 }
@@ -150,8 +155,8 @@ mod tests {
 
     fn log(epochs: &[u64]) -> Log {
         let mut log = Log::new(LogId { epoch: Epoch(1), index: Index(1) }, Vec::new());
-        for (place, epoch) in epochs.iter().enumerate() {
-            let id = LogId { epoch: Epoch(*epoch), index: Index(place as u64 + 2) };
+        for (position, epoch) in epochs.iter().enumerate() {
+            let id = LogId { epoch: Epoch(*epoch), index: Index(position as u64 + 2) };
             log.push(Entry { id, time: ClusterTime(0), payload: Payload::Noop });
         }
         log

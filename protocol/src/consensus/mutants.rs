@@ -1,5 +1,8 @@
 //! Deliberate bugs in the consensus core, which the simulator and the model checker must find.
 //!
+//! The bugs show that these tests are strong enough: each one breaks a rule, and a test that misses it has a gap. The
+//! code in parentheses, such as R7, names that rule in `docs/internals/rules.md`.
+//!
 //! A test switches one bug on, and the code asks for it with `is_on`. Without the feature `mutants`, all bugs are off.
 
 #[cfg(feature = "mutants")]
@@ -50,9 +53,8 @@ crate::deliberate_bugs! {
     /// Uses a new configuration when it is committed instead of when it is appended (C1).
     ConfiguresLate,
     /// Lets a leader change one voter in a single step, and before an entry of its own epoch is committed (C2). Raft
-    /// had this bug until 2015. Both parts are needed: where every change is joint, the second rule alone can be
-    /// removed without harm, because every joint configuration that may follow the committed one needs a quorum of that
-    /// one.
+    /// had this bug until 2015. The bug needs both parts. If every change goes through a joint configuration, an early
+    /// change does no harm, because each joint configuration still needs a quorum of the committed configuration.
     ChangesTooEarly,
     /// Lets the new voters of a joint configuration decide alone (C3).
     NewHalfDecides,
@@ -108,8 +110,8 @@ impl super::Consensus {
     /// Returns the configuration that this core enters. With `ChangesTooEarly`, a change of one voter skips the joint
     /// configuration.
     pub(super) fn unjoined(&self, joint: ConfState) -> ConfState {
-        let only = |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
-        let moved = only(&joint.voters, &joint.outgoing) + only(&joint.outgoing, &joint.voters);
-        if is_on(Bug::ChangesTooEarly) && moved <= 1 { super::change::leave(&joint) } else { joint }
+        let count_only_in_first = |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
+        let changed_voters = count_only_in_first(&joint.voters, &joint.outgoing) + count_only_in_first(&joint.outgoing, &joint.voters);
+        if is_on(Bug::ChangesTooEarly) && changed_voters <= 1 { super::change::leave(&joint) } else { joint }
     }
 }

@@ -1,5 +1,8 @@
 //! Quorum calculations, also for joint configurations.
 //!
+//! While the voters change, a *joint* configuration has two sets of them: the new voters in `voters`, and the old ones
+//! in `outgoing`.
+//!
 //! # Invariants
 //!
 //! * A decision needs a majority in every voter set: in `voters`, and in `outgoing` if that is not empty.

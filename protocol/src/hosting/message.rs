@@ -1,5 +1,9 @@
 //! The inputs and orders of an [`ActorHost`](super::ActorHost).
 //!
+//! The host is the state machine that runs the durable actors or the singleton of one type on a node. It is a *member*
+//! of a set of shards, and each *grant* of a shard to it has a fence. It fetches the waiting messages of its actors
+//! from the cluster, has them handled, and *reports* the results to the log.
+//!
 //! The host's driver carries out each [`HostOrder`], and passes its result back as a [`HostInput`]. The module `host`
 //! explains batches, stamps and turns.
 

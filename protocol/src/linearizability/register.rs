@@ -1,5 +1,10 @@
 //! The sequential model of a key with conditional writes, removals and reads.
 //!
+//! Tests record what clients did with a key and what they were told. The linearizability checker then searches for an
+//! order of these calls, called *acts*, that explains all responses. This model tells the search whether an act is
+//! possible in a state, and which state follows. For example, a read cannot return the value 1 after the value 2 has
+//! replaced it.
+//!
 //! # Invariants
 //!
 //! * The revision of a write is greater than the revisions of all earlier writes, even if no client has learned it.
@@ -15,9 +20,9 @@ use crate::types::Revision;
 pub struct RegisterModel {
     /// The revisions of values that only one act has written and that a read has seen. So the revision of a write with
     /// an unknown outcome is known from the start of the search.
-    seen: BTreeMap<u64, Revision>,
+    known_revisions: BTreeMap<u64, Revision>,
     /// All values that a read has seen.
-    read: BTreeSet<u64>,
+    read_values: BTreeSet<u64>,
 }
 
 /// An act on a key, with its response. Values are represented by numbers.
@@ -81,28 +86,28 @@ impl RegisterModel {
     #[must_use]
     pub fn of(acts: &[Timed<RegisterAct>]) -> Self {
         let mut writes: BTreeMap<u64, usize> = BTreeMap::new();
-        let mut seen = BTreeMap::new();
+        let mut known_revisions = BTreeMap::new();
         for timed in acts {
             match timed.act {
                 RegisterAct::Write { value: Some(value), .. } => *writes.entry(value).or_default() += 1,
                 RegisterAct::Read(Some((value, revision))) => {
-                    seen.insert(value, revision);
+                    known_revisions.insert(value, revision);
                 }
                 _ => {}
             }
         }
-        let read = seen.keys().copied().collect();
-        seen.retain(|value, _| writes.get(value) == Some(&1));
-        Self { seen, read }
+        let read_values = known_revisions.keys().copied().collect();
+        known_revisions.retain(|value, _| writes.get(value) == Some(&1));
+        Self { known_revisions, read_values }
     }
 
     fn model_value(&self, value: u64) -> ModelValue {
-        if self.read.contains(&value) { ModelValue::Value(value) } else { ModelValue::Unseen }
+        if self.read_values.contains(&value) { ModelValue::Value(value) } else { ModelValue::Unseen }
     }
 
     /// Returns the response to a write. If the outcome was unknown, a read may have revealed it.
     fn known_answer(&self, value: Option<u64>, answer: WriteAnswer) -> WriteAnswer {
-        match value.and_then(|value| self.seen.get(&value)) {
+        match value.and_then(|value| self.known_revisions.get(&value)) {
             Some(revision) if answer == WriteAnswer::Unknown => WriteAnswer::Done(*revision),
             _ => answer,
         }
@@ -124,7 +129,7 @@ impl Model for RegisterModel {
             }
             RegisterAct::Read(None) => state.value.is_none().then_some(*state),
             RegisterAct::Read(Some((value, revision))) => {
-                state.found(*revision).filter(|_| state.value == Some(self.model_value(*value)))
+                state.at_revision(*revision).filter(|_| state.value == Some(self.model_value(*value)))
             }
         }
     }
@@ -152,6 +157,7 @@ impl Model for RegisterModel {
 }
 
 impl RegisterState {
+    /// Returns the state after a write with this response, or `None` if the response is impossible in this state.
     fn write(self, value: Option<ModelValue>, expect: Expect, answer: WriteAnswer) -> Option<Self> {
         match answer {
             WriteAnswer::Done(revision) => {
@@ -166,7 +172,7 @@ impl RegisterState {
             }
             WriteAnswer::Conflict(None) => self.may_differ(expect).then_some(self),
             WriteAnswer::Conflict(Some(current)) => {
-                let found = self.found(current)?;
+                let found = self.at_revision(current)?;
                 found.as_expected(expect).is_none().then_some(found)
             }
             WriteAnswer::NotFound => {
@@ -182,7 +188,7 @@ impl RegisterState {
             Expect::Any => Some(self),
             Expect::Absent => self.value.is_none().then_some(self),
             Expect::Present => self.value.is_some().then_some(self),
-            Expect::Revision(wanted) => self.found(wanted),
+            Expect::Revision(wanted) => self.at_revision(wanted),
         }
     }
 
@@ -196,7 +202,7 @@ impl RegisterState {
 
     /// Returns the state in which the key has this revision, if that is possible. Revision zero means that the key has
     /// no value.
-    fn found(self, revision: Revision) -> Option<Self> {
+    fn at_revision(self, revision: Revision) -> Option<Self> {
         if revision == Revision(0) || self.value.is_none() {
             return (revision == Revision(0) && self.value.is_none()).then_some(self);
         }

@@ -1,4 +1,9 @@
 //! The holders of the shards, as a sender knows them.
+//!
+//! The key of a sharded actor determines its shard, and the replicated state says which node holds that shard. To send
+//! a message to the actor `cart-7`, a sender looks up the host here, in a table that it has built from the state. A
+//! shard is *moving* if its grant is revoked: the holder is stopping the shard's actors, so that another node can take
+//! over.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +19,8 @@ pub struct ShardPlacement {
     holders: Vec<Option<ShardOwner>>,
     /// All hosts that have a shard, including those that are giving it up.
     pub(super) hosts: BTreeSet<Endpoint>,
-    /// True if all hosts and relays can read [`Request::DeliverWith`](super::Request::DeliverWith).
+    /// True if all hosts and relays can read [`Request::DeliverWith`](super::Request::DeliverWith), so that a host can
+    /// accept a part of a batch and return the rest.
     pub(super) settles_batches: bool,
 }
 
@@ -23,6 +29,7 @@ pub struct ShardPlacement {
 pub(super) struct ShardOwner {
     pub(super) host: Endpoint,
     pub(super) fence: Fence,
+    /// True if the shard is moving.
     is_revoked: bool,
 }
 
@@ -49,15 +56,16 @@ impl ShardPlacement {
     /// Returns the holder that may take a batch of this depth. A shard that is moving takes only calls from the
     /// handlers of other actors, which have a depth above zero.
     pub(super) fn holder(&self, key: &str, depth: u8) -> Option<ShardOwner> {
-        self.last_holder(key).filter(|holder| !holder.is_revoked || (depth > 0 && self.settles_batches))
+        self.holder_even_if_moving(key).filter(|holder| !holder.is_revoked || (depth > 0 && self.settles_batches))
     }
 
     /// Returns true if the holder of this key's shard is giving it up.
     pub(super) fn is_moving(&self, key: &str) -> bool {
-        self.last_holder(key).is_some_and(|holder| holder.is_revoked)
+        self.holder_even_if_moving(key).is_some_and(|holder| holder.is_revoked)
     }
 
-    fn last_holder(&self, key: &str) -> Option<ShardOwner> {
+    /// Returns the holder of this key's shard, even if the shard is moving.
+    fn holder_even_if_moving(&self, key: &str) -> Option<ShardOwner> {
         *self.holders.get(shard_of(key.as_bytes(), self.holders.len() as u32) as usize)?
     }
 

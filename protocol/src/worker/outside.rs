@@ -131,7 +131,7 @@ pub(super) struct OutsideWorker {
     pub(super) machine: Worker,
     program: Program,
     /// The end of the program's lease at the latest. `None` after it has passed.
-    silent_at: Option<Nanos>,
+    lease_end: Option<Nanos>,
     /// The latest end of a lease from the former node. That node renews it until it learns of the move.
     former_lease: Nanos,
     /// The last heartbeat that waits for a renewal of the session.
@@ -142,22 +142,22 @@ pub(super) struct OutsideWorker {
 impl OutsideWorker {
     /// Creates an external worker beside the worker of the node.
     pub(super) fn new(
-        own: &Worker,
+        node_worker: &Worker,
         address: Address,
         new: WorkerRegistration,
         now: Nanos,
         effects: &mut Effects,
     ) -> Self {
         let WorkerRegistration { program, mut offer, gpu_ids, moved } = new;
-        let Config { offer: of_node, profile, .. } = own.config();
+        let Config { offer: node_offer, profile, .. } = node_worker.config();
         // Tasks that need the name of the node may run here, too.
-        let name = (!of_node.label.is_empty()).then(|| ("name".to_owned(), of_node.label.clone()));
-        offer.labels = name.into_iter().chain(of_node.labels.clone()).chain(offer.labels).collect();
-        offer.build.clone_from(&of_node.build);
+        let name = (!node_offer.label.is_empty()).then(|| ("name".to_owned(), node_offer.label.clone()));
+        offer.labels = name.into_iter().chain(node_offer.labels.clone()).chain(offer.labels).collect();
+        offer.build.clone_from(&node_offer.build);
         let mut machine =
-            own.beside(Config { incarnation: address.moves, offer, gpu_ids, ..own.config().clone() }, now);
-        let silent_at = now + program.session_ttl(profile);
-        let former_lease = if moved.is_some() { silent_at } else { now };
+            node_worker.beside(Config { incarnation: address.moves, offer, gpu_ids, ..node_worker.config().clone() }, now);
+        let lease_end = now + program.session_ttl(profile);
+        let former_lease = if moved.is_some() { lease_end } else { now };
         let (had_session, mut started) = (moved.is_some(), Effects::new());
         if let Some(moved) = moved {
             // Until the master confirms the session, assume an end just short of a full lease. So no heartbeat is
@@ -165,14 +165,14 @@ impl OutsideWorker {
             machine.adopt(moved, now + shortened(program.ttl) - Duration::from_nanos(1), &mut started);
         }
         let worker =
-            Self { address, machine, program, silent_at: Some(silent_at), former_lease, unanswered: None, had_session };
+            Self { address, machine, program, lease_end: Some(lease_end), former_lease, unanswered: None, had_session };
         worker.pass_on(started, effects);
         worker
     }
 
     /// Handles a heartbeat.
     pub(super) fn hear(&mut self, now: Nanos, number: u64) {
-        if self.silent_at.is_some_and(|silent_at| now < silent_at) {
+        if self.lease_end.is_some_and(|lease_end| now < lease_end) {
             self.unanswered = Some(number);
         }
     }
@@ -180,7 +180,7 @@ impl OutsideWorker {
     /// Handles an input of the state machine. Returns false if the worker has ended.
     pub(super) fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) -> bool {
         let mut inner = Effects::new();
-        if self.silent_at.take_if(|silent_at| *silent_at <= now).is_some() {
+        if self.lease_end.take_if(|lease_end| *lease_end <= now).is_some() {
             // Without a master, the node answers no heartbeat, so the silence says nothing about the program. If it has
             // attempts that survive outages, end the worker here without handing them back, so that the program can
             // move with them.
@@ -198,9 +198,10 @@ impl OutsideWorker {
             self.tell(ExternalWorkerEvent::Recall(fence), effects);
         }
         let end = self.machine.session_end();
+        // A heartbeat is answered only if the session outlasts the lease that the response gives to the program.
         let is_covered = |end: Nanos| now + shortened(self.program.ttl) <= end || is_on(Bug::LeaseOutlivesSession);
         if let Some(number) = self.unanswered.take_if(|_| end.is_some_and(is_covered)) {
-            self.silent_at = Some(self.former_lease.max(now + self.program.ttl));
+            self.lease_end = Some(self.former_lease.max(now + self.program.ttl));
             self.tell(ExternalWorkerEvent::Renewed(number), effects);
         }
         let has_lost_session = self.had_session && end.is_none();
@@ -224,7 +225,7 @@ impl OutsideWorker {
 
     /// Returns the time at which a tick has something to do.
     pub(super) fn next_deadline(&self) -> Nanos {
-        self.machine.next_deadline().min(self.silent_at.unwrap_or(Nanos::NEVER))
+        self.machine.next_deadline().min(self.lease_end.unwrap_or(Nanos::NEVER))
     }
 
     /// Converts the effects of the inner state machine into messages and events of an external worker.
@@ -243,7 +244,7 @@ impl OutsideWorker {
         }
     }
 
-    fn tell(&self, news: ExternalWorkerEvent, effects: &mut Effects) {
-        effects.publish.push(Event::Outside(self.address, news));
+    fn tell(&self, event: ExternalWorkerEvent, effects: &mut Effects) {
+        effects.publish.push(Event::Outside(self.address, event));
     }
 }

@@ -1,4 +1,5 @@
-//! Prefetching: the attempts that wait at the node for a slot of a fast program (D43 in `docs/internals/rules.md`).
+//! Prefetching: attempts that wait at the node until a fast external worker, the *program*, has a free slot (D43 in
+//! `docs/internals/rules.md`).
 //!
 //! A short task takes less time than the commit that refills its slot. So a busy worker asks for about as many further
 //! attempts as it ends in one [`WINDOW`]. They stay at the node, which therefore knows that they have not begun. An
@@ -17,11 +18,13 @@ use std::time::Duration;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Fence, Nanos};
 
-/// The pace of a worker, and its attempts beyond its slots.
+/// The pace of a worker (its number of results in one `WINDOW`), and its attempts beyond its slots.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct Prefetch {
-    /// The time from which results count. `None` unless the program has allowed prefetching.
+    /// The time from which results count towards the pace. A pause moves it into the future. `None` unless the program
+    /// has allowed prefetching.
     counts_from: Option<Nanos>,
+    /// The period in which the pace is being measured, if there is one.
     window: Option<BusyPeriod>,
     /// The number of attempts that the worker asks for beyond its slots.
     size: u32,
@@ -80,8 +83,8 @@ impl Prefetch {
         (self.size, self.window) = (0, None);
     }
 
-    /// Pauses, and makes all recalls due. A lent slot is meant for children, so it must not go to a prefetched attempt,
-    /// which may be another parent (D40).
+    /// Handles the *loan* of a slot by a handler that waits for another task: pauses, and makes all recalls due. A lent
+    /// slot is meant for children, so it must not go to a prefetched attempt, which may be another parent (D40).
     pub(super) fn on_loan(&mut self, now: Nanos) {
         if self.size > 0 {
             self.queued.iter_mut().for_each(|(due, _)| *due = now);

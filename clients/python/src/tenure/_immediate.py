@@ -1,5 +1,7 @@
 """The immediate mode, in which a submission runs its task without a cluster and returns when the task has finished.
 
+It lets an application test its code without starting a cluster and a worker.
+
 A ``Finish`` is a function that runs a coroutine to its end and returns its result. ``new`` is the description of a
 task, as it would be sent to a cluster.
 """

@@ -1,4 +1,8 @@
-"""The client for ``async`` code."""
+"""The client for ``async`` code.
+
+It wraps the blocking :class:`tenure.Client`, and runs each call in a thread, so that the event loop stays free. There
+are three thread pools, so that slow calls do not delay quick ones: for short requests, for actors, and for long waits.
+"""
 
 from __future__ import annotations
 
@@ -452,6 +456,7 @@ class AsyncActor:
 
 
 def _for_async(task: Task[T]) -> Task[T]:
+    """Mark a handle as coming from this client, so that its blocking methods warn in an event loop."""
     task._is_for_async = True
     return task
 

@@ -55,7 +55,7 @@ impl NodeConnector {
         let host = uri.host().unwrap_or_default().to_owned();
         let https = match uri.scheme_str() {
             Some("unix") => {
-                let stream = UnixStream::connect(paths::expand_home(decoded(&host)?)?).await?;
+                let stream = UnixStream::connect(paths::expand_home(decode_socket_path(&host)?)?).await?;
                 return Ok(AnyConnection { stream: Box::new(stream), meter: TrafficMeter::default() });
             }
             Some("https") => Some(self.trust.as_ref().ok_or(super::trust::NoAuthority)?.client()?),
@@ -160,8 +160,8 @@ pub(super) fn check(node: &str) -> Result<(), String> {
     }
 }
 
-/// Returns the path that [`origin`] has encoded.
-fn decoded(digits: &str) -> Result<String, BoxError> {
+/// Returns the socket path that [`origin`] has encoded.
+fn decode_socket_path(digits: &str) -> Result<String, BoxError> {
     let bytes = from_hex(digits).ok_or("the path of the socket is not hexadecimal")?;
     Ok(String::from_utf8(bytes)?)
 }
@@ -192,8 +192,8 @@ mod tests {
         ] {
             assert_eq!((&*origin(node, false), &*origin(node, true)), (without, with));
         }
-        assert_eq!(decoded("2f61").unwrap(), "/a");
-        assert!(decoded("2f6").is_err() && decoded("xy").is_err());
+        assert_eq!(decode_socket_path("2f61").unwrap(), "/a");
+        assert!(decode_socket_path("2f6").is_err() && decode_socket_path("xy").is_err());
     }
 
     #[test]

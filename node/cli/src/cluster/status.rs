@@ -40,24 +40,24 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         return watch::run(frame).await;
     }
     let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
-    let (found, members) = match frame.output.format() {
+    let (problem_report, members) = match frame.output.format() {
         Format::Name if !args.check => (None, Vec::new()),
         Format::Name | Format::Json | Format::Jsonl => (Some(problems::read(&frame.cluster()?).await), Vec::new()),
         Format::Table | Format::Wide => {
             let cluster = frame.cluster()?;
-            let (found, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
-            (Some(found), members)
+            let (problem_report, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
+            (Some(problem_report), members)
         }
     };
-    show(&status, &members, found.as_ref(), &frame.output);
+    show(&status, &members, problem_report.as_ref(), &frame.output);
     if let Some(why) = no_master_error(&status) {
         return Err(why);
     }
-    if let Some(found) = found.filter(|_| args.check) {
-        return Ok(problems::verdict(&found, &frame.output));
+    if let Some(problem_report) = problem_report.filter(|_| args.check) {
+        return Ok(problems::verdict(&problem_report, &frame.output));
     }
     if let [voter] = &status.voters[..] {
-        hint_at_growth(&status.cluster, voter, &members, frame).await;
+        suggest_more_voters(&status.cluster, voter, &members, frame).await;
     }
     Ok(Exit::OK)
 }
@@ -80,14 +80,14 @@ pub(super) fn no_master_error(status: &Status) -> Option<Diagnostic> {
 }
 
 /// Prints how to add voters. A cluster with one voter works, but does not survive the loss of that voter.
-async fn hint_at_growth(cluster: &str, voter: &str, members: &[Member], frame: &CommandFrame) {
+async fn suggest_more_voters(cluster: &str, voter: &str, members: &[Member], frame: &CommandFrame) {
     let voter = members.iter().find(|member| member.node == voter);
     let (Some(voter), Format::Table | Format::Wide) = (voter, frame.output.format()) else { return };
     let link = or_dash(voter.link.as_ref());
     frame.output.note(
         "there is only one voter: the cluster stops without it, and all data is lost without its disk. To add voters:",
     );
-    if let Some(missing) = missing(frame).await {
+    if let Some(missing) = missing_voters(frame).await {
         let node = format!("tenure node --cluster {cluster} --data FOLDER --listen HOST:PORT --join {link}");
         return frame.output.note(format!("  {node}     {missing} times; the new nodes become voters automatically"));
     }
@@ -100,7 +100,7 @@ async fn hint_at_growth(cluster: &str, voter: &str, members: &[Member], frame: &
 }
 
 /// Returns the number of voters that the cluster wants in addition to the only one, if it wants any.
-async fn missing(frame: &CommandFrame) -> Option<u8> {
+async fn missing_voters(frame: &CommandFrame) -> Option<u8> {
     let roster = frame.cluster().ok()?.fetch(roster::GET.at(())).await.ok()?;
     roster.target.checked_sub(1).filter(|missing| *missing > 0)
 }
@@ -159,18 +159,18 @@ async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &CommandFram
     }
 }
 
-fn show(status: &Document<Status>, members: &[Member], found: Option<&Document<ClusterProblems>>, output: &Output) {
+fn show(status: &Document<Status>, members: &[Member], problem_report: Option<&Document<ClusterProblems>>, output: &Output) {
     match output.format() {
         Format::Json | Format::Jsonl => {
             let mut document = status.json.clone();
-            if let (Some(fields), Some(found)) = (document.as_object_mut(), found) {
-                fields.insert("problems".into(), found.json["problems"].clone());
-                fields.insert("unchecked".into(), found.json["unchecked"].clone());
+            if let (Some(fields), Some(problem_report)) = (document.as_object_mut(), problem_report) {
+                fields.insert("problems".into(), problem_report.json["problems"].clone());
+                fields.insert("unchecked".into(), problem_report.json["unchecked"].clone());
             }
             output.json(document);
         }
         Format::Name => output.line(or_dash(status.master.as_ref())),
-        Format::Table | Format::Wide => lines(status, members, found, output).iter().for_each(|line| output.line(line)),
+        Format::Table | Format::Wide => lines(status, members, problem_report, output).iter().for_each(|line| output.line(line)),
     }
 }
 
@@ -178,7 +178,7 @@ fn show(status: &Document<Status>, members: &[Member], found: Option<&Document<C
 fn lines(
     status: &Status,
     members: &[Member],
-    found: Option<&Document<ClusterProblems>>,
+    problem_report: Option<&Document<ClusterProblems>>,
     output: &Output,
 ) -> Vec<String> {
     let mut lines = Vec::new();
@@ -251,7 +251,7 @@ fn lines(
     if let Some(archive) = &status.archive {
         line("archive", storage::archive(archive));
     }
-    lines.extend(found.into_iter().flat_map(|found| problems::lines(found, output)));
+    lines.extend(problem_report.into_iter().flat_map(|problem_report| problems::lines(problem_report, output)));
     lines
 }
 

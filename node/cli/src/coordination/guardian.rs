@@ -188,8 +188,8 @@ impl GuardedCommand {
 
     /// Returns true, once, if the guardian has stopped the command because its lock was about to expire.
     pub(crate) fn was_stopped(&mut self) -> bool {
-        let mut said = [0];
-        self.link.as_mut().is_some_and(|link| link.read(&mut said).is_ok()) && said == [STOPPED]
+        let mut message = [0];
+        self.link.as_mut().is_some_and(|link| link.read(&mut message).is_ok()) && message == [STOPPED]
     }
 
     /// Returns the process group of the command.
@@ -264,7 +264,7 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
         .map_err(|_| internal_error("cannot supervise the command: the parent process has ended"))?;
     let mut deadline =
         CommandDeadline { until: Nanos(u64::from_be_bytes(until)), grace: args.grace, is_stopping: Arc::default() };
-    if deadline.step(GuardPolicy::COMMAND).is_err() {
+    if deadline.time_until_check(GuardPolicy::COMMAND).is_err() {
         return Ok(Exit::LOST);
     }
     args.files.into_iter().for_each(platform::lower_open_files);
@@ -328,7 +328,7 @@ struct CommandDeadline {
 
 impl CommandDeadline {
     /// Returns the time until the next check under this policy. Fails if the work must stop immediately.
-    fn step(&self, policy: GuardPolicy) -> Result<Duration, SessionLoss> {
+    fn time_until_check(&self, policy: GuardPolicy) -> Result<Duration, SessionLoss> {
         let now = actors::now();
         policy.step(Validity::Until(self.until), now).map(|next_check| next_check.since(now))
     }
@@ -339,12 +339,12 @@ impl CommandDeadline {
         let sigterm_policy =
             GuardPolicy { margin: self.grace.saturating_add(GuardPolicy::COMMAND.margin), ..GuardPolicy::COMMAND };
         loop {
-            if self.step(sigterm_policy).is_err() && !self.is_stopping.swap(true, Ordering::SeqCst) {
+            if self.time_until_check(sigterm_policy).is_err() && !self.is_stopping.swap(true, Ordering::SeqCst) {
                 // The parent may have ended.
                 let _ = link.write_all(&[STOPPED]);
                 ProcessSession::led_by(getpid()).terminate(command);
             }
-            let Ok(next_check) = self.step(GuardPolicy::COMMAND) else { return };
+            let Ok(next_check) = self.time_until_check(GuardPolicy::COMMAND) else { return };
             if link.set_read_timeout(Some(next_check)).is_err() {
                 return;
             }

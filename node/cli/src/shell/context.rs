@@ -62,12 +62,12 @@ impl Context {
                 continue;
             }
             match serde_json::from_slice::<Self>(&text) {
-                Ok(context) => found.push((context.runs(), written, context)),
+                Ok(context) => found.push((context.is_running(), written, context)),
                 Err(error) => unreadable = Some(unusable(&path, &error.to_string())),
             }
         }
         // An unusable file does not hide a cluster that another file names.
-        let newest = found.into_iter().max_by_key(|(runs, written, _)| (*runs, *written));
+        let newest = found.into_iter().max_by_key(|(is_running, written, _)| (*is_running, *written));
         match (newest, unreadable) {
             (None, Some(why)) => Err(why),
             (newest, _) => Ok(newest.map(|(_, _, context)| context)),
@@ -75,7 +75,7 @@ impl Context {
     }
 
     /// Returns true if the process that wrote this context still runs.
-    fn runs(&self) -> bool {
+    fn is_running(&self) -> bool {
         let pid = i32::try_from(self.pid).map(Pid::from_raw);
         pid.is_ok_and(|pid| kill(pid, None) != Err(Errno::ESRCH))
     }
@@ -90,7 +90,7 @@ impl Context {
             Diagnostic::new(Code::Config, "no directory for the context file: the home directory is unknown")
                 .hint("set TENURE_CONTEXT to a directory")
         })?;
-        remove_if(&directory, |context| !context.runs());
+        remove_if(&directory, |context| !context.is_running());
         let path = directory.join(format!("{PREFIX}{}{SUFFIX}", self.pid));
         let text = serde_json::to_vec_pretty(self).expect("a context has a text");
         let write = || {

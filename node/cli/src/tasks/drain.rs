@@ -22,9 +22,9 @@ pub(crate) async fn drain(node: &str, frame: &CommandFrame) -> Result<Exit, Diag
     let (cluster, begin) = (frame.cluster()?, Instant::now());
     let mut last_response: Option<Document<DrainedNode>> = None;
     loop {
-        let left = frame.timeout.map_or(POLL_WAIT, |timeout| timeout.saturating_sub(begin.elapsed()).min(POLL_WAIT));
+        let max_wait = frame.timeout.map_or(POLL_WAIT, |timeout| timeout.saturating_sub(begin.elapsed()).min(POLL_WAIT));
         // The first request does not wait, so that the user learns how many tasks run.
-        let wait = if last_response.is_some() { left } else { Duration::ZERO };
+        let wait = if last_response.is_some() { max_wait } else { Duration::ZERO };
         let request = kinds::DRAIN_NODE.document().request(node, &DrainQuery { wait: Some(wait) });
         match cluster.poll(request, wait + hand_over::ANSWER_WAIT).await {
             Ok(drained) => {
@@ -61,15 +61,15 @@ pub(crate) async fn drain(node: &str, frame: &CommandFrame) -> Result<Exit, Diag
 /// Waits until a node that runs no more tasks has handed its files over. Remaining files only cause a warning, because
 /// they survive a restart.
 async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
-    let (left, why) = match hand_over::wait(&node.node, begin, frame).await? {
+    let (files_left, why) = match hand_over::wait(&node.node, begin, frame).await? {
         Some(state) => (state.files, state.obstacle.unwrap_or_else(|| "it needs more time".to_owned())),
         None => (node.stored_outputs.unwrap_or(0), "the contacted node runs an earlier release".to_owned()),
     };
-    if left > 0 {
-        frame.output.warning(&format!("{} has not handed over {}: {why}", node.label, counted(left, "file")));
+    if files_left > 0 {
+        frame.output.warning(&format!("{} has not handed over {}: {why}", node.label, counted(files_left, "file")));
     }
     if let Some(stored) = node.json.get_mut("stored_outputs") {
-        *stored = left.into();
+        *stored = files_left.into();
     }
     Ok(show(&node, frame))
 }

@@ -1,4 +1,7 @@
 //! `tenure task ls` and `tenure ps`: list tasks with their ages, commands and origins.
+//!
+//! The *origin* of a task, in the column FROM, is its parent, job, input line or schedule. `task dead ls`, `task held
+//! ls` and the list of a job's tasks use this code, too.
 
 mod filter;
 pub(super) mod origin;
@@ -71,28 +74,29 @@ pub(crate) async fn list(
     frame: &CommandFrame,
 ) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let (mut query, only) = filter.query(origin, &cluster).await?;
+    let (mut query, only_task) = filter.query(origin, &cluster).await?;
     (query.dead, query.held) = (selection == TaskSelection::Dead, selection == TaskSelection::Held);
     let (filter_flags, has_keys) = (filter.words(&query), query.dead);
     let is_wide = output.format() == Format::Wide;
     let is_table = is_wide || output.format() == Format::Table;
-    // With `--key`, `only` is the one task to list, and the query starts at it. A higher limit would fetch further
+    // With `--key`, `only_task` is the one task to list, and the query starts at it. A higher limit would fetch further
     // tasks, which may have large results.
-    let limit = if only.is_some() && filter.after.is_none() { filter.limit.min(1) } else { filter.limit };
+    let limit = if only_task.is_some() && filter.after.is_none() { filter.limit.min(1) } else { filter.limit };
     let mut pages = cluster.pages(task::LIST.rows(), query.clone(), limit);
     let mut current = pages.next().await?;
     let has_submitters = current.iter().flat_map(|page| &page.tasks).any(|task| task.submitter.is_some());
-    let further = [
+    let further_columns = [
         Some(if is_wide { "INPUT" } else { "COMMAND" }),
         Some("FROM"),
         has_keys.then_some("KEY"),
         has_submitters.then_some("SUBMITTER"),
     ];
-    let columns = Vec::from_iter(COLUMNS.into_iter().chain(further.into_iter().flatten()));
+    let columns = Vec::from_iter(COLUMNS.into_iter().chain(further_columns.into_iter().flatten()));
     let mut list = output.list("tasks", &columns);
     let (mut next, mut is_empty) = (None, true);
     while let Some(mut page) = current {
-        page.tasks.retain(|task| only.is_none_or(|only| task.id == only.to_string()));
+        page.tasks.retain(|task| only_task.is_none_or(|only_task| task.id == only_task.to_string()));
+        // The age of a task without a wall-clock date has to be computed in cluster time.
         let lacks_dates = is_table && page.tasks.iter().any(|task| task.submitted_at.is_none());
         let now = if lacks_dates { CurrentTime::with_cluster_time(&cluster).await } else { CurrentTime::local() };
         let inputs = if is_wide { inputs(&cluster, &page.tasks).await? } else { BTreeMap::new() };
@@ -106,13 +110,14 @@ pub(crate) async fn list(
         };
         list.page(&page.tasks, |task| &task.id, cells);
         is_empty &= page.tasks.is_empty();
-        if only.is_some() {
+        if only_task.is_some() {
             break;
         }
         next = page.next;
         current = pages.next().await?;
     }
     list.end(json!({ "next": next }));
+    // An empty list may mean that a flag names an origin that does not exist.
     if is_table
         && is_empty
         && let Err(error) = origin::check(&query, &cluster).await

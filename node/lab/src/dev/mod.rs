@@ -127,8 +127,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         exit = interrupts.next() => return Ok(exit),
     }
     // While this flag is set, the events of the timeline also go to stdout as JSON. Only `--control` sets it.
-    let is_followed = Arc::default();
-    let mut testbed = testbed(processes, &args, frame, &is_followed).await?;
+    let prints_json_events = Arc::default();
+    let mut testbed = testbed(processes, &args, frame, &prints_json_events).await?;
     let result = async {
         tokio::select! {
             biased;
@@ -138,10 +138,10 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         let context = save_context(&args.cluster, &testbed.processes, output);
         let status = status_with_master(&testbed.processes).await;
         let epoch = status.as_ref().map_or(0, |status| status.epoch);
-        introduce(&mut testbed, status, begin.elapsed(), output).await;
+        print_cluster(&mut testbed, status, begin.elapsed(), output).await;
         let nodes = Vec::from_iter((0..testbed.processes.len()).map(|index| testbed.processes.http(index)));
         tokio::select! {
-            ended = supervise(&mut testbed, &args, &is_followed, output) => ended.map(|()| Exit::OK),
+            ended = supervise(&mut testbed, &args, &prints_json_events, output) => ended.map(|()| Exit::OK),
             never = reports::masters(&nodes, epoch, &context, output) => match never {},
             exit = interrupts.next() => Ok(exit),
         }
@@ -180,7 +180,7 @@ async fn testbed(
     processes: Processes,
     args: &Args,
     frame: &CommandFrame,
-    is_followed: &Arc<AtomicBool>,
+    prints_json_events: &Arc<AtomicBool>,
 ) -> Result<Testbed, Diagnostic> {
     let profile = match args.profile.as_str() {
         "dev" => Profile::DEV,
@@ -193,7 +193,7 @@ async fn testbed(
     let client = client.transpose().map_err(|error| Diagnostic::new(Code::Fatal, error.to_string()))?;
     let timeout = frame.timeout.unwrap_or(RECOVERY_TIMEOUT);
     let rules = Rules { profile, timeout, fails_on_panic: false, restarts_nodes: !args.no_restart };
-    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), is_followed.clone())))
+    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), prints_json_events.clone())))
 }
 
 fn save_context(cluster: &str, processes: &Processes, output: &Output) -> Context {
@@ -210,7 +210,7 @@ fn save_context(cluster: &str, processes: &Processes, output: &Output) -> Contex
 async fn supervise(
     testbed: &mut Testbed,
     args: &Args,
-    is_followed: &AtomicBool,
+    prints_json_events: &AtomicBool,
     output: &Output,
 ) -> Result<(), Diagnostic> {
     if let Some(faults) = args.chaos.clone() {
@@ -220,7 +220,7 @@ async fn supervise(
         return testbed.shut_down_copies().await;
     }
     if args.control {
-        control::run(testbed, is_followed, output).await;
+        control::run(testbed, prints_json_events, output).await;
     }
     testbed.wait(Duration::MAX).await
 }
@@ -256,7 +256,7 @@ fn check_http(first: SocketAddr, nodes: u8) -> Result<(), Diagnostic> {
     Ok(())
 }
 
-async fn introduce(testbed: &mut Testbed, status: Option<Status>, took: Duration, output: &Output) {
+async fn print_cluster(testbed: &mut Testbed, status: Option<Status>, took: Duration, output: &Output) {
     let processes = &testbed.processes;
     let zookeepers: Vec<String> = processes.zookeepers().iter().map(ToString::to_string).collect();
     if output.is_json() {

@@ -1,10 +1,12 @@
 //! The OOM score of children: when memory runs out, the kernel should kill them before this process.
 //!
-//! A child raises its own score before its program runs, so all its descendants inherit the score. The kernel does not
-//! apply that to the parent, because the child comes from `vfork`.
+//! A command that uses too much memory should not take its node down with it. So each child raises its own score before
+//! its program runs, and all its descendants inherit the score. Until then the child shares its memory with the parent.
+//! The kernel normally gives such processes the same score, but not if the child comes from `vfork`, as it does here.
 //!
-//! If the parent forbids core files, the files of the child in `/proc` belong to root until its program runs. A parent
-//! other than root then raises the scores of the whole session afterwards.
+//! If the parent forbids core files, the files of the child in `/proc` belong to root until its program runs, so the
+//! child cannot write its score. A parent other than root then raises the scores of all processes in the child's Unix
+//! session afterwards.
 
 use std::collections::BTreeSet;
 use std::thread;

@@ -1,8 +1,8 @@
 //! The route `/v1/backup`: the whole state of the cluster after one log entry, as a file.
 //!
-//! A replica freezes its state, and this node reads it chunk by chunk. If this node does not hold the log, the replica
-//! is the master's. The frozen state is read only as fast as the client takes the file. The files of the archive follow
-//! it.
+//! A replica *freezes* its state: it keeps a copy that does not change while the cluster continues. This node reads
+//! that copy chunk by chunk, only as fast as the client downloads the backup. If this node does not hold the log, it
+//! uses the master's replica. In the backup, the files of the archive follow the state.
 //!
 //! # Invariants
 //!
@@ -58,10 +58,10 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
     let stopping = state.stopping.clone();
     let (next_chunk, files, pause, last_sent) = (Some(0), BackupCursor::new(bundles), Duration::ZERO, Instant::now());
     let sending =
-        BackupStream { client, stopping, of: id, next_chunk, files, pause, last_sent, encoder, _permit: permit };
+        BackupStream { client, stopping, frozen: id, next_chunk, files, pause, last_sent, encoder, _permit: permit };
     let rest = stream::try_unfold(Some(sending), |sending: Option<BackupStream>| async move {
         match sending {
-            Some(sending) => sending.step().await,
+            Some(sending) => sending.next_part().await,
             None => Ok(None),
         }
     });
@@ -85,7 +85,7 @@ struct BackupStream {
     /// Cancelled when this node stops.
     stopping: CancellationToken,
     /// The frozen state.
-    of: FrozenId,
+    frozen: FrozenId,
     /// The number of the next chunk of the frozen state. `None` after the last one.
     next_chunk: Option<u32>,
     /// The position in the files of the archive, which follow the frozen state.
@@ -100,12 +100,13 @@ struct BackupStream {
 
 impl BackupStream {
     /// Returns the next part of the file, and the rest of the backup unless this was the last part.
-    async fn step(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
+    async fn next_part(mut self) -> io::Result<Option<(Bytes, Option<Self>)>> {
         let (stopping, has_client_stalled) = (self.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);
         let piece = tokio::select! {
             () = stopping.cancelled() => Err(String::from("this node is stopping")),
             piece = self.piece() => piece.map_err(|error| error.to_string()),
         };
+        // The replica drops a frozen state that is not read for too long. If that explains the error, say so.
         let piece = piece
             .map_err(|why| if has_client_stalled && self.next_chunk.is_some() { CLIENT_STALLED.into() } else { why });
         self.last_sent = Instant::now();
@@ -137,7 +138,7 @@ impl BackupStream {
         tokio::time::sleep(self.pause).await;
         let begun = Instant::now();
         let chunk: Option<Bytes> =
-            self.client.read_stale(Query::FrozenChunk { of: self.of, place }).await?.try_into()?;
+            self.client.read_stale(Query::FrozenChunk { of: self.frozen, place }).await?.try_into()?;
         self.pause = begun.elapsed().min(PAUSE_MAX);
         self.next_chunk = chunk.is_some().then_some(place + 1);
         Ok(chunk.map(|chunk| self.encoder.chunk(chunk)))

@@ -1,7 +1,8 @@
 //! The route `/v1/masters`: the masters that this node has seen since its start.
 //!
-//! The node records only what it sees itself, so it needs no quorum for this, and the gaps between two masters are the
-//! gaps that its clients have noticed.
+//! The list shows when the master changed, and how long the cluster had none. The node records only what it sees
+//! itself, so it needs no quorum for this, and the gaps between two masters are the gaps that its clients have noticed.
+//! A *term* here is not Raft's term: if the node loses sight of a master for a while, one epoch has several terms.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};

@@ -1,4 +1,8 @@
 //! The routes under `/v1/schedules`.
+//!
+//! A schedule submits a task repeatedly, like a cron job. These handlers convert between the JSON types of the crate
+//! `api` and the types of the replicated state, which have the prefix `state::` here. `state.answer(..)` awaits a call
+//! to the cluster, and converts its error.
 
 mod leftovers;
 mod settings;
@@ -66,10 +70,10 @@ async fn set(
     let client = state.client(&headers);
     if new.compare_only == Some(true) {
         let found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
-        return Ok(Schedule { is_unchanged: Some(is_stored_as(schedule, &found.schedule)), ..answer(&found, 1) });
+        return Ok(Schedule { is_unchanged: Some(is_stored_as(schedule, &found.schedule)), ..schedule_response(&found, 1) });
     }
     state.answer(define(&client, name.clone(), schedule)).await?;
-    written(&state, &client, &name).await
+    read_back(&state, &client, &name).await
 }
 
 /// Returns true if a new definition equals a stored one, apart from the fields that the cluster sets.
@@ -97,7 +101,7 @@ async fn configure(
         let mut found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
         edit.apply_to(&mut found.schedule)?;
         if state.answer(replace(&client, found)).await.map_err(|why| naming("schedule", &name, why))? {
-            return written(&state, &client, &name).await;
+            return read_back(&state, &client, &name).await;
         }
     }
     let why = format!("other clients keep changing the schedule `{}`", name.escape_debug());
@@ -105,9 +109,9 @@ async fn configure(
 }
 
 /// Reads a schedule that this request has written.
-async fn written(state: &HttpState, client: &Client, name: &str) -> HandlerResult<Schedule> {
+async fn read_back(state: &HttpState, client: &Client, name: &str) -> HandlerResult<Schedule> {
     let schedule = state.answer(named(client, name)).await.map_err(|why| why.maybe_applied(true))?;
-    Ok(answer(&schedule, 1))
+    Ok(schedule_response(&schedule, 1))
 }
 
 async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) -> HandlerResult<Schedules> {
@@ -117,7 +121,7 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: PageQuery) ->
     let found = state.answer(read(&client, ScheduleRange::page(after, limit))).await?;
     // A page may be shorter than the limit although there are more schedules.
     let next = found.last().map(|last| last.name.clone());
-    let mut schedules: Vec<_> = found.iter().map(|schedule| answer(schedule, 1)).collect();
+    let mut schedules: Vec<_> = found.iter().map(|schedule| schedule_response(schedule, 1)).collect();
     add_last_states(&state, &headers, &found, &mut schedules).await?;
     Ok(Schedules { schema: Schema, schedules, next })
 }
@@ -126,14 +130,15 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ScheduleQ
     let count = query.next.unwrap_or(1).min(NEXT_MAX);
     let client = reader(&state, &headers);
     let view = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
-    let mut schedule = answer(&view, count as usize);
+    let mut schedule = schedule_response(&view, count as usize);
     add_last_states(&state, &headers, &[view], std::slice::from_mut(&mut schedule)).await?;
     Ok(schedule)
 }
 
 /// Returns the client that reads schedules. A token with the role `observer` may not read inputs, but the response
 /// shows the name of the crontab from which a schedule was imported, and that name is stored in the input. An observer
-/// without a prefix may read all schedules, so it gets an unrestricted client, and [`answer`] leaves out the commands.
+/// without a prefix may read all schedules, so it gets an unrestricted client, and [`schedule_response`] leaves out the
+/// commands.
 fn reader(state: &HttpState, headers: &HeaderMap) -> Client {
     let observes_all = !sees_inputs() && admission::own().is_ok_and(|access| access.prefix.is_empty());
     if observes_all { state.report_reader(headers) } else { state.client(headers) }
@@ -164,7 +169,7 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Han
     state.answer(client.remove_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
     let (tasks, is_whole) = leftovers::find(&client, &state.report_reader(&headers), &schedule).await;
     let waiting_tasks = Some(tasks.iter().map(ToString::to_string).collect());
-    Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..answer(&schedule, 0) })
+    Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..schedule_response(&schedule, 0) })
 }
 
 async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<CustomResponse<StartedTask>> {
@@ -220,13 +225,15 @@ fn unknown(field: &str, word: &str, known: &[&str]) -> Diagnostic {
 }
 
 /// Returns the response for a schedule, with its next `count` scheduled times.
-fn answer(view: &ScheduleDetails, count: usize) -> Schedule {
+fn schedule_response(view: &ScheduleDetails, count: usize) -> Schedule {
     let (cron, zone, every_ms) = match &view.schedule.timing {
         Timing::Cron { expression, zone } => (Some(expression.clone()), Some(zone.clone()), None),
         Timing::Every(span) => (None, None, Some(millis(*span))),
     };
     let time_zone = zone.as_deref().and_then(api::zones::find).unwrap_or(TimeZone::UTC);
     let date = |date: UnixTime| format_date(date, &time_zone);
+    // The client sees the task's details only if its token covers the task type, and the parts of the input only if its
+    // role may also read inputs.
     let task = Some(&view.schedule.task).filter(|task| admission::covers(&task.spec.kind));
     let command_input = task.and_then(|task| ExecPayload::of_task(&task.spec.kind, &task.spec.payload));
     let (visible_task, visible_input) = if sees_inputs() { (task, command_input.as_ref()) } else { (None, None) };

@@ -43,15 +43,15 @@ pub(super) fn add_dates(task: &mut Task, calendar: &Calendar) {
         let (from_ms, to_ms) = date_ms(from_ms).zip(date_ms(to_ms)).unwrap_or((from_ms, to_ms));
         to_ms.saturating_sub(from_ms)
     };
-    let mut running = None;
+    let mut running_attempt = None;
     for event in &mut task.history {
         event.date = date(event.at_ms);
         let at_ms = event.at_ms;
         match event.event {
-            TaskEventKind::Assigned => running = Some((event.attempt, at_ms)),
+            TaskEventKind::Assigned => running_attempt = Some((event.attempt, at_ms)),
             TaskEventKind::LateResultRefused => {}
             _ => {
-                let begin = running.take_if(|(attempt, _)| *attempt == event.attempt);
+                let begin = running_attempt.take_if(|(attempt, _)| *attempt == event.attempt);
                 event.duration_ms = begin.map(|(_, since_ms)| between(since_ms, at_ms));
             }
         }

@@ -1,4 +1,7 @@
-//! Settings of a node before it starts.
+//! `Builder`: the settings of a node before it starts.
+//!
+//! The methods in this file only record values. `Builder::start` applies the environment variables if the application
+//! has asked for that, logs warnings, checks the settings, and starts the node.
 
 mod checks;
 mod environment;

@@ -1,5 +1,10 @@
 //! Checks of the recorded history of a test cluster.
 //!
+//! While a `TestCluster` runs, it records the calls of clients with their responses, the starts and ends of attempts,
+//! and what each node believes about the master. At its end, a test asks `History` whether a correct cluster could have
+//! produced these records. `seen.views` are the beliefs about the master, whereas a `TaskView` is a response that shows
+//! a task.
+//!
 //! # Invariants
 //!
 //! * The checks do not use the log. They test whether the responses are possible for a key, a task or a master.
@@ -104,7 +109,7 @@ impl History {
     pub fn assert_commits_at_most_once(&self) -> &Self {
         let started: BTreeSet<_> = self.seen.starts.iter().map(|start| start.run.grant.attempt).collect();
         let mut ends: BTreeMap<TaskId, &TaskState> = BTreeMap::new();
-        for view in self.views() {
+        for view in self.task_views() {
             let recorded: Vec<usize> =
                 (0..view.history.len()).filter(|line| matches!(view.history[*line].what, HistoryEvent::Done)).collect();
             assert!(
@@ -189,7 +194,7 @@ impl History {
     }
 
     /// Returns every recorded view of a task, in the order of the records.
-    fn views(&self) -> impl Iterator<Item = &TaskView> {
+    fn task_views(&self) -> impl Iterator<Item = &TaskView> {
         self.seen.calls.iter().filter_map(|call| match &call.answer {
             Some(Answer::Task(view)) => Some(&**view),
             _ => None,
@@ -228,8 +233,8 @@ impl History {
         }
         // These tasks were submitted by a call without a response, or by another client. Their delivery guarantee is
         // unknown, so each gets one possible submission for either guarantee.
-        let orphans: Vec<TaskId> = acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
-        for task in orphans {
+        let without_submission: Vec<TaskId> = acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
+        for task in without_submission {
             for delivery in [Delivery::AtLeastOnce, Delivery::AtMostOnce] {
                 acts.add(task, Timed { begin: 0, end: None, act: TaskAct::Submit(delivery) });
             }

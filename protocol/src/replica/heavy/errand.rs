@@ -49,7 +49,7 @@ pub struct AppliedEntry {
 impl Errand {
     /// Creates the errand that applies an entry to copies of the state and of the history before it.
     pub(super) fn apply(entry: &Entry, commands: Vec<Command>, state: State, history: ChangeHistory) -> Self {
-        let begun = AppliedEntry {
+        let unapplied = AppliedEntry {
             id: entry.id,
             commands,
             state,
@@ -60,16 +60,17 @@ impl Errand {
             changes_beside_keys: Vec::new(),
             keys: Vec::new(),
         };
-        Self(ErrandWork::Apply(entry.time, Box::new(begun)))
+        Self(ErrandWork::Apply(entry.time, Box::new(unapplied)))
     }
 
-    /// Does the work. The replica waits for a result as [`Input::Applied`](crate::replica::Input::Applied).
+    /// Does the work. An errand that applies an entry returns it, and the caller must pass it to the replica as
+    /// [`Input::Applied`](crate::replica::Input::Applied). An errand that only frees memory returns `None`.
     #[must_use]
     pub fn run(self) -> Option<Box<AppliedEntry>> {
         match self.0 {
             ErrandWork::Apply(time, mut entry) => {
                 entry.apply_commands(time);
-                entry.sort_changes();
+                entry.separate_key_changes();
                 return Some(entry);
             }
             ErrandWork::FreeEntry(entry) => drop(entry),
@@ -82,14 +83,14 @@ impl Errand {
 impl AppliedEntry {
     fn apply_commands(&mut self, time: ClusterTime) {
         for command in &self.commands {
-            let (known, before) = (self.changes.len(), (self.state.revision(), self.state.version()));
+            let (first_change, before) = (self.changes.len(), (self.state.revision(), self.state.version()));
             let answer = self.state.apply(time, command, &mut self.changes);
-            derive_events(&self.state, command, &answer, &self.changes[known..], before, |fact| self.events.push(fact));
+            derive_events(&self.state, command, &answer, &self.changes[first_change..], before, |fact| self.events.push(fact));
             self.answers.push(answer);
         }
     }
 
-    fn sort_changes(&mut self) {
+    fn separate_key_changes(&mut self) {
         for change in &self.changes {
             if let ClusterChange::Key(change) = change {
                 self.keys.push(change.key.clone());

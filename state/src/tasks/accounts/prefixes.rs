@@ -1,5 +1,9 @@
 //! The checks of new tasks against the quotas of prefixes, and the sizes that tasks and jobs count for there.
 //!
+//! Suppose that an operator gives the prefix `photos/` a quota of 100 MiB. A task of the type `photos/resize` is then
+//! refused if it would take that prefix beyond its quota, even though the cluster has space. This file is the part of
+//! `Tasks` that makes this check, and that tells `prefix_quotas` how many bytes each prefix uses for tasks.
+//!
 //! A *ceiling* is the quota of one prefix together with its current use. A task counts for the prefix of its kind.
 
 use crate::prefix_quotas::{Ceilings, Charged, PrefixBytes};
@@ -14,8 +18,9 @@ impl Tasks {
         Submission { tasks, options, .. }: Submission<'_>,
         ceilings: Ceilings<'_>,
     ) -> Result<(), Refused> {
-        let size = |place: u32| options.get(&place).map_or(0, PackedOptions::size);
-        ceilings.check(self, (0..).zip(tasks).map(|(place, spec)| self.growth_by(spec, size(place))))
+        // The options are stored by the position of their task in the submission.
+        let options_size = |position: u32| options.get(&position).map_or(0, PackedOptions::size);
+        ceilings.check(self, (0..).zip(tasks).map(|(position, spec)| self.growth_by(spec, options_size(position))))
     }
 
     /// Refuses one task that exceeds the quota of a prefix.
@@ -23,7 +28,8 @@ impl Tasks {
         ceilings.check(self, std::iter::once_with(|| self.growth_by(&task.spec, task.options.size())))
     }
 
-    /// Returns the name under which a submitted task counts, and an upper bound of the bytes that it adds.
+    /// Returns the task type, whose prefix is charged, and an upper bound of the bytes that the task adds. A duplicate
+    /// of a recorded task adds nothing.
     fn growth_by<'a>(&self, spec: &'a TaskSpec, options_size: usize) -> (&'a str, u64) {
         let bytes = self.records.sizes().weights.of_new(spec) + options_size as u64;
         (spec.kind.as_str(), if self.is_fresh(spec) { bytes } else { 0 })
@@ -50,7 +56,7 @@ impl Charged for Tasks {
         // Limits count from cluster version 10 on, and the memory of archived tasks from version 11 on.
         let limits = if self.version >= Version::V10 { self.permits.taken_by(index) } else { 0 };
         let archived = if self.version >= Version::V11 { self.archive.taken_by(index) } else { 0 };
-        let added = self.attachments.taken_by(index) + self.uploads.taken_by(index);
-        self.records.by_prefix().at(index) + self.jobs.by_prefix().at(index) + added + limits + archived
+        let attachments_and_uploads = self.attachments.taken_by(index) + self.uploads.taken_by(index);
+        self.records.by_prefix().at(index) + self.jobs.by_prefix().at(index) + attachments_and_uploads + limits + archived
     }
 }

@@ -1,5 +1,10 @@
 //! Retention: the reasons why the record of a finished task may not be removed yet.
 //!
+//! Suppose that t2 depends on t1, so t2 is a *follower* of t1. Even when the retention period of t1 ends, its record
+//! must stay, because t2 may still read the result. `RetentionReason` lists all such reasons, `Removal` lists the
+//! causes for removing a record, and `Removal::prevented_by` says which reasons prevent which cause. For example, an
+//! operator can drop a dead task that a follower still needs, but that record does not expire.
+//!
 //! # Invariants
 //!
 //! * Only [`Tasks::remove`] removes a record, and only if its task has finished.
@@ -26,7 +31,8 @@ enum RetentionReason {
     FailedUndo,
     /// A dead task has waited for it, and the replay of that task needs to know the outcome of its work.
     DeadFollower,
-    /// Its idempotency key is the only sign that a stored task was replayed. Only until cluster version 8.
+    /// It is the replay of a dead task that is still stored, and its idempotency key is the only sign that the dead
+    /// task was replayed. Only until cluster version 8.
     ReplayMark,
     /// The undo task of one of its steps has failed, and the replay of that task reads the step's value (W27).
     UndoneValue,
@@ -117,6 +123,7 @@ impl Tasks {
             return None;
         }
         let record = self.records.erase(id);
+        // Despite its name, `keep` only takes the task out of the queues for expiry and eviction.
         self.queues.keep(record.end().expect("only an ended task is removed"), id);
         self.lineages.forget(&record);
         self.permits.forget(id);

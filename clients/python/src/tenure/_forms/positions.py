@@ -4,6 +4,9 @@ Suppose that a deployment inserts a field into a named tuple, or a member into a
 ones shift, and the input of a waiting task silently means something else. So the :mod:`.claims` carry the names, and
 the receiver refuses a call whose positions mean something else in its code. A field or member that has only been
 renamed causes a warning.
+
+The caller uses :func:`claim_positions` when it encodes the arguments, and the receiver uses :func:`check_positions`.
+``annotated`` always has the classes that occur in the annotations of the task's function, in this process.
 """
 
 from __future__ import annotations
@@ -23,12 +26,12 @@ def claim_positions(objects: Objects, annotated: Collection[type], claims: Claim
     """Add the names for the members and the tuples of a call to its claims."""
     for member in objects.members.values():
         cls = type(member)
-        if (members := _numbered(member)) and _is_shared(cls, annotated):
+        if (members := _numbered(member)) and _may_differ_at_receiver(cls, annotated):
             new = EnumClaim(members={}, checksum=_checksum(cls.__members__), is_annotated=cls in annotated)
             claims.setdefault("enums", {}).setdefault(name_of(cls), new)["members"].update(members)
     for sent in objects.tuples:
         named_tuple: Any = next((base for base in sent.__mro__ if base in annotated and is_named_tuple(base)), sent)
-        if _is_shared(named_tuple, annotated):
+        if _may_differ_at_receiver(named_tuple, annotated):
             claim = TupleClaim(fields=[*named_tuple._fields], is_annotated=named_tuple in annotated)
             claims.setdefault("tuples", {})[name_of(named_tuple)] = claim
 
@@ -56,7 +59,7 @@ def _numbered(member: Enum) -> dict[str, int]:
     return {name: bit for name, bit in bits.items() if bit & value}
 
 
-def _is_shared(cls: type, annotated: Collection[type]) -> bool:
+def _may_differ_at_receiver(cls: type, annotated: Collection[type]) -> bool:
     """Return true if the receiver may have another version of a class. The standard library keeps its numbers."""
     if cls.__module__.partition(".")[0] in getattr(sys, "stdlib_module_names", ()):
         return False
@@ -77,13 +80,13 @@ def _counterparts(
     process. ``claimed`` has all classes that the caller has named. A class counts as renamed if the caller has not
     named it, and it shares one of the ``names``.
     """
-    alike = [cls for cls in annotated if names_of(cls)]
-    if same := [cls for cls in alike if name_of(cls) == name]:
+    candidates = [cls for cls in annotated if names_of(cls)]
+    if same := [cls for cls in candidates if name_of(cls) == name]:
         return same
     if (own := imported_class(name)) and names_of(own):
         return [own]
-    moved = [cls for cls in alike if cls.__qualname__ == name.partition(":")[2]]
-    renamed = (cls for cls in alike if name_of(cls) not in claimed and not {*names}.isdisjoint(names_of(cls)))
+    moved = [cls for cls in candidates if cls.__qualname__ == name.partition(":")[2]]
+    renamed = (cls for cls in candidates if name_of(cls) not in claimed and not {*names}.isdisjoint(names_of(cls)))
     return moved or ([*renamed] if is_annotated else [])
 
 

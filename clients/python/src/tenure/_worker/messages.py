@@ -2,6 +2,9 @@
 
 The *supervisor* is the part of a worker that talks to the cluster. A *child* is a process or thread in which it runs
 the functions of tasks. Both identify an attempt by its fencing token, ``fence``.
+
+For a typical attempt, the supervisor sends :class:`Start`, and the child responds with :class:`Output` while the
+function runs, and then with one outcome: :class:`Done`, :class:`Failed` or :class:`Suspension`.
 """
 
 from __future__ import annotations
@@ -23,12 +26,13 @@ class Setup(NamedTuple):
     modules: list[str]
     #: The kinds to run. ``None`` means all that the modules have.
     kinds: list[str] | None
+    #: The values for ``sys.path`` and ``sys.argv`` in the child.
     path: list[str]
     argv: list[str]
     measures_memory: bool
     #: The number of ``async`` functions that may wait without a slot.
     async_max: int
-    #: True if it also runs the tasks of the modules that these import.
+    #: True if it also runs the tasks of the modules that ``modules`` import.
     takes_all: bool
     #: True if the process is meant for one function at a time.
     is_alone: bool = False
@@ -203,7 +207,11 @@ class Alive(NamedTuple):
 
 
 class Request(NamedTuple):
-    """A checkpoint or an undo task for the node. With the verb ``PLACE``, a request for the cluster's address."""
+    """A request that the supervisor passes on to the node, such as a checkpoint or an undo task.
+
+    With the verb ``PLACE``, it instead asks the supervisor for the cluster's address. The :class:`Answer` has the same
+    ``number``.
+    """
 
     fence: int
     number: int
@@ -254,7 +262,10 @@ class Overdue(NamedTuple):
 
 
 class Leftovers(NamedTuple):
-    """The attempt whose outcome follows has left programs running. It lasts until they have ended with the child."""
+    """The attempt whose outcome is the next message has left programs running.
+
+    The attempt counts as running until the child process has ended, and these programs with it.
+    """
 
 
 class Memory(NamedTuple):
@@ -332,7 +343,7 @@ class Channel:
         data = frames(*messages)
         with self.sending:
             try:
-                if len(data) > WHOLE_MAX and threading.current_thread() is threading.main_thread():
+                if len(data) > ATOMIC_WRITE_MAX and threading.current_thread() is threading.main_thread():
                     self._send_without_signals(data)
                 else:
                     self.socket.sendall(data)
@@ -374,5 +385,5 @@ class Channel:
 #: Maximum number of bytes in one read. It is the capacity of a pipe.
 READ_MAX = 64 * 1024
 
-#: Number of bytes that a socket takes whole or not at all.
-WHOLE_MAX = 2048
+#: A write of at most this many bytes reaches the socket whole or not at all, so a signal cannot cut it.
+ATOMIC_WRITE_MAX = 2048

@@ -1,4 +1,9 @@
-"""Submissions that wait for the commit of a transaction."""
+"""Submissions that wait for the commit of a transaction.
+
+Suppose that a view creates an order and submits a task for it, in one database transaction. A worker could start the
+task before the order is visible, or the transaction could roll back. So the task is submitted after the commit.
+``submit`` does that, and ``new`` is the description of the task, which is needed only to log a failed submission.
+"""
 
 from __future__ import annotations
 
@@ -39,14 +44,15 @@ class Commit:
     def of(cls, connection: Any) -> Commit:
         """Return the instance for the open transaction."""
         # `add` registers the instance itself as a callback, so it can be found among the callbacks of the transaction.
-        ends = (getattr(callback, "func", None) for _, callback, _ in reversed(connection.run_on_commit))
-        return next((end for end in ends if isinstance(end, cls)), cls())
+        functions = (getattr(callback, "func", None) for _, callback, _ in reversed(connection.run_on_commit))
+        return next((function for function in functions if isinstance(function, cls)), cls())
 
     def add(self, connection: Any, submit: Callable[[], object], new: Mapping[str, Any]) -> None:
         """Register a submission, followed by a callback that raises the first error if no submission follows."""
         self._count += 1
         connection.on_commit(partial(self._submit, submit, new))
         # That callback belongs to no savepoint, because it must outlast a rollback of the last submission.
+        # Django's entries are (savepoint ids, callback, robust).
         connection.run_on_commit.append((set(), partial(self, self._count), False))
 
     def __call__(self, number: int) -> None:
@@ -56,7 +62,7 @@ class Commit:
             raise errors[0]
 
     def _submit(self, submit: Callable[[], object], new: Mapping[str, Any]) -> None:
-        # Each further task would wait for the cluster just as long.
+        # The last submission has waited in vain for the cluster, and each further one would wait just as long.
         if self._errors and isinstance(self._errors[-1], Unavailable):
             _log_loss(new, "was not", self._errors[-1])
             return

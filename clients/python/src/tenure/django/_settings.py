@@ -1,4 +1,4 @@
-"""The setting ``TENURE``."""
+"""Reads and checks the dict ``TENURE`` in the settings of a Django project."""
 
 from __future__ import annotations
 
@@ -38,6 +38,7 @@ class Settings:
     @property
     def is_immediate(self) -> bool:
         """True if tasks run without a cluster. A test must not reach workers that use the real database."""
+        # A test has started a cluster with `tenure.testing`, and its tasks should run there.
         if Transport.test_place is not None:
             return False
         return is_testing() if self.IMMEDIATE is None else self.IMMEDIATE

@@ -1,4 +1,9 @@
-//! The part of a run that collects the results, prints them in order, and saves them if the run stops early.
+//! The part of `tenure map` that collects the results, prints them in order, and saves them if the run stops early.
+//!
+//! A *run* is one invocation of `tenure map`, which submits one task for each *line* of its input. The tasks finish in
+//! any order, so a result waits in the *backlog* until the results of all earlier lines are printed. The *first* line
+//! is the earliest one that is not printed yet. To *acknowledge* a task tells the cluster that the run has its result,
+//! so that the record may be evicted.
 //!
 //! The output of a command can be *missing*, for example if the node that stored it is lost. The line may then be
 //! *remade*: it is submitted again to recreate the output.
@@ -42,15 +47,15 @@ impl Collector<'_> {
     /// unfinished line has reported.
     pub(super) async fn print_all(&mut self, progress: &RefCell<Option<String>>) -> Result<(), Diagnostic> {
         let (waiter, backlog) = (self.waiter, &self.waiter.submitter.backlog);
-        let (mut progress_ticks, mut has_input) = (tokio::time::interval(PROGRESS_INTERVAL), true);
-        while has_input || !self.waits.is_empty() || backlog.has_next() {
+        let (mut progress_ticks, mut may_get_more_lines) = (tokio::time::interval(PROGRESS_INTERVAL), true);
+        while may_get_more_lines || !self.waits.is_empty() || backlog.has_next() {
             if self.failures_left == Some(0) {
                 return Err(Diagnostic::new(Code::TaskFailed, "stopped by --max-failures"));
             }
             tokio::select! {
-                task = self.recorded.recv(), if has_input => match task {
+                task = self.recorded.recv(), if may_get_more_lines => match task {
                     Some(task) => self.waits.push(waiter.wait(task).boxed_local()),
-                    None => has_input = false,
+                    None => may_get_more_lines = false,
                 },
                 Some(ended) = self.waits.next() => self.receive(ended?),
                 // Thousands of results may follow a slow line. Meanwhile, new lines begin, and signals are noticed.

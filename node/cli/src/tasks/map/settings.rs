@@ -1,4 +1,7 @@
-//! The settings that all tasks of a run share.
+//! The settings that all tasks of one `tenure map` share, such as retries and the retention period.
+//!
+//! A *run* is one invocation of `tenure map`, which submits one task for each line of its input. Before it submits the
+//! first line, it fills in its own defaults here, and checks the result once.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -12,7 +15,8 @@ use crate::shell::output::Output;
 
 /// Completes and checks the settings that the user has chosen.
 pub(super) fn settings(mut task: NewTask, output: &Output) -> Result<NewTask, Diagnostic> {
-    // For another task type, these values would override the defaults of its worker.
+    // Only commands get these defaults. For any other task type, they would override the defaults that its worker has
+    // declared.
     if task.kind == exec::KIND {
         task.retries = task.retries.or(Some(if may_run_twice(&task) { RETRIES } else { 0 }));
         task.backoff_ms.get_or_insert(BACKOFF_MS);
@@ -36,7 +40,8 @@ pub(super) fn may_run_twice(task: &NewTask) -> bool {
     task.delivery != Some(Delivery::AtMostOnce)
 }
 
-/// Refuses the settings that a node would refuse for every line, because the input may be endless.
+/// Refuses settings that a node would refuse for every line. Otherwise the run would report the same error for each
+/// line of its input, which may be endless.
 fn check(task: &NewTask) -> Result<(), Diagnostic> {
     task.definition()?.check().map_err(|why| Error::from(why).into())
 }

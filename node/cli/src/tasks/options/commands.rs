@@ -1,4 +1,6 @@
 //! The flags for commands that `submit`, `map` and `schedule add` have in common.
+//!
+//! A *command* here is the program that a task runs. These flags become parts of the task's input, an `ExecPayload`.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -40,28 +42,28 @@ pub(crate) struct CommandOptions {
 
 impl CommandOptions {
     /// Returns the payload of a command with these options. The directory is required on the node only if the user has
-    /// named it, or if the program is a relative path in it. Otherwise it is only preferred. `knows_places` is true if
-    /// the cluster is recent enough to know preferred directories; if it is not, that directory is left out.
-    pub(crate) fn order(&self, command: Vec<OsString>, knows_places: bool) -> Result<ExecPayload, Diagnostic> {
+    /// named it, or if the program is a relative path in it. Otherwise it is only preferred. A cluster that is too old
+    /// to know preferred directories gets none.
+    pub(crate) fn order(&self, command: Vec<OsString>, knows_preferred_folder: bool) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
         let is_in_directory = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
-        let order =
+        let payload =
             ExecPayload { command: command.into_iter().map(Word).collect(), env: self.env(), ..ExecPayload::default() };
         Ok(if self.folder.is_some() || is_in_directory {
-            ExecPayload { folder: Some(self.folder()?), ..order }
+            ExecPayload { folder: Some(self.folder()?), ..payload }
         } else {
-            ExecPayload { preferred_folder: knows_places.then_some(self.folder()?), ..order }
+            ExecPayload { preferred_folder: knows_preferred_folder.then_some(self.folder()?), ..payload }
         })
     }
 
-    /// Adds the parts of a command's payload (`order`) that depend on its task and on the cluster: the exported
+    /// Adds the parts of a command's payload that depend on its task and on the cluster: the exported
     /// variables, and the directory without symbolic links if the cluster's version knows that field.
-    pub(crate) fn complete(&self, order: ExecPayload, task: &NewTask, known: KnownFields) -> ExecPayload {
-        let folder = order.folder.as_ref().or(order.preferred_folder.as_ref());
+    pub(crate) fn complete(&self, payload: ExecPayload, task: &NewTask, known: KnownFields) -> ExecPayload {
+        let folder = payload.folder.as_ref().or(payload.preferred_folder.as_ref());
         let real_folder = folder.filter(|_| known.paths).and_then(real_folder);
         let mut env = self.whole_env(&task.resources);
-        env.extend(order.env);
-        ExecPayload { env, real_folder, ..order }
+        env.extend(payload.env);
+        ExecPayload { env, real_folder, ..payload }
     }
 
     pub(crate) fn folder(&self) -> Result<Word, Diagnostic> {
@@ -101,14 +103,14 @@ pub(crate) fn folder(given: Option<&Path>) -> Result<PathBuf, Diagnostic> {
     }
     let current = std::env::current_dir()
         .map_err(|error| Diagnostic::new(Code::Usage, format!("cannot find the current directory: {error}")))?;
-    let is_current = |named: &PathBuf| {
+    let is_current = |shell_path: &PathBuf| {
         let ids = |path: &Path| std::fs::metadata(path).ok().map(|found| (found.dev(), found.ino()));
-        named.is_absolute() && ids(named).is_some() && ids(named) == ids(&current)
+        shell_path.is_absolute() && ids(shell_path).is_some() && ids(shell_path) == ids(&current)
     };
-    let named = std::env::var_os("PWD").map(PathBuf::from).filter(is_current);
+    let shell_path = std::env::var_os("PWD").map(PathBuf::from).filter(is_current);
     // After a symbolic link, `..` means a different directory for the system than for the shell.
     let goes_up = given.components().any(|part| part == Component::ParentDir);
-    let base = named.filter(|_| !goes_up).unwrap_or(current);
+    let base = shell_path.filter(|_| !goes_up).unwrap_or(current);
     Ok(base.join(given).components().collect())
 }
 

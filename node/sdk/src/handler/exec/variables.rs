@@ -1,4 +1,7 @@
 //! The environment variables that tell a command about its attempt.
+//!
+//! A task of the type `exec` runs a command, which can read `TENURE_TASK`, `TENURE_FENCE` and the like. A node takes
+//! the values from its `TaskCx`, and an external worker from the task that it has polled.
 
 use std::collections::BTreeMap;
 

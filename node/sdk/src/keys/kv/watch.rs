@@ -194,7 +194,7 @@ impl IntoFuture for Watching {
             let mut watcher = Watcher { reading, origin, ..watcher };
             // The first page is read now. So all changes from here on are reported, even if the caller reads the stream
             // late.
-            watcher.read().await?;
+            watcher.read_page().await?;
             Ok(Watch { events: stream::unfold(watcher, Watcher::next).boxed(), has_more: false })
         }
         .boxed()
@@ -289,8 +289,8 @@ impl Watcher {
                 return Some((Ok(Told { event, is_last, is_mid_snapshot }), self));
             }
             let step = match self.origin {
-                RevisionOrigin::Unchecked | RevisionOrigin::Foreign => self.check().await,
-                RevisionOrigin::Own if self.reading.is_some() => self.read().await,
+                RevisionOrigin::Unchecked | RevisionOrigin::Foreign => self.check_revision().await,
+                RevisionOrigin::Own if self.reading.is_some() => self.read_page().await,
                 RevisionOrigin::Own => self.read_changes().await,
             };
             match step {
@@ -307,7 +307,7 @@ impl Watcher {
 
     /// Reports a gap if the revision of the watch comes from another cluster, or is newer than the cluster's newest
     /// revision.
-    async fn check(&mut self) -> Result<(), Error> {
+    async fn check_revision(&mut self) -> Result<(), Error> {
         let newest = newest(&self.client).await?;
         if self.has_changed_cluster() || self.origin == RevisionOrigin::Foreign || newest < self.after {
             self.resync(newest);
@@ -335,7 +335,7 @@ impl Watcher {
     }
 
     /// Reads the next page of the snapshot.
-    async fn read(&mut self) -> Result<(), Error> {
+    async fn read_page(&mut self) -> Result<(), Error> {
         let Some(SnapshotProgress { last }) = &self.reading else { return Ok(()) };
         let listing = Listing::new(self.client.clone(), self.prefix.clone());
         let page = listing.after(last.clone().unwrap_or_default()).await?;
@@ -352,7 +352,7 @@ impl Watcher {
             self.reading = Some(SnapshotProgress { last: Some(key.clone()) });
         } else {
             // The last page covers all keys after its last entry.
-            self.pages.push((END.into(), page.revision));
+            self.pages.push((LAST_PAGE.into(), page.revision));
         }
         // If the last page is no newer than the first one, no page lacks a change, and the snapshot is complete.
         if self.reading.is_none() && page.revision <= self.after {
@@ -402,7 +402,7 @@ impl Watcher {
     /// Returns true if the snapshot page that covers the changed key was read at or after the change, and so already
     /// shows it.
     fn is_in_a_page(&self, change: &KeyChange) -> bool {
-        let page = self.pages.iter().find(|(last, _)| last == END || *change.key <= **last);
+        let page = self.pages.iter().find(|(last, _)| last == LAST_PAGE || *change.key <= **last);
         page.is_some_and(|(_, revision)| change.revision <= *revision)
     }
 }
@@ -421,7 +421,7 @@ async fn newest(client: &Client) -> Result<Revision, Error> {
 }
 
 /// Marks the last page, which has no last key. A real key is never empty.
-const END: &str = "";
+const LAST_PAGE: &str = "";
 
 /// Time limit of one query. It is longer than the time after which a node responds without a change.
 const TIMEOUT: Duration = Duration::from_secs(20);

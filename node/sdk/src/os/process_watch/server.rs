@@ -1,4 +1,8 @@
-//! The side of the node. It watches the processes that connect to its local socket.
+//! The node's side of the process watch: it watches the processes that connect to its local socket.
+//!
+//! Suppose that a client on this machine holds a lock and is killed. The client has told this node the ids of its
+//! sessions. When the kernel reports that the process has ended, the node ends these sessions, so the lock is free long
+//! before they would expire. The parent module describes the protocol and why it is safe.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -48,7 +52,7 @@ enum ProcessHandle {
 struct Registrations {
     /// Its sessions. They are counted in the metrics.
     sessions: BTreeSet<SessionId>,
-    /// The other processes that must have ended, too.
+    /// Other processes that must also have ended before the sessions are ended, such as the guardian of a command.
     others: Vec<WatchedProcess>,
 }
 
@@ -97,16 +101,16 @@ impl WatchServer {
 /// Watches one process until it has ended or has closed its socket. If it has ended, ends its sessions.
 async fn watch(mut stream: UnixStream, client: &Client) -> io::Result<()> {
     let process = WatchedProcess::peer_of(&stream)?;
-    tokio::time::timeout(DEADLINE, greet(&mut stream)).await??;
+    tokio::time::timeout(MESSAGE_TIMEOUT, greet(&mut stream)).await??;
     let mut registered = Registrations::default();
     {
         let mut listening = pin!(listen(&mut stream, &mut registered));
         tokio::select! {
             biased;
             // The last messages of the process may still be in the socket.
-            () = process.ended() => drop(tokio::time::timeout(DEADLINE, listening).await),
+            () = process.ended() => drop(tokio::time::timeout(MESSAGE_TIMEOUT, listening).await),
             // The kernel closes the sockets of a process before it reports the end. So the report may still come.
-            _ = &mut listening => if tokio::time::timeout(LINGER, process.ended()).await.is_err() {
+            _ = &mut listening => if tokio::time::timeout(EXIT_REPORT_TIMEOUT, process.ended()).await.is_err() {
                 return Ok(());
             },
         }
@@ -148,10 +152,10 @@ async fn end_sessions(process: i32, sessions: &BTreeSet<SessionId>, client: &Cli
         return;
     }
     tracing::info!(process, sessions = sessions.len(), "a client process has ended");
-    let client = &client.clone().timeout(TIMEOUT);
+    let client = &client.clone().timeout(END_SESSION_TIMEOUT);
     let sessions: Vec<SessionId> = sessions.iter().copied().collect();
-    for some in sessions.chunks(CONCURRENT_REQUESTS) {
-        let ends = some.iter().map(|&session| async move {
+    for batch in sessions.chunks(CONCURRENT_REQUESTS) {
+        let ends = batch.iter().map(|&session| async move {
             match client.write(Operation::EndSession { session, cause: ClientEnd::Proven }).await {
                 Ok(_) => metrics::counter!("tenure_sessions_proven_dead_total").increment(1),
                 Err(Error::NoSession(_)) => {}
@@ -284,14 +288,14 @@ impl Drop for Registrations {
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Time limit for the greeting, and for the last messages.
-const DEADLINE: Duration = Duration::from_secs(5);
+const MESSAGE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time after the socket was closed in which the end of the process still counts for its sessions. If its end has
-/// closed the socket, the report follows immediately.
-const LINGER: Duration = Duration::from_secs(10);
+/// Time for which the node waits for the end of a process after its socket was closed. If the socket was closed because
+/// the process ended, the kernel's report follows immediately.
+const EXIT_REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Time limit for a request to end a session.
-const TIMEOUT: Duration = Duration::from_secs(30);
+const END_SESSION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Number of sessions that are ended at the same time.
 const CONCURRENT_REQUESTS: usize = 64;

@@ -1,4 +1,5 @@
-//! The upload of a job: a handle opens it, adds its tasks in parts, and closes it.
+//! The methods of `Job` that submit a job: a handle opens it, adds its tasks in parts, and closes it. This is the
+//! *upload* of the job, which is unrelated to the uploads of files.
 //!
 //! Each handle numbers its tasks from 1, and the cluster compares them with the tasks that the job already has. So a
 //! program that was interrupted can simply run again: it adds only the missing tasks.

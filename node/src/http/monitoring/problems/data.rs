@@ -1,5 +1,8 @@
 //! The check of the capacities: the quota, its shares, the quotas of prefixes, and the fixed limits of the cluster.
 //!
+//! It finds one group of the problems that `tenure status` shows. A capacity that is nearly used up causes a warning,
+//! and an exhausted one is critical.
+//!
 //! A `Capacity` is one limited resource, with the amount that is taken and its limit. A *share* is a capacity that is a
 //! part of the quota, such as the part that the records of tasks may take.
 
@@ -14,8 +17,8 @@ use super::archive;
 use super::report::{ProblemReport, critical_if, warning};
 
 pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), Error> {
-    let all: Vec<Capacity> = if let Some(all) = client.read_if_known(Query::Capacities).await? {
-        all
+    let capacities: Vec<Capacity> = if let Some(capacities) = client.read_if_known(Query::Capacities).await? {
+        capacities
     } else {
         let room = client.quota().await?;
         if room.taken >= room.quota.0 / 2 {
@@ -23,7 +26,7 @@ pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), 
         }
         Capacity::of_room(room)
     };
-    let severity_of = |resource| all.iter().find(|other| other.resource == resource).and_then(severity);
+    let severity_of = |resource| capacities.iter().find(|other| other.resource == resource).and_then(severity);
     let is_worth_reporting = |capacity: &&Capacity| match capacity.resource {
         // The backlog is a part of all tasks, so a problem of the same severity about the backlog already covers this
         // one.
@@ -32,10 +35,10 @@ pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), 
         Resource::Keys => capacity.is_exhausted(),
         _ => capacity.taken > 0,
     };
-    let steps_bytes = all.iter().find(|one| one.resource == Resource::Steps).map_or(0, |steps| steps.taken);
-    let tight = all.iter().filter(|capacity| severity(capacity).is_some());
-    tight.filter(is_worth_reporting).for_each(|capacity| report.add(problem(capacity, steps_bytes)));
-    let (prefixes, archive) = tokio::join!(client.prefix_quotas(), archive::check(client, &all, report));
+    let steps_bytes = capacities.iter().find(|one| one.resource == Resource::Steps).map_or(0, |steps| steps.taken);
+    let near_limit = capacities.iter().filter(|capacity| severity(capacity).is_some());
+    near_limit.filter(is_worth_reporting).for_each(|capacity| report.add(problem(capacity, steps_bytes)));
+    let (prefixes, archive) = tokio::join!(client.prefix_quotas(), archive::check(client, &capacities, report));
     prefixes?.iter().filter_map(problem_of_prefix).for_each(|problem| report.add(problem));
     archive
 }
@@ -49,23 +52,26 @@ fn severity(capacity: &Capacity) -> Option<Severity> {
 }
 
 fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
-    let (used, limit, mib) = (capacity.percent(), capacity.limit, capacity.limit.div_ceil(1 << 20));
-    let share = |what| (ProblemCode::Quota, format!("{what} take {used} % of their {mib} MiB of the quota"));
-    let size = |what| (ProblemCode::Capacity, format!("{what} take {used} % of their limit of {mib} MiB"));
+    let (percent_used, limit, mib) = (capacity.percent(), capacity.limit, capacity.limit.div_ceil(1 << 20));
+    // These closures return the code and the message for a share of the quota, for a fixed limit in bytes, and for a
+    // fixed limit on a number of things.
+    let share = |what| (ProblemCode::Quota, format!("{what} take {percent_used} % of their {mib} MiB of the quota"));
+    let size = |what| (ProblemCode::Capacity, format!("{what} take {percent_used} % of their limit of {mib} MiB"));
     let count = |who, what| (ProblemCode::Capacity, format!("{who} has {} of at most {limit} {what}", capacity.taken));
+    // `refused` names what the cluster refuses when the capacity is exhausted.
     let ((code, mut message), refused, remedy) = match capacity.resource {
         Resource::Data => (
-            (ProblemCode::Quota, format!("the data takes {used} % of the quota of {mib} MiB")),
+            (ProblemCode::Quota, format!("the data takes {percent_used} % of the quota of {mib} MiB")),
             "tasks",
             "delete keys or tasks",
         ),
         Resource::Backlog => (
-            (ProblemCode::Backlog, format!("the backlog of tasks takes {used} % of its limit of {mib} MiB")),
+            (ProblemCode::Backlog, format!("the backlog of tasks takes {percent_used} % of its limit of {mib} MiB")),
             "tasks",
             "add workers, remove waiting tasks with `tenure task purge`",
         ),
         Resource::Steps => (
-            (ProblemCode::Quota, format!("the steps of tasks take {used} % of the {mib} MiB that are left for them")),
+            (ProblemCode::Quota, format!("the steps of tasks take {percent_used} % of the {mib} MiB that are left for them")),
             "steps",
             REMOVE_STEPS,
         ),
@@ -113,10 +119,10 @@ fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
 /// Returns the problem of a prefix that is near its quota. It is only a warning, because the rest of the cluster keeps
 /// working.
 fn problem_of_prefix(PrefixQuota { prefix, quota, taken, .. }: &PrefixQuota) -> Option<ClusterProblem> {
-    let used = taken.saturating_mul(100).checked_div(*quota).unwrap_or(100);
-    (used >= WARNING_PERCENT).then(|| {
+    let percent_used = taken.saturating_mul(100).checked_div(*quota).unwrap_or(100);
+    (percent_used >= WARNING_PERCENT).then(|| {
         let (name, limit, word) = (prefix.escape_debug(), memory_text(*quota), quoted(prefix));
-        let message = format!("the prefix `{name}` takes {used} % of its quota of {limit}");
+        let message = format!("the prefix `{name}` takes {percent_used} % of its quota of {limit}");
         let hint = format!(
             "remove its jobs or keys, keep its tasks for less time, or ask an operator to run \
              `tenure quota --prefix {word} SIZE`"

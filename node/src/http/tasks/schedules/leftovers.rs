@@ -1,4 +1,7 @@
 //! The search for the waiting tasks of a removed schedule.
+//!
+//! Removing a schedule does not cancel the tasks that it has already submitted. So the response to the removal lists
+//! those that still wait, and the user can cancel them.
 
 use std::time::Duration;
 
@@ -30,10 +33,10 @@ async fn search(
     while let Answer::Found { tasks, next, .. } = client.read(query(before)).await? {
         let ids = Vec::from_iter(tasks.iter().map(|task| task.id));
         let tasks = reader.describe(&ids).await?.into_iter().flatten();
-        let own = tasks.filter(|it| {
+        let of_schedule = tasks.filter(|it| {
             it.definition.options.schedule.as_ref() == Some(&schedule.name) || Some(it.task) == schedule.last_task
         });
-        found.extend(own.map(|it| it.task));
+        found.extend(of_schedule.map(|it| it.task));
         if next.is_none() {
             break;
         }

@@ -28,19 +28,19 @@ pub(super) fn choose_for_vacancies(
     missing: usize,
 ) -> BTreeSet<NodeId> {
     let preferred = &view.roster.preferred;
-    let (named, others): (Vec<NodeId>, Vec<NodeId>) =
+    let (preferred_nodes, others): (Vec<NodeId>, Vec<NodeId>) =
         view.eligible().into_iter().partition(|node| preferred.contains(node));
     let mut voters = staying.clone();
-    voters.extend(named.into_iter().take(missing));
+    voters.extend(preferred_nodes.into_iter().take(missing));
     // Votes that operators have promised to certain nodes are not available to others.
     for _ in preferred.len()..missing {
-        let Some(node) = best(view, &voters, &others) else { break };
+        let Some(node) = best_candidate(view, &voters, &others) else { break };
         voters.insert(node);
     }
     &voters - staying
 }
 
-/// Returns the voters that should follow the present ones although there is no vacancy.
+/// Returns a better set of voters for a cluster without a vacancy, or `None` if the present voters should stay.
 pub(super) fn better_voters(view: &PolicyView<'_>) -> Option<BTreeSet<NodeId>> {
     let is_known = |node: &NodeId| view.zones.contains_key(node);
     if view.voters.len() < 3 || !view.voters.is_subset(view.heard) || !view.voters.iter().all(is_known) {
@@ -48,45 +48,47 @@ pub(super) fn better_voters(view: &PolicyView<'_>) -> Option<BTreeSet<NodeId>> {
     }
     let mut spare = view.eligible();
     spare.retain(|node| is_known(node) && !view.unreliable.contains(node));
-    returned(view, &spare).or_else(|| spread(view, &spare))
+    after_returns(view, &spare).or_else(|| after_spreading(view, &spare))
 }
 
 /// Returns the voters after former ones have taken their votes back.
-fn returned(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+fn after_returns(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let lines = view.former.iter().filter(|(stand_in, _)| view.voters.contains(stand_in));
     let pairs = lines.flat_map(|(&stand_in, line)| line.iter().map(move |&former| (stand_in, former)));
     let moves: Vec<(NodeId, NodeId)> = pairs.filter(|(_, former)| spare.contains(former)).collect();
-    let excess = |voters: &BTreeSet<NodeId>| majority(view, voters).map_or(0, |(_, count)| count);
-    // Voters that were replaced together may each have a stand-in from the zone of the other, and return only together.
-    let mut options = std::iter::once(moves.as_slice()).chain(moves.chunks(1)).map(|moves| moved(view, moves));
-    options.find(|voters| voters != view.voters && excess(voters) <= excess(view.voters))
+    let majority_size = |voters: &BTreeSet<NodeId>| majority(view, voters).map_or(0, |(_, count)| count);
+    // Try all returns together first, and then each one alone. Two former voters may each have a stand-in in the zone
+    // of the other, so that one return alone would give a zone the majority.
+    let mut options = std::iter::once(moves.as_slice()).chain(moves.chunks(1)).map(|moves| after_moves(view, moves));
+    options.find(|voters| voters != view.voters && majority_size(voters) <= majority_size(view.voters))
 }
 
 /// Returns the voters after one vote has moved out of a zone with a majority. That needs three zones, because one of
 /// two always has a majority.
-fn spread(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
+fn after_spreading(view: &PolicyView<'_>, spare: &[NodeId]) -> Option<BTreeSet<NodeId>> {
     let (zone, _) = majority(view, view.voters)?;
     let zones: BTreeSet<&str> = view.voters.iter().chain(spare).filter_map(|node| view.zone(*node)).collect_tree();
-    let new = best(view, view.voters, spare)?;
+    let new = best_candidate(view, view.voters, spare)?;
+    // The second condition means that the vote would give the new voter's zone a majority.
     if zones.len() < 3 || voters_in_zone_of(view, view.voters, new)? >= view.voters.len() / 2 {
         return None;
     }
-    let crowd = view.voters.difference(view.promoted).copied().filter(|node| view.zone(*node) == Some(zone));
+    let movable_in_zone = view.voters.difference(view.promoted).copied().filter(|node| view.zone(*node) == Some(zone));
     // A stand-in loses its vote first, and the leader last.
-    let old = crowd.max_by_key(|node| (view.former.contains_key(node), *node != view.leader))?;
-    Some(moved(view, &[(old, new)]))
+    let old = movable_in_zone.max_by_key(|node| (view.former.contains_key(node), *node != view.leader))?;
+    Some(after_moves(view, &[(old, new)]))
 }
 
 /// Returns the best of `nodes` to join these voters. The criteria are, in this order: it is reliable, its zone gets no
 /// majority and has few voters, it is ready soon, and it was a voter before.
-fn best(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
+fn best_candidate(view: &PolicyView<'_>, voters: &BTreeSet<NodeId>, nodes: &[NodeId]) -> Option<NodeId> {
     nodes.iter().copied().filter(|node| !voters.contains(node)).min_by_key(|node| {
-        let beside = voters_in_zone_of(view, voters, *node);
-        let makes_majority = beside.is_some_and(|count| count >= usize::from(view.roster.target / 2));
-        let crowding = (makes_majority, beside.unwrap_or(usize::MAX));
+        let zone_voters = voters_in_zone_of(view, voters, *node);
+        let makes_majority = zone_voters.is_some_and(|count| count >= usize::from(view.roster.target / 2));
+        let crowding = (makes_majority, zone_voters.unwrap_or(usize::MAX));
         let delay = (!is_ready(view, *node), !view.learners.contains(node));
-        let is_stranger = !view.former.values().any(|line| line.contains(node));
-        (view.unreliable.contains(node), crowding, delay, is_stranger)
+        let is_new_voter = !view.former.values().any(|line| line.contains(node));
+        (view.unreliable.contains(node), crowding, delay, is_new_voter)
     })
 }
 
@@ -103,7 +105,7 @@ fn majority<'a>(view: &'a PolicyView<'_>, voters: &BTreeSet<NodeId>) -> Option<(
 }
 
 /// Returns the voters after these moves, each from a voter to another node. The first move of a voter counts.
-fn moved(view: &PolicyView<'_>, moves: &[(NodeId, NodeId)]) -> BTreeSet<NodeId> {
+fn after_moves(view: &PolicyView<'_>, moves: &[(NodeId, NodeId)]) -> BTreeSet<NodeId> {
     let next = |voter: &NodeId| moves.iter().find(|(old, _)| old == voter).map_or(*voter, |(_, new)| *new);
     view.voters.iter().map(next).collect()
 }

@@ -58,7 +58,8 @@ impl Pins {
         }
     }
 
-    /// Returns the time at which an `Expire` has pins to remove.
+    /// Returns the time at which the command `Expire` should next run: time zero, which means immediately, if ended
+    /// followers still have pins.
     pub(in crate::tasks) fn next_time(&self) -> Option<ClusterTime> {
         (!self.ended.is_empty()).then_some(ClusterTime(0))
     }
@@ -101,7 +102,7 @@ impl Tasks {
         self.pins.by_task.insert((task, follower));
         self.pins.digest.add(fingerprint(Tag::Pin, &(follower, task)));
         if !was_pinned {
-            self.follow_pins(task);
+            self.on_pins_changed(task);
         }
         if self.is_over(follower) {
             self.pins.on_end(follower);
@@ -114,13 +115,13 @@ impl Tasks {
         for _ in 0..MAX_EXPIRED_AT_ONCE {
             let Some(task) = self.pins.pop() else { break };
             if !self.pins.has(task) {
-                self.follow_pins(task);
+                self.on_pins_changed(task);
             }
         }
     }
 
     /// Updates the other indexes after a task has got its first pin, or lost its last one.
-    fn follow_pins(&mut self, task: TaskId) {
+    fn on_pins_changed(&mut self, task: TaskId) {
         if self.is_over(task) {
             self.settle(task);
             self.update_eviction_rank(task);
