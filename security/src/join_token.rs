@@ -1,7 +1,8 @@
 //! Join tokens: one line of text with which a worker joins a cluster without its secret.
 //!
-//! The line has random bits that admit one worker, the fingerprint of the cluster's authority, and the addresses of
-//! some members. With the fingerprint, the worker recognises the members before it tells them the random bits.
+//! The line has random bits that admit one worker, the fingerprint of the cluster's certificate authority, and the
+//! addresses of some members. With the fingerprint, the worker recognises the members before it tells them the random
+//! bits. In this file, `secret` means these bits, not the secret of the cluster.
 //!
 //! # Invariants
 //!
@@ -126,7 +127,8 @@ pub(crate) const PREFIX: &str = "tenure-join-";
 /// The first byte of a token for a worker.
 const FOR_WORKER: u8 = 1;
 
-/// Length of the first byte, fingerprint, random bits and checksum. Each group of three bytes has four characters.
+/// The length of a token before Base64: 1 byte for its purpose, 32 for the fingerprint, 32 random bytes, and the
+/// checksum.
 const BYTES: usize = 65 + CHECKSUM;
 
 #[cfg(test)]

@@ -5,6 +5,8 @@
 //! node. If A fails, the worker *moves*: it continues at node B with the same session, and keeps its attempts. Its
 //! session counts these moves in the field that holds the incarnation of a node.
 //!
+//! A `NodeRun`, called `run` here, is the content of a session: one process of a node or of an external worker.
+//!
 //! # Invariants
 //!
 //! * A move keeps the session, and therefore all attempts. A move never opens a session, so a worker whose session has
@@ -160,7 +162,7 @@ impl State {
         let mut nodes = self.bare_node_views();
         let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect_tree();
         // The answer must fit into a message, so kinds are left out if the workers have too many different ones.
-        let mut room = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
+        let mut bytes_left = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
         {
@@ -172,9 +174,9 @@ impl State {
             }
             for kind in &run.offer.kinds {
                 if !node.offer.kinds.contains(kind)
-                    && let Some(left) = room.checked_sub(WorkerOffer::size_of(kind))
+                    && let Some(left) = bytes_left.checked_sub(WorkerOffer::size_of(kind))
                 {
-                    room = left;
+                    bytes_left = left;
                     node.offer.kinds.insert(kind.clone());
                 }
             }
@@ -194,9 +196,9 @@ impl State {
         }
         let mut kinds = BTreeSet::<&String>::new();
         let others = sessions.iter().filter_map(|(id, session)| {
-            let known = kinds.len();
+            let count_before = kinds.len();
             kinds.extend(&session.holder.offer.kinds);
-            (kinds.len() > known).then(|| session.view(id, 0))
+            (kinds.len() > count_before).then(|| session.view(id, 0))
         });
         others.take(OTHERS_MAX).collect()
     }

@@ -1,5 +1,10 @@
 //! The links of a process. The table knows the current link of each peer and assigns each frame to its link.
 //!
+//! A *frame* is one unit of bytes on a link. Its *envelope* names the sender, the receiver, the cluster and the link,
+//! so that a late frame of an earlier connection or process is recognised. Received messages wait in the *inbox* of the
+//! process. `send` sends a message immediately, whereas `gather` may keep it until the next `flush`, so that several
+//! messages share a frame. A *generation* numbers the links of this process.
+//!
 //! # Invariants
 //!
 //! * There is one link per node. A new link closes the old one first, and the old one's messages in the inbox are
@@ -31,7 +36,7 @@ pub(super) struct LinkTable {
     pub common: Arc<Common>,
     /// The cluster of the last peer that has sent a frame, as long as this process is in no cluster itself.
     peers_cluster: Mutex<ClusterId>,
-    all: RwLock<TableState>,
+    state: RwLock<TableState>,
     /// The links that have gathered messages since the last flush.
     unflushed: Mutex<Vec<Arc<Link>>>,
 }
@@ -69,8 +74,8 @@ impl LinkTable {
             events,
         });
         let inbox = Inbox::new(items, common.clone());
-        let (peers_cluster, all, unflushed) = Default::default();
-        (Arc::new(Self { identity, common, peers_cluster, all, unflushed }), inbox)
+        let (peers_cluster, state, unflushed) = Default::default();
+        (Arc::new(Self { identity, common, peers_cluster, state, unflushed }), inbox)
     }
 
     /// Makes a new link the current one of its node. Returns `None` if the existing link is kept. `generation` must
@@ -85,28 +90,33 @@ impl LinkTable {
         let NewPeer { node, incarnation, role, addr, name, peers_name } = newcomer;
         let peer = Peer { node, incarnation, role, generation, addr };
         let link = Link::new(peer, (name, peers_name), dialler, self.common.clone(), wire);
-        let mut all = self.all.write();
-        if all.is_shut || all.current.get(&node).is_some_and(|old| self.is_preferred(old, &link)) {
+        let mut state = self.state.write();
+        if state.is_shut || state.current.get(&node).is_some_and(|old| self.is_preferred(old, &link)) {
             return None;
         }
-        if let Some(old) = all.current.insert(node, link.clone()) {
+        if let Some(old) = state.current.insert(node, link.clone()) {
             old.supersede();
             old.close(Closed::Replaced);
         }
         // The inbox may still hold messages of this node's earlier links. They must be dropped, too.
-        all.ended.iter().filter_map(Weak::upgrade).filter(|old| old.peer.node == node).for_each(|old| old.supersede());
+        state
+            .ended
+            .iter()
+            .filter_map(Weak::upgrade)
+            .filter(|old| old.peer.node == node)
+            .for_each(|old| old.supersede());
         Some(link)
     }
 
     /// Closes a link. Returns false if it was closed before.
     pub(super) fn close(&self, link: &Arc<Link>, why: Closed) -> bool {
-        let mut all = self.all.write();
-        if all.current.get(&link.peer.node).is_some_and(|current| Arc::ptr_eq(current, link)) {
-            all.current.remove(&link.peer.node);
-            all.ended.retain(|old| old.strong_count() > 0);
-            all.ended.push(Arc::downgrade(link));
+        let mut state = self.state.write();
+        if state.current.get(&link.peer.node).is_some_and(|current| Arc::ptr_eq(current, link)) {
+            state.current.remove(&link.peer.node);
+            state.ended.retain(|old| old.strong_count() > 0);
+            state.ended.push(Arc::downgrade(link));
         }
-        drop(all);
+        drop(state);
         link.close(why)
     }
 
@@ -191,16 +201,16 @@ impl LinkTable {
     }
 
     pub(super) fn link(&self, node: NodeId) -> Option<Arc<Link>> {
-        self.all.read().current.get(&node).cloned()
+        self.state.read().current.get(&node).cloned()
     }
 
     pub(super) fn links(&self) -> Vec<Arc<Link>> {
-        self.all.read().current.values().cloned().collect()
+        self.state.read().current.values().cloned().collect()
     }
 
     /// Returns true if the peer of a link claims to listen at `addr`.
     pub(super) fn has_link_to(&self, addr: SocketAddr) -> bool {
-        self.all.read().current.values().any(|link| link.peer.addr == addr)
+        self.state.read().current.values().any(|link| link.peer.addr == addr)
     }
 
     pub(super) fn peers(&self) -> Vec<Peer> {
@@ -225,12 +235,12 @@ impl LinkTable {
 
     /// Closes all links and ends the inbox.
     pub(super) fn end(&self) {
-        self.all.write().is_shut = true;
+        self.state.write().is_shut = true;
         for link in self.links() {
             self.close(&link, Closed::BySelf);
         }
         // Another thread may have removed a link from the table, and not have reported its end yet.
-        let removed = self.all.read().ended.clone();
+        let removed = self.state.read().ended.clone();
         for link in removed.iter().filter_map(Weak::upgrade) {
             link.close(Closed::BySelf);
         }
@@ -249,7 +259,7 @@ impl LinkTable {
             Ordering::Less => false,
             Ordering::Equal => {
                 let greater = ours.max(theirs);
-                old.dialler == greater && new.dialler != greater && old.born.elapsed() < SIMULTANEOUS
+                old.dialler == greater && new.dialler != greater && old.born.elapsed() < SIMULTANEOUS_DIAL_WINDOW
             }
         }
     }
@@ -275,7 +285,7 @@ pub(super) fn next_generation() -> u64 {
 }
 
 /// Time after a new link during which the other side may still be dialling as well.
-const SIMULTANEOUS: Duration = Duration::from_secs(1);
+const SIMULTANEOUS_DIAL_WINDOW: Duration = Duration::from_secs(1);
 
 static GENERATIONS: AtomicU64 = AtomicU64::new(1);
 

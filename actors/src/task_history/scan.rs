@@ -1,6 +1,10 @@
 //! Collects one page of a search of the task history. A scan reads each series of files from the newest task backwards,
 //! and merges their tasks and gaps.
 //!
+//! The history numbers tasks in the order in which they finish, with *serial numbers*. A *series* is the files of one
+//! class of tasks, a *segment* is one of these files, and a *gap* is a range of serial numbers whose tasks this node
+//! lacks. A page lists its gaps, so that the user knows where the result may be incomplete.
+//!
 //! # Invariants
 //!
 //! * A page is complete for all tasks from its `floor`, a serial number, up to the position at which the scan began.
@@ -45,11 +49,11 @@ impl<'a> Scan<'a> {
             if segment.may_match(self.search) {
                 bytes_read += segment.space();
                 if let Err(cause) = self.read(series, segment, enough) {
-                    self.note(Gap { cause, after: segment.after, last: segment.last });
+                    self.add_gap(Gap { cause, after: segment.after, last: segment.last });
                     self.damaged.push((series.class, *segment));
                 }
             }
-            self.note(gap);
+            self.add_gap(gap);
             if bytes_read >= READ_MAX || self.gaps.len() >= gaps_before + GAPS_MAX {
                 self.floor = self.floor.max(gap.after.serial + 1);
                 return;
@@ -98,7 +102,7 @@ impl<'a> Scan<'a> {
     }
 
     /// Adds a gap, unless it is empty or outside the search.
-    fn note(&mut self, gap @ Gap { after, last, .. }: Gap) {
+    fn add_gap(&mut self, gap @ Gap { after, last, .. }: Gap) {
         let is_relevant =
             after.serial < last.serial && self.search.before.is_none_or(|before| after.serial + 1 < before);
         // If the wall clock was set back within the gap, its tasks may have any date.

@@ -66,8 +66,9 @@ impl Signpost {
     }
 }
 
-/// Returns the directions of the node that listens at `dialled`, and the id of its user. If no process is listening
-/// there and `is_any_address`, the node may have this port at another address of the machine.
+/// Returns the directions of the node that listens at `dialled`, and the id of its Unix user. If no process is
+/// listening there and `is_any_address` is true, a node that has this port at another address of the machine counts,
+/// too.
 pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(Directions, u32)> {
     // The portable fallback, which macOS uses, has no abstract sockets.
     if platform::is_portable() {
@@ -76,20 +77,20 @@ pub(crate) async fn read(dialled: SocketAddr, is_any_address: bool) -> Option<(D
     let stream = UnixStream::connect(format!("\0{}", name(dialled.port()))).await.ok()?;
     let user = stream.peer_cred().ok()?.uid();
     let listeners = platform::system().listeners(dialled.port());
-    let believed = believed(&listeners, dialled.ip(), is_any_address);
-    if !believed.iter().any(|listener| listener.user == user) {
+    let trusted_listeners = trusted_listeners(&listeners, dialled.ip(), is_any_address);
+    if !trusted_listeners.iter().any(|listener| listener.user == user) {
         return None;
     }
     let mut text = Vec::new();
     tokio::time::timeout(TIMEOUT, stream.take(TEXT_MAX).read_to_end(&mut text)).await.ok()?.ok()?;
     let directions: Directions = serde_json::from_slice(&text).ok()?;
     let address = SocketAddr::new(directions.listen.ip(), dialled.port());
-    believed.contains(&Listener::new(address, user)).then_some((directions, user))
+    trusted_listeners.contains(&Listener::new(address, user)).then_some((directions, user))
 }
 
 /// Returns the listeners whose users may own the signpost: normally only the listener that gets a connection to
 /// `dialled`. If there is none and `is_any_address`, returns those that other machines can reach.
-fn believed(listeners: &[Listener], dialled: IpAddr, is_any_address: bool) -> Vec<Listener> {
+fn trusted_listeners(listeners: &[Listener], dialled: IpAddr, is_any_address: bool) -> Vec<Listener> {
     let at = |ip: IpAddr| listeners.iter().find(|listener| listener.address.ip() == ip);
     let any_v4 = at(Ipv4Addr::UNSPECIFIED.into()).filter(|_| dialled.is_ipv4());
     match at(dialled).or(any_v4).or(at(Ipv6Addr::UNSPECIFIED.into())) {
@@ -119,10 +120,11 @@ mod tests {
     fn only_the_listener_that_would_get_the_connection_is_believed() {
         let [node, v6, other] = [("127.0.0.1:7480", 1), ("[::]:7480", 2), ("10.0.0.1:7480", 3)]
             .map(|(address, user)| Listener::new(address.parse().unwrap(), user));
-        let believed = |listeners: &[Listener], is_any| believed(listeners, node.address.ip(), is_any);
-        assert_eq!(believed(&[other, v6, node], true), [node]);
-        assert_eq!(believed(&[other, v6], true), [v6]);
-        assert_eq!((believed(&[other], true), believed(&[other], false)), (vec![other], vec![]));
+        let trusted_listeners =
+            |listeners: &[Listener], is_any| trusted_listeners(listeners, node.address.ip(), is_any);
+        assert_eq!(trusted_listeners(&[other, v6, node], true), [node]);
+        assert_eq!(trusted_listeners(&[other, v6], true), [v6]);
+        assert_eq!((trusted_listeners(&[other], true), trusted_listeners(&[other], false)), (vec![other], vec![]));
     }
 
     #[tokio::test]

@@ -79,7 +79,8 @@ impl Processes {
         std::fs::create_dir_all(&folder).map_err(io(format!("create {}", folder.display())))?;
         // Each node needs one port for links and one for HTTP. In its own network namespace, it uses the fixed `PORTS`.
         let node_port_count = if settings.network.is_none() { settings.nodes * 2 } else { 0 };
-        let zookeeper_port_count = if settings.zookeeper.is_some_and(|first| first.port() == 0) { settings.nodes } else { 0 };
+        let zookeeper_port_count =
+            if settings.zookeeper.is_some_and(|first| first.port() == 0) { settings.nodes } else { 0 };
         let ports = reserve_ports(node_port_count + zookeeper_port_count).map_err(io("find free ports"))?;
         let mut free: Vec<SocketAddr> = ports.iter().map(|port| port.address).collect();
         let zookeeper_ports = free.split_off(node_port_count);

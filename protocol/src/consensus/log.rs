@@ -134,7 +134,7 @@ impl Log {
 
     /// Returns the last entry at or before `at` whose epoch is not above `epoch`, or else the base. If another log has
     /// an entry of `epoch` at `at`, the two logs can match at most up to the returned entry. After a rejected append,
-    /// the follower and the leader use this to skip many conflicting entries at once (R2, R6 in
+    /// the follower and the leader use this to skip many conflicting entries in one step (R2, R6 in
     /// `docs/internals/rules.md`).
     pub(super) fn agreement(&self, at: Index, epoch: Epoch) -> LogId {
         let end = self.position(at.min(self.last().index).max(self.base.index).next());

@@ -110,8 +110,10 @@ impl super::Consensus {
     /// Returns the configuration that this core enters. With `ChangesTooEarly`, a change of one voter skips the joint
     /// configuration.
     pub(super) fn unjoined(&self, joint: ConfState) -> ConfState {
-        let count_only_in_first = |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
-        let changed_voters = count_only_in_first(&joint.voters, &joint.outgoing) + count_only_in_first(&joint.outgoing, &joint.voters);
+        let count_only_in_first =
+            |one: &[NodeId], other: &[NodeId]| one.iter().filter(|node| !other.contains(node)).count();
+        let changed_voters =
+            count_only_in_first(&joint.voters, &joint.outgoing) + count_only_in_first(&joint.outgoing, &joint.voters);
         if is_on(Bug::ChangesTooEarly) && changed_voters <= 1 { super::change::leave(&joint) } else { joint }
     }
 }

@@ -10,6 +10,8 @@
 //! The voters have promised the old leader not to vote, but they grant this request. That is safe because the lease,
 //! which rests on these promises, has already ended.
 //!
+//! In identifiers, a transfer is also called a *hand-over*, and the master *surrenders* when it stops.
+//!
 //! # Invariants
 //!
 //! * The leader neither uses nor shows a lease after step 1, even if the transfer fails.
@@ -94,9 +96,9 @@ impl Consensus {
         let Some(transfer) = &self.transfer else { return };
         let last = self.log.last().index;
         let holds_all = self.peers.iter().any(|peer| peer.node == transfer.to && peer.matched == last);
-        let is_told = transfer.told_at.is_some_and(|at| self.now < at + self.profile.heartbeat);
+        let was_told_recently = transfer.told_at.is_some_and(|at| self.now < at + self.profile.heartbeat);
         let is_ready = transfer.is_surrendered && (holds_all || is_on(Bug::TransferSkipsMatch));
-        if !is_ready || is_told {
+        if !is_ready || was_told_recently {
             return;
         }
         let message = Message::TimeoutNow { epoch: self.hard.epoch };
@@ -117,9 +119,9 @@ impl Consensus {
     /// Starts an election without a pre-vote, because the leader has chosen this node as the transfer target (T1 in
     /// `docs/internals/rules.md`).
     pub(super) fn on_timeout_now(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) {
-        let is_leader = self.role == Role::Follower && self.leader == Some(from) && epoch == self.hard.epoch;
+        let is_from_leader = self.role == Role::Follower && self.leader == Some(from) && epoch == self.hard.epoch;
         let is_fit = self.is_electable(self.log.last()) && self.now < self.stalls_at() && !self.is_leaving;
-        if is_leader && self.may_campaign() && is_fit {
+        if is_from_leader && self.may_campaign() && is_fit {
             self.campaign(true, effects);
         }
     }

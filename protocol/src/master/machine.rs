@@ -7,6 +7,10 @@
 //! workers, and a *fence* is the fencing token that identifies a grant. A *fault* is the record of failures at a worker
 //! (`faults`). A *suspect* is a task that may have killed its workers, and its *trial* is its next run, in isolation.
 //!
+//! A decision is *fresh* until it is proposed. A *ticket* identifies a submitted task that has no id yet, because its
+//! entry is not applied. A worker's *ledger* lists the attempts that take its slots. `now` is this node's clock, and
+//! `time` is cluster time.
+//!
 //! # Invariants
 //!
 //! * A decision is not proposed again while its proposal may be in flight, unless that proposal was dropped.
@@ -73,7 +77,7 @@ pub(super) struct Master {
     pub(super) stops: Decisions<(TaskId, Fence), ()>,
     /// Sessions of workers that have left, and the attempts that may have started under them.
     pub(super) endings: Decisions<SessionId, Begun>,
-    /// Processes that seem to be dead. Their client sessions may have to end.
+    /// Processes that seem to be dead. Their client sessions may have to end. This is unrelated to `releases`.
     pub(super) releasing: Decisions<Host, ()>,
     /// Grants in flight for tasks that have no id yet, and the chosen nodes.
     pub(super) tickets: BTreeMap<Ticket, NodeId>,
@@ -318,11 +322,11 @@ impl Master {
 
     /// Returns the time at which [`Master::decide`] has something to do without further inputs.
     pub(super) fn next_deadline(&self) -> Nanos {
-        let late = self.due.first().map_or(ClusterTime::NEVER, |&(time, ..)| time);
+        let first_timeout = self.due.first().map_or(ClusterTime::NEVER, |&(time, ..)| time);
         let expiry = self.clock.local(self.next_expiry + TICK).max(self.expire_after);
-        let next = self.clock.local(self.live_tasks.next_wake()).min(self.clock.local(late)).min(expiry);
+        let next = self.clock.local(self.live_tasks.next_wake()).min(self.clock.local(first_timeout)).min(expiry);
         let next = next.min(self.review_at);
-        let next = if self.has_fresh() { Nanos(0) } else { next };
+        let next = if self.has_immediate_work() { Nanos(0) } else { next };
         let next = if self.has_faults_to_note { next.min(self.note_faults_at) } else { next };
         next.max(self.hold_until).min(self.upkeep_at).min(self.renew_at.unwrap_or(Nanos::NEVER))
     }
@@ -570,7 +574,8 @@ impl Master {
         placements.into_iter().for_each(|placement| self.reserve(placement, time, commands));
         self.place_hooks(HookSlot::Extra, time, commands);
         let changes_with_time = !self.faults.is_empty() || !self.live_tasks.suspects().is_empty();
-        self.review_at = if changes_with_time && self.live_tasks.has_any_ready() { now + REVIEW } else { Nanos::NEVER };
+        self.review_at =
+            if changes_with_time && self.live_tasks.has_any_ready() { now + REVIEW_INTERVAL } else { Nanos::NEVER };
     }
 
     fn place_hooks(&mut self, slot: HookSlot, time: ClusterTime, commands: &mut Vec<Command>) {
@@ -593,8 +598,8 @@ impl Master {
     fn reserve(&mut self, placement: TaskPlacement, time: ClusterTime, commands: &mut Vec<Command>) {
         let TaskPlacement { node: worker, session, gpus, .. } = placement;
         let item = self.live_tasks.item(placement.task);
-        let (attempts, before) = item.map(|item| (item.task.attempts, item.task.failed_on())).unwrap_or_default();
-        self.faults.on_placed(&placement.requirements, Some(placement.task), Site { worker, gpus }, before, time);
+        let (attempts, failed_on) = item.map(|item| (item.task.attempts, item.task.failed_on())).unwrap_or_default();
+        self.faults.on_placed(&placement.requirements, Some(placement.task), Site { worker, gpus }, failed_on, time);
         let attempt = Attempt { task: placement.task, number: attempts.saturating_add(1) };
         self.live_tasks.reserve(placement.task, placement.node);
         self.live_tasks.members.starting.extend(placement.requirements.job.map(|job| (placement.task, job)));
@@ -646,7 +651,7 @@ impl Master {
     }
 
     /// Returns true if `decide` has work to do immediately.
-    fn has_fresh(&self) -> bool {
+    fn has_immediate_work(&self) -> bool {
         self.needs_placement || self.live_tasks.has_unread() || self.has_unproposed()
     }
 
@@ -667,7 +672,7 @@ const MAX_RESULT: usize = MAX_COMMAND - COMMAND_BYTES;
 
 /// The time after which tasks are placed again, if they wait for a worker for a reason that ends with time, such as a
 /// fault or a trial.
-const REVIEW: Duration = Duration::from_secs(1);
+const REVIEW_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The granularity of cluster time. A session expires only when the clock shows a later time than its deadline.
 const TICK: Duration = Duration::from_millis(1);

@@ -100,7 +100,10 @@ impl WorkerState {
         self.is_linked
             && self.is_welcome
             && !self.is_dead
-            && self.greeted.and_then(|run| self.session_of(run)).is_some_and(|own| own.session == session)
+            && self
+                .greeted
+                .and_then(|incarnation| self.session_of(incarnation))
+                .is_some_and(|own| own.session == session)
     }
 
     /// Returns the node and the process of an external worker.

@@ -1,7 +1,8 @@
 //! The master's table of workers, with indexes so that no step has to visit all of them.
 //!
-//! The table notes each worker that is borrowed mutably, and indexes it again later. So no handler has to know which
-//! fields the indexes depend on.
+//! For example, when a task waits, the master looks up a worker with a free slot in `offers`, and it finds expired
+//! sessions in `deadlines`. The table notes each worker that is borrowed mutably, and indexes it again at the next
+//! `refresh`. So the code that changes a worker need not know which fields the indexes depend on.
 //!
 //! A worker's *offer* lists its task types, labels, slots and resources, and its *ledger* lists its attempts. The
 //! *extra slot* is one slot beyond a node's own, in which it runs the command of a hook. Some indexes are built only
@@ -36,13 +37,16 @@ pub(super) struct WorkerTable {
     /// pauses are known.
     version: Option<Version>,
     workers: BTreeMap<NodeId, WorkerState>,
+    /// The workers that must be indexed again.
     changed: BTreeSet<NodeId>,
+    /// The values under which each worker is in the indexes, so that its old entries can be removed.
     indexed: BTreeMap<NodeId, IndexKeys>,
     offers: OfferIndex,
     /// The workers by the deadlines of their sessions.
     deadlines: BTreeSet<(ClusterTime, NodeId)>,
     /// The external workers, by the nodes that represent them.
     routes: BTreeSet<(NodeId, NodeId)>,
+    /// The workers that have asked to renew their sessions.
     renewals: BTreeSet<(Renewal, NodeId)>,
     /// The nodes whose extra slot is free, with their spare resources and no load rank. `None` until there is a hook.
     extra_slots: Option<OfferIndex>,
@@ -107,9 +111,9 @@ impl WorkerTable {
 
     /// Records the operators' pauses and drains. It visits all workers.
     pub(super) fn set_pauses(&mut self, pauses: &Pauses, version: Version) {
-        let has_risen = self.version.replace(version) != Some(version);
+        let has_version_changed = self.version.replace(version) != Some(version);
         let differs = |node: NodeId| {
-            self.pauses.is_drained(node) != pauses.is_drained(node) || (has_risen && pauses.is_drained(node))
+            self.pauses.is_drained(node) != pauses.is_drained(node) || (has_version_changed && pauses.is_drained(node))
         };
         let affected = self.workers.iter().filter(|&(&node, worker)| differs(node) || differs(worker.location(node)));
         self.changed.extend(affected.map(|(&node, _)| node));
@@ -118,8 +122,14 @@ impl WorkerTable {
 
     /// Returns true if an operator has drained a worker, or a node that it cannot leave.
     pub(super) fn is_drained(&self, node: NodeId, worker: &WorkerState) -> bool {
-        let is_bound = || worker.program.as_ref().zip(self.version).is_none_or(|(it, at)| it.is_drained_with_node(at));
-        self.pauses.is_drained(node) || (self.pauses.is_drained(worker.location(node)) && is_bound())
+        let cannot_leave_node = || {
+            worker
+                .program
+                .as_ref()
+                .zip(self.version)
+                .is_none_or(|(program, version)| program.is_drained_with_node(version))
+        };
+        self.pauses.is_drained(node) || (self.pauses.is_drained(worker.location(node)) && cannot_leave_node())
     }
 
     /// Indexes the spare resources from here on. The first call visits all workers.

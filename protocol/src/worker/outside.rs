@@ -154,8 +154,8 @@ impl OutsideWorker {
         let name = (!node_offer.label.is_empty()).then(|| ("name".to_owned(), node_offer.label.clone()));
         offer.labels = name.into_iter().chain(node_offer.labels.clone()).chain(offer.labels).collect();
         offer.build.clone_from(&node_offer.build);
-        let mut machine =
-            node_worker.beside(Config { incarnation: address.moves, offer, gpu_ids, ..node_worker.config().clone() }, now);
+        let mut machine = node_worker
+            .beside(Config { incarnation: address.moves, offer, gpu_ids, ..node_worker.config().clone() }, now);
         let lease_end = now + program.session_ttl(profile);
         let former_lease = if moved.is_some() { lease_end } else { now };
         let (had_session, mut started) = (moved.is_some(), Effects::new());

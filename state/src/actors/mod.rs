@@ -1,6 +1,6 @@
 //! Durable actors and singletons: their mailboxes, states, replies, timers and dead letters.
 //!
-//! A call takes two entries of the log:
+//! A call has four stages, of which the first and the third each take one entry of the log:
 //!
 //! 1. The caller appends its message to the mailbox of the actor. Its session makes sure that this happens once.
 //! 2. The holder of the actor's shard, its *host*, reads the state and the first messages as a batch, and runs the

@@ -10,6 +10,10 @@
 //! record out of the map (`take_record`), changes it, and stores it again (`put_back`), which keeps the hash and the
 //! size up to date.
 //!
+//! `Step` is the context of the command that is being applied, and `step.grant()` takes the next revision, whether or
+//! not a primitive is granted. `room` is the number of bytes that the quota still allows, and a *weight* is a size in
+//! these bytes. To *settle* is to record the outcome of a once, or to remove a finished item from a queue.
+//!
 //! # Invariants
 //!
 //! * Every claim belongs to a live session. When a session ends, all of its claims end under the revision of that end.
@@ -311,6 +315,7 @@ impl Rights {
         Ok(revision)
     }
 
+    /// Clears the outcome of a once, or removes a limited number of the items of a queue that no claim holds.
     fn forget(&mut self, right: &RightId, step: &mut Step<'_>) -> Result<Revision, Refused> {
         let found = self.records.get(right).ok_or(Refused::NotFound)?;
         if found.head.settled.is_none() && found.first_item().is_none() {
@@ -473,13 +478,13 @@ impl Rights {
 
     /// Adds a primitive from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, right: RightId, head: Head) -> bool {
-        let is_settled = head.settled.as_ref();
-        let is_sound = check_key(&right.name).is_ok()
+        let settled_outcome = head.settled.as_ref();
+        let is_valid = check_key(&right.name).is_ok()
             && !self.records.contains_key(&right)
-            && is_settled.is_none_or(|outcome| right.kind == RightKind::Once && outcome.len() <= MAX_OUTCOME);
+            && settled_outcome.is_none_or(|outcome| right.kind == RightKind::Once && outcome.len() <= MAX_OUTCOME);
         self.totals.add_head(&right, &head);
         self.records.insert(right, Arc::new(PrimitiveRecord::new(head)));
-        is_sound
+        is_valid
     }
 
     /// Adds an item of a queue from a snapshot image. Returns false if it is invalid or a duplicate.
@@ -510,9 +515,9 @@ impl Rights {
         self.totals.add_claim(right, id, &claim);
         let owned = self.owned.entry(claim.session).or_default();
         owned.insert(id, right.clone());
-        let is_within = owned.len() <= MAX_OWNED;
+        let is_within_limit = owned.len() <= MAX_OWNED;
         record.insert(id, claim);
-        is_within
+        is_within_limit
     }
 }
 
@@ -608,7 +613,7 @@ impl Rights {
             }
             Some((right.clone(), part))
         }) {
-            let is_sound = match part {
+            let is_valid = match part {
                 (_, Part::Right(right, head)) => fresh.restore(right, head),
                 (Some(right), Part::Queued(key, value)) => fresh.restore_item(&right, key, value),
                 (_, Part::Shards(id, set)) => fresh.shards.restore(&id, set),
@@ -616,7 +621,7 @@ impl Rights {
                 (Some(right), Part::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
                 (_, other) => panic!("no part of a right: {other:?}"),
             };
-            assert!(is_sound, "a record cannot be restored");
+            assert!(is_valid, "a record cannot be restored");
         }
         assert_eq!(&fresh, self, "an index, size or hash of the rights drifted");
         for (right, record) in &self.records {

@@ -4,6 +4,9 @@ An executor may have 10,000 unfinished tasks, which is too many for one request 
 of up to ``GROUP_MAX`` tasks, and returns when any of them finishes. Newly added tasks get their own request
 immediately, so that their results need not wait for an earlier poll to return. If that leaves many small groups, the
 smallest ones are merged.
+
+The *end* of a task is its final status, or the error that prevents reading it. A group is *due* while it waits for a
+thread to poll it. A ``Hangup`` stands for a request in flight, and lets another thread abort it.
 """
 
 from __future__ import annotations
@@ -70,6 +73,7 @@ class _Watcher:
         #: The requests in flight, the oldest first, each with the size of its group.
         self._in_flight: dict[Hangup, int] = {}
         self._threads = 0
+        #: The number of threads that wait for a group.
         self._idle = 0
         #: The time since which no node has responded.
         self._failing_since: float | None = None
@@ -96,11 +100,11 @@ class _Watcher:
         small = sorted(
             (one for one, size in self._in_flight.items() if size < GROUP_MAX // 4), key=self._in_flight.__getitem__
         )
-        ended = small[: SMALL_MAX // 2] if len(small) >= SMALL_MAX else []
+        to_abort = small[: SMALL_GROUPS_MAX // 2] if len(small) >= SMALL_GROUPS_MAX else []
         # All threads are busy, so the oldest request frees its thread for the new tasks.
-        if not ended and self._threads == THREADS_MAX and not self._idle:
-            ended = list(self._in_flight)[:1]
-        for request in ended:
+        if not to_abort and self._threads == THREADS_MAX and not self._idle:
+            to_abort = list(self._in_flight)[:1]
+        for request in to_abort:
             del self._in_flight[request]
             request.hang_up()
 
@@ -204,7 +208,7 @@ THREADS_MAX = 32
 
 #: Number of small groups at which some are merged, and the time in seconds that their threads get to return them to the
 #: queue.
-SMALL_MAX = 8
+SMALL_GROUPS_MAX = 8
 MERGE_PAUSE = 0.002
 
 #: Time in seconds for which a request waits: usually, and if other groups wait for a thread.

@@ -5,6 +5,9 @@ where each function is defined, and warns or raises an error if two different fu
 
 Other decorators may stand above ``@tenure.task``. A worker must run them, too, so the task looks up its own name in its
 module to find the outermost wrapper (``_as_defined``).
+
+``_Origin`` compares two functions with the same task type. If they are in different modules (``is_namesake``),
+submitting both under their default name is an error. If they merely compete (``is_rival``), that causes a warning.
 """
 
 from __future__ import annotations
@@ -79,13 +82,14 @@ class TaskFunction(Generic[P, R_co]):
         self.pause_on = classes_of(pause_on, "pause_on")
         self._set_function(function)
         # `functools.wraps` copies the attributes of an object to a decorator above it, but not its methods.
+        # So the methods are stored as attributes, bound to this task.
         vars(self)["with_args"] = type(self).with_args.__get__(self)
         for method in ("delay", "delay_async"):
             # A function that is also a task of Celery or RQ keeps their `delay`.
             foreign = None if any(wrapped_by(function, TaskFunction)) else getattr(function, method, None)
             vars(self)[method] = foreign or getattr(type(self), method).__get__(self)
         self._origin = _Origin.of(function)
-        #: The function without the decorators above the task.
+        #: The function that ``@tenure.task`` has marked, without the decorators above the task.
         self._marked = function
         self._has_chosen_kind = name is not None
         #: True if a worker of this process runs the function.
@@ -182,9 +186,11 @@ class TaskFunction(Generic[P, R_co]):
         return self._within(outer) if outer is not self and self in wrapped_by(outer, TaskFunction) else self
 
     def _in_module(self) -> Any:
+        """Return the object that has this function's name in its module, or ``None``."""
         return getattr(sys.modules.get(self.__module__), "__dict__", {}).get(self._origin.name)
 
     def _within(self, wrapper: Any) -> TaskFunction[Any, Any]:
+        """Return a copy of this task that calls ``wrapper``, the result of the decorators above it."""
         decorated = self._decorated
         if decorated is None or decorated.function is not wrapper:
             decorated = object.__new__(type(self))

@@ -159,7 +159,12 @@ async fn wait_until_ready(begin: Instant, timeout: Duration, frame: &CommandFram
     }
 }
 
-fn show(status: &Document<Status>, members: &[Member], problem_report: Option<&Document<ClusterProblems>>, output: &Output) {
+fn show(
+    status: &Document<Status>,
+    members: &[Member],
+    problem_report: Option<&Document<ClusterProblems>>,
+    output: &Output,
+) {
     match output.format() {
         Format::Json | Format::Jsonl => {
             let mut document = status.json.clone();
@@ -170,7 +175,9 @@ fn show(status: &Document<Status>, members: &[Member], problem_report: Option<&D
             output.json(document);
         }
         Format::Name => output.line(or_dash(status.master.as_ref())),
-        Format::Table | Format::Wide => lines(status, members, problem_report, output).iter().for_each(|line| output.line(line)),
+        Format::Table | Format::Wide => {
+            lines(status, members, problem_report, output).iter().for_each(|line| output.line(line))
+        }
     }
 }
 

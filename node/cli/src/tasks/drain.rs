@@ -22,7 +22,8 @@ pub(crate) async fn drain(node: &str, frame: &CommandFrame) -> Result<Exit, Diag
     let (cluster, begin) = (frame.cluster()?, Instant::now());
     let mut last_response: Option<Document<DrainedNode>> = None;
     loop {
-        let max_wait = frame.timeout.map_or(POLL_WAIT, |timeout| timeout.saturating_sub(begin.elapsed()).min(POLL_WAIT));
+        let max_wait =
+            frame.timeout.map_or(POLL_WAIT, |timeout| timeout.saturating_sub(begin.elapsed()).min(POLL_WAIT));
         // The first request does not wait, so that the user learns how many tasks run.
         let wait = if last_response.is_some() { max_wait } else { Duration::ZERO };
         let request = kinds::DRAIN_NODE.document().request(node, &DrainQuery { wait: Some(wait) });

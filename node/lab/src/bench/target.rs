@@ -1,5 +1,8 @@
 //! The targets of all figures, in one table.
 //!
+//! A *figure* is one number that `tenure bench` measures, such as `kv.write_1.p50`. Its target is the value that it
+//! should reach.
+//!
 //! Most targets are goals for a fast, quiet machine. Only those that every machine must meet decide the exit code.
 
 /// The target of a figure.

@@ -127,8 +127,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         exit = interrupts.next() => return Ok(exit),
     }
     // While this flag is set, the events of the timeline also go to stdout as JSON. Only `--control` sets it.
-    let prints_json_events = Arc::default();
-    let mut testbed = testbed(processes, &args, frame, &prints_json_events).await?;
+    let is_followed = Arc::default();
+    let mut testbed = testbed(processes, &args, frame, &is_followed).await?;
     let result = async {
         tokio::select! {
             biased;
@@ -141,7 +141,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         print_cluster(&mut testbed, status, begin.elapsed(), output).await;
         let nodes = Vec::from_iter((0..testbed.processes.len()).map(|index| testbed.processes.http(index)));
         tokio::select! {
-            ended = supervise(&mut testbed, &args, &prints_json_events, output) => ended.map(|()| Exit::OK),
+            ended = supervise(&mut testbed, &args, &is_followed, output) => ended.map(|()| Exit::OK),
             never = reports::masters(&nodes, epoch, &context, output) => match never {},
             exit = interrupts.next() => Ok(exit),
         }
@@ -180,7 +180,7 @@ async fn testbed(
     processes: Processes,
     args: &Args,
     frame: &CommandFrame,
-    prints_json_events: &Arc<AtomicBool>,
+    is_followed: &Arc<AtomicBool>,
 ) -> Result<Testbed, Diagnostic> {
     let profile = match args.profile.as_str() {
         "dev" => Profile::DEV,
@@ -193,7 +193,7 @@ async fn testbed(
     let client = client.transpose().map_err(|error| Diagnostic::new(Code::Fatal, error.to_string()))?;
     let timeout = frame.timeout.unwrap_or(RECOVERY_TIMEOUT);
     let rules = Rules { profile, timeout, fails_on_panic: false, restarts_nodes: !args.no_restart };
-    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), prints_json_events.clone())))
+    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), is_followed.clone())))
 }
 
 fn save_context(cluster: &str, processes: &Processes, output: &Output) -> Context {
@@ -210,7 +210,7 @@ fn save_context(cluster: &str, processes: &Processes, output: &Output) -> Contex
 async fn supervise(
     testbed: &mut Testbed,
     args: &Args,
-    prints_json_events: &AtomicBool,
+    is_followed: &AtomicBool,
     output: &Output,
 ) -> Result<(), Diagnostic> {
     if let Some(faults) = args.chaos.clone() {
@@ -220,7 +220,7 @@ async fn supervise(
         return testbed.shut_down_copies().await;
     }
     if args.control {
-        control::run(testbed, prints_json_events, output).await;
+        control::run(testbed, is_followed, output).await;
     }
     testbed.wait(Duration::MAX).await
 }

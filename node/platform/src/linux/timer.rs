@@ -1,4 +1,5 @@
-//! A timer of the kernel.
+//! A timer of the kernel (`timerfd`), used in place of Tokio's timers. It calls `ring` when it expires. Its clock also
+//! runs while the machine sleeps.
 //!
 //! Tokio wakes its thread twice for most timers of more than a few milliseconds, and once more whenever a timer becomes
 //! the earliest one. Those wake-ups would be most of the cost of an idle leader.

@@ -1,4 +1,9 @@
 //! The context that a handler gets for one attempt.
+//!
+//! The worker creates a `TaskCx` when it starts an attempt, from the `RunOrder` that describes the attempt.
+//! Applications use the public methods. `TaskCxInternals` has the methods for our own code that runs handlers, and
+//! `StopSignal` is how that code tells a handler to stop. The *journal* is the attempt's view of the task's stored
+//! steps.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -48,7 +53,8 @@ pub struct TaskCx {
     parent: Option<TaskId>,
     survive_outage: Duration,
     allocation: Allocation,
-    /// True if the task is a member of a job, and so a command must keep its result small.
+    /// True if a command must keep its result small, because the task is one of many in a job. The first children of a
+    /// step are exempt; see `CHILDREN_WITH_LARGE_RESULTS`.
     pub(crate) is_member: bool,
     has_steps: bool,
     is_child: bool,
@@ -84,7 +90,7 @@ struct SharedTaskCx {
     effects: Effects,
     /// The prefix of the idempotency keys of the steps, if it differs from the task's own key. That is so if the task
     /// is a replay, has restarted, or reuses the key of an earlier task whose steps were undone.
-    resumed_key: Option<String>,
+    step_key_prefix: Option<String>,
     journal: OnceLock<Box<StepJournal>>,
     pauses_on_errors: AtomicBool,
     /// True if the handler has called [`TaskCx::cancelled`].
@@ -95,10 +101,10 @@ struct SharedTaskCx {
 
 /// The signal that an attempt must stop.
 #[derive(Clone, Debug)]
-pub struct StopSignal(Arc<EndingState>);
+pub struct StopSignal(Arc<StopState>);
 
 #[derive(Debug)]
-struct EndingState {
+struct StopState {
     cancel: CancellationToken,
     /// True if the stop allows the longer grace period, [`LAST_WORDS`], instead of only [`GRACE`].
     has_time: AtomicBool,
@@ -108,7 +114,7 @@ struct EndingState {
 
 impl From<CancellationToken> for StopSignal {
     fn from(cancel: CancellationToken) -> Self {
-        Self(Arc::new(EndingState { cancel, has_time: false.into(), needs_time: false.into() }))
+        Self(Arc::new(StopState { cancel, has_time: false.into(), needs_time: false.into() }))
     }
 }
 
@@ -135,20 +141,21 @@ impl TaskCx {
         // The idempotency key of the task is derived from its parent's step, or chosen by the submitter.
         let child_key = run.options.child_key.as_ref().map(|child| child.text(&cluster));
         let given_key = child_key.or_else(|| grant.once_key.clone());
-        let key = |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
+        let key_or_default =
+            |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
         // The steps of a replay use the key of the original task. A suffix makes their keys new after an undo or a
         // restart.
-        let resumed_key = run.options.resumes.as_ref().map(|first| {
-            let key = key(first.once_key.as_deref(), first.task);
+        let step_key_prefix = run.options.resumes.as_ref().map(|first| {
+            let key = key_or_default(first.once_key.as_deref(), first.task);
             match run.options.key_round {
                 0 => key,
                 round => format!("{key}/redo-{round}"),
             }
         });
-        let resumed_key = match run.options.restarts {
-            0 => resumed_key,
+        let step_key_prefix = match run.options.restarts {
+            0 => step_key_prefix,
             round => {
-                let key = resumed_key.unwrap_or_else(|| key(given_key.as_deref(), grant.attempt.task));
+                let key = step_key_prefix.unwrap_or_else(|| key_or_default(given_key.as_deref(), grant.attempt.task));
                 Some(format!("{key}/round-{round}"))
             }
         };
@@ -158,7 +165,7 @@ impl TaskCx {
             cluster,
             once_key,
             effects,
-            resumed_key,
+            step_key_prefix,
             journal,
             pauses_on_errors,
             watches_cancellation,
@@ -524,7 +531,7 @@ pub trait TaskCxInternals {
     async fn resources_freed(&self);
 
     /// Stores the progress in the background.
-    fn report_progress(&self, now: TaskProgress);
+    fn report_progress(&self, progress: TaskProgress);
 
     /// Stores a checkpoint in any form. The caller checks its size.
     async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error>;
@@ -585,7 +592,7 @@ impl TaskCxInternals for TaskCx {
     }
 
     fn step_key(&self) -> &str {
-        self.shared.resumed_key.as_deref().unwrap_or_else(|| self.once_key())
+        self.shared.step_key_prefix.as_deref().unwrap_or_else(|| self.once_key())
     }
 
     fn allocation(&self) -> &Allocation {
@@ -605,7 +612,7 @@ impl TaskCxInternals for TaskCx {
     }
 
     fn grace(&self) -> Duration {
-        let EndingState { has_time, needs_time, .. } = &*self.ending.0;
+        let StopState { has_time, needs_time, .. } = &*self.ending.0;
         if has_time.load(Ordering::SeqCst) && needs_time.load(Ordering::SeqCst) { LAST_WORDS } else { GRACE }
     }
 
@@ -619,10 +626,10 @@ impl TaskCxInternals for TaskCx {
         }
     }
 
-    fn report_progress(&self, now: TaskProgress) {
+    fn report_progress(&self, progress: TaskProgress) {
         // Without a runtime, the future that stores the progress cannot be started.
         let Some(runtime) = self.runtime() else { return };
-        self.reports.set_progress(&self.client, (self.attempt, self.fence), runtime, now);
+        self.reports.set_progress(&self.client, (self.attempt, self.fence), runtime, progress);
     }
 
     async fn store_checkpoint(&self, state: Bytes) -> Result<(), Error> {

@@ -1,5 +1,9 @@
 //! Dead tasks, which failed permanently or were lost: search, replay, and removal of their records.
 //!
+//! To *replay* a dead task is to submit a new task, its replay, with the same input. This file has the methods of
+//! `Client` for the dead-letter queue. The variants of `replay_tasks` differ only in what they change: options,
+//! resources, or the steps that run again.
+//!
 //! # Invariants
 //!
 //! * A dead task is replayed once, however often a client asks for it.
@@ -171,11 +175,11 @@ impl Client {
     /// See [`Error`].
     pub async fn drop_tasks(&self, tasks: &[TaskId]) -> Result<u64, Error> {
         // Adds the tasks that these tasks replay, then the tasks that those replay, and so on.
-        let (mut all, mut followed) = (tasks.to_vec(), 0);
-        while followed < all.len() {
-            let known = self.describe(&all[followed..]).await?;
-            followed = all.len();
-            all.extend(known.iter().flatten().filter(|task| task.stage.is_dead()).filter_map(older));
+        let (mut all, mut visited) = (tasks.to_vec(), 0);
+        while visited < all.len() {
+            let details = self.describe(&all[visited..]).await?;
+            visited = all.len();
+            all.extend(details.iter().flatten().filter(|task| task.stage.is_dead()).filter_map(older));
         }
         let mut count = 0;
         for part in all.chunks(search::PAGE as usize) {
@@ -209,8 +213,8 @@ pub async fn find(client: &Client, wanted: &DeadTasks, limit: u32, timeout: Dura
 /// Returns the given tasks that have not been replayed, except for the children of steps.
 async fn unreplayed(client: &Client, tasks: Vec<TaskView>) -> Result<Vec<TaskView>, Error> {
     let ids: Vec<TaskId> = tasks.iter().map(|task| task.id).collect();
-    let known = client.describe(&ids).await?;
-    Ok(tasks.into_iter().zip(known).filter_map(|(task, known)| known.filter(is_listed).map(|_| task)).collect())
+    let details = client.describe(&ids).await?;
+    Ok(tasks.into_iter().zip(details).filter_map(|(task, details)| details.filter(is_listed).map(|_| task)).collect())
 }
 
 /// Returns true if a dead task was not replayed, and is not the child of a step.

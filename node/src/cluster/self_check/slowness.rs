@@ -1,4 +1,9 @@
 //! The check for a slow or hung disk, and for a process that gets too little CPU time.
+//!
+//! A node with a slow disk or a throttled process still responds, but delays the cluster. So the node checks itself
+//! periodically, and each *check* looks at two delays: how long the store's last *commit*, a write with its fsync, has
+//! taken, and how late the timer of the check has fired. A delay is reported only if most of the recent checks have
+//! found one, so that a single spike raises no alarm.
 
 use std::time::Duration;
 
@@ -17,9 +22,9 @@ pub(super) struct SlownessCheck {
     /// The commit times that the previous check saw.
     times: CommitTimes,
     /// The number of checks in a row that have found the same commit in progress.
-    stuck: u32,
+    stuck_checks: u32,
     /// The number of checks in a row that have found the store idle.
-    idle: u32,
+    idle_checks: u32,
     needs_commit: bool,
 }
 
@@ -38,8 +43,8 @@ impl SlownessCheck {
             commits: Delays::default(),
             timers: Delays::default(),
             times: CommitTimes::default(),
-            stuck: 0,
-            idle: 0,
+            stuck_checks: 0,
+            idle_checks: 0,
             needs_commit: false,
         }
     }
@@ -48,15 +53,17 @@ impl SlownessCheck {
     /// of the timers in milliseconds, each only if it is a symptom.
     pub(super) fn update(&mut self, times: CommitTimes, lateness: Duration) -> (Option<SlowDisk>, Option<u32>) {
         let has_finished = std::mem::replace(&mut self.times, times).finished != times.finished;
-        self.stuck = if times.pending.is_some() && !has_finished { self.stuck.saturating_add(1) } else { 0 };
-        self.idle = if times.pending.is_none() && !has_finished { self.idle.saturating_add(1) } else { 0 };
+        self.stuck_checks =
+            if times.pending.is_some() && !has_finished { self.stuck_checks.saturating_add(1) } else { 0 };
+        self.idle_checks =
+            if times.pending.is_none() && !has_finished { self.idle_checks.saturating_add(1) } else { 0 };
         let is_late = lateness >= self.late_from;
         let commit = times.last.max(times.pending.unwrap_or_default());
         // A pause of the process also prolongs its commits.
         let is_slow = commit >= SLOW_FROM && !is_late;
         self.needs_commit = is_slow && !has_finished && times.pending.is_none();
         let slow = self.commits.update(is_slow.then_some(commit)).map(SlowDisk::Takes);
-        let disk = if self.stuck >= HUNG_CHECKS { Some(SlowDisk::Hangs) } else { slow };
+        let disk = if self.stuck_checks >= HUNG_CHECKS { Some(SlowDisk::Hangs) } else { slow };
         (disk, self.timers.update(is_late.then_some(lateness)))
     }
 
@@ -67,12 +74,12 @@ impl SlownessCheck {
 
     /// Returns true if the store has been idle for so long that its disk may hang unnoticed.
     pub(super) fn needs_probe(&self) -> bool {
-        self.idle >= IDLE_CHECKS
+        self.idle_checks >= IDLE_CHECKS
     }
 
     /// Returns true if the disk has hung for so long that the node should take no commands.
     pub(super) fn stops_commands(&self) -> bool {
-        self.stuck >= NO_COMMANDS_CHECKS
+        self.stuck_checks >= NO_COMMANDS_CHECKS
     }
 }
 

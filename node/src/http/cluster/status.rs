@@ -1,4 +1,11 @@
 //! The routes `/v1/status`, `/v1/members` and `/v1/master`.
+//!
+//! `tenure status` and `tenure node ls` read them, often when the cluster is in trouble. So they respond from what this
+//! node knows, and leave out the parts that they cannot read in time.
+//!
+//! A node's `Part` is its role in the log. `Part::Outside` means that it holds no log, and is unrelated to external
+//! workers. The list of members combines two sources: the nodes that gossip sees, and the nodes that have a session in
+//! the replicated state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,7 +44,7 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult
     let identity = state.node.identity();
     let status = state.node.status().await.ok_or_else(not_running)?;
     let members = state.node.members();
-    let nodes = |list: &[NodeId]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
+    let id_strings = |list: &[NodeId]| list.iter().map(ToString::to_string).collect::<Vec<_>>();
     let checks = readiness::checks(&*state.node, Duration::ZERO);
     let (configuration, version, checks, pauses) =
         futures_util::join!(voters_and_learners(&state, &status), version(&state, &status), checks, state.pauses());
@@ -68,9 +75,9 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult
         revision: status.revision,
         state_hash: format!("{:016x}", status.state_hash),
         part: status.part.into(),
-        voters: nodes(&voters),
-        learners: nodes(&learners),
-        heard: nodes(&status.heard),
+        voters: id_strings(&voters),
+        learners: id_strings(&learners),
+        heard: id_strings(&status.heard),
         log_base: status.log_base,
         snapshot: status.snapshot,
         version,
@@ -243,6 +250,7 @@ async fn members(
     let drained = state.still_drained(state.pauses().await.workers).await;
     let drained: BTreeSet<String> = drained.iter().map(ToString::to_string).collect();
     list.iter_mut().for_each(|member| member.is_drained = drained.contains(&member.node));
+    // For each node that reports a failing task type, add how long it has been failing.
     if list.iter().any(|member| matches!(member.failing, Some(Some(_)))) {
         let now = summary(&state).await.map(|summary| summary.time);
         for failing in list.iter_mut().filter_map(|member| member.failing.as_mut()?.as_mut()) {

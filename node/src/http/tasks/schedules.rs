@@ -70,7 +70,10 @@ async fn set(
     let client = state.client(&headers);
     if new.compare_only == Some(true) {
         let found = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
-        return Ok(Schedule { is_unchanged: Some(is_stored_as(schedule, &found.schedule)), ..schedule_response(&found, 1) });
+        return Ok(Schedule {
+            is_unchanged: Some(is_stored_as(schedule, &found.schedule)),
+            ..schedule_response(&found, 1)
+        });
     }
     state.answer(define(&client, name.clone(), schedule)).await?;
     read_back(&state, &client, &name).await

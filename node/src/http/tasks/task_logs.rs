@@ -199,20 +199,21 @@ impl AttemptOutput {
         // continues.
         let early_copy = async {
             tokio::time::sleep(wait + SLOW_AFTER).await;
-            self.copy(view, offset)
+            self.read_copy(view, offset)
                 .await
                 .filter(|part| part.offset <= offset || view.tail_bytes == Some(part.bytes.len() as u64))
         };
         let original = tokio::select! {
-            original = self.original(view, offset, wait) => original,
+            original = self.read_original(view, offset, wait) => original,
             Some(part) = early_copy => return Ok(part),
         };
         let was_removed = original.as_ref().is_ok_and(|part| is_removed(part, view, offset));
+        // The node has no log if the attempt has ended, and there is either no output at all or it was removed.
         let is_missing = |part: &Part| part.is_last && part.bytes.is_empty() && (part.offset == 0 || was_removed);
         if original.as_ref().is_ok_and(|part| !is_missing(part)) {
             return original;
         }
-        match self.copy(view, offset).await {
+        match self.read_copy(view, offset).await {
             Some(part) => Ok(part),
             None if self.has_record || original.is_err() => original,
             None if was_removed => {
@@ -225,7 +226,7 @@ impl AttemptOutput {
     }
 
     /// Reads from the copy of the log, which exists if the attempt has failed. There is no copy of a single stream.
-    async fn copy(&self, view: LogView, offset: u64) -> Option<Part> {
+    async fn read_copy(&self, view: LogView, offset: u64) -> Option<Part> {
         let file = self.state.node.files().filter(|_| view.stream.is_none())?.failed_log(self.attempt);
         let file = tokio::time::timeout(COPY_TIMEOUT, file).await.ok()??;
         let whole = log_part(file.clone(), 0)?;
@@ -233,7 +234,7 @@ impl AttemptOutput {
     }
 
     /// Reads at the node that ran the attempt.
-    async fn original(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
+    async fn read_original(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
         let (Self { state, attempt, .. }, node) = (self, self.node.clone()?);
         // A stopping node cuts a waiting read short with an empty part. It completes a read without a wait, because
         // there an empty part would mean that no further output exists.
@@ -254,8 +255,8 @@ impl AttemptOutput {
             part = read => part?,
             () = stopping => return Ok(Part { offset, ..Part::default() }),
         };
-        let has_none = part.is_last && part.bytes.is_empty() && part.offset == 0;
-        if has_none && self.has_record && self.is_granted().await? {
+        let has_no_log = part.is_last && part.bytes.is_empty() && part.offset == 0;
+        if has_no_log && self.has_record && self.is_granted().await? {
             // The node has not begun the attempt, or its end is not recorded yet.
             state.answer(self.client.wait(attempt.task, START_POLL.min(wait))).await?;
             return Ok(Part::default());

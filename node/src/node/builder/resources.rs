@@ -41,23 +41,24 @@ impl Builder {
 
     /// Returns the amounts that the node offers, and the ids of its GPUs.
     pub(super) fn offered_resources(&self) -> Result<(Resources, Vec<String>), Diagnostic> {
-        let wrong = |why: String| Diagnostic::new(Code::Config, why);
-        parse::resource_names(self.resources.keys()).map_err(wrong)?;
+        let config_error = |why: String| Diagnostic::new(Code::Config, why);
+        parse::resource_names(self.resources.keys()).map_err(config_error)?;
         let detects = self.slots > 0 && !self.has_too_many_labels_to_detect();
         let mut resources = if detects { detected() } else { Resources::default() };
         self.resources.iter().for_each(|(name, amount)| resources.set(name, *amount));
-        let count = self.resources.get("gpus").copied();
-        let ids = match (self.gpu_ids.clone(), gpus::inherited().filter(|_| detects || count.is_some())) {
-            (Some(ids), _) => gpus::choose(count, ids),
-            (None, Some(ids)) if count.is_none() && platform::system().counts_all_gpus() => {
+        let gpu_count = self.resources.get("gpus").copied();
+        // The ids come from the settings, or else from `CUDA_VISIBLE_DEVICES` (inherited), or else are counted from 0.
+        let ids = match (self.gpu_ids.clone(), gpus::inherited().filter(|_| detects || gpu_count.is_some())) {
+            (Some(ids), _) => gpus::choose(gpu_count, ids),
+            (None, Some(ids)) if gpu_count.is_none() && platform::system().counts_all_gpus() => {
                 Ok(existing_gpu_ids(ids, resources.gpus))
             }
-            (None, Some(ids)) => gpus::choose_inherited(count, ids),
+            (None, Some(ids)) => gpus::choose_inherited(gpu_count, ids),
             (None, None) => gpus::choose(Some(resources.gpus), Vec::new()),
         };
-        let ids = ids.map_err(wrong)?;
+        let ids = ids.map_err(config_error)?;
         resources.gpus = ids.len() as u64;
-        resources.check().map_err(|why| wrong(Diagnostic::from(Error::from(why)).message))?;
+        resources.check().map_err(|why| config_error(Diagnostic::from(Error::from(why)).message))?;
         Ok((resources, ids))
     }
 

@@ -233,7 +233,8 @@ impl History {
         }
         // These tasks were submitted by a call without a response, or by another client. Their delivery guarantee is
         // unknown, so each gets one possible submission for either guarantee.
-        let without_submission: Vec<TaskId> = acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
+        let without_submission: Vec<TaskId> =
+            acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
         for task in without_submission {
             for delivery in [Delivery::AtLeastOnce, Delivery::AtMostOnce] {
                 acts.add(task, Timed { begin: 0, end: None, act: TaskAct::Submit(delivery) });

@@ -1,6 +1,9 @@
 //! Backfilling: a task may use earmarked resources if that cannot delay the task for which they are reserved (M8 in
 //! `docs/internals/rules.md`).
 //!
+//! Suppose that a task needs 8 CPUs, and no worker has that many free. The master gives it an *earmark*, a reservation
+//! at one worker, which *collects* the resources there as they become free. They would be idle until all 8 are free.
+//!
 //! The time limits of a worker's attempts determine the **latest start** of an earmark: the time by which its resources
 //! are certainly free. Another task may start if its own time limit ends by then, or if it leaves enough resources at
 //! that time. For example, if the latest start is in 10 minutes, a task with a limit of 5 minutes may use the reserved
@@ -60,18 +63,18 @@ impl Earmark {
     /// Recomputes the earmark after the worker's attempts or offer have changed. The `earlier` earmarks are served
     /// first.
     pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], forecast: &ResourceForecast<'_>) {
-        let ahead: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
-        let free = forecast.free(&forecast.used, &ahead);
+        let reserved_earlier: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
+        let free = forecast.free(&forecast.used, &reserved_earlier);
         // If the devices are free and time limits show when the rest will be, everything is reserved immediately. Tasks
         // that end in time can still use it.
-        let is_foreseeable = free.covers_devices(asked) && forecast.earliest_with(asked, &ahead).is_some();
+        let is_foreseeable = free.covers_devices(asked) && forecast.earliest_with(asked, &reserved_earlier).is_some();
         let collected = if is_foreseeable { asked.clone() } else { collected_from(&free, asked) };
         for (name, amount) in asked.iter() {
             self.kept.set(name, self.kept.get(name).max(collected.get(name)).min(amount));
         }
         self.is_weak = self.lacks_permits || forecast.offer.needs_parents_to_end(asked);
         self.is_complete = !self.is_weak && free.covers(asked);
-        let (time, free_then) = forecast.earliest_with(&self.kept, &ahead).unzip();
+        let (time, free_then) = forecast.earliest_with(&self.kept, &reserved_earlier).unzip();
         self.latest_start = time;
         // A waiting parent lends its CPUs to other tasks, so they count as free already. The forecast would count them
         // again at the parent's end, so the present free amounts are used instead.
@@ -104,6 +107,8 @@ impl Earmark {
         }
     }
 
+    /// Returns true if an attempt with this end has a time limit that ends by the latest start. If the latest start is
+    /// unknown, any time limit is enough.
     fn is_in_time(&self, end: Option<ClusterTime>) -> bool {
         end.is_some_and(|end| self.latest_start.is_none_or(|start| end <= start) || is_on(Bug::BackfillsTooLong))
     }
@@ -120,26 +125,26 @@ impl<'a> ResourceForecast<'a> {
     }
 
     /// Returns the first time at which these amounts are certainly free, and all that is free then.
-    fn earliest_with(&self, asked: &Resources, ahead: &Resources) -> Option<(ClusterTime, Resources)> {
+    fn earliest_with(&self, asked: &Resources, reserved_earlier: &Resources) -> Option<(ClusterTime, Resources)> {
         let (mut time, mut used, mut ends) = (IMMEDIATELY, self.used.clone(), self.ends.chunk_by(|a, b| a.0 == b.0));
-        while !self.free(&used, ahead).covers(asked) {
+        while !self.free(&used, reserved_earlier).covers(asked) {
             for &(end, freed) in ends.next()? {
                 time = end;
                 used -= freed;
             }
         }
-        Some((time, self.free(&used, ahead)))
+        Some((time, self.free(&used, reserved_earlier)))
     }
 
-    fn free(&self, used: &Resources, ahead: &Resources) -> Resources {
+    fn free(&self, used: &Resources, reserved_earlier: &Resources) -> Resources {
         let mut free = self.offer.free_beside(used);
-        free -= ahead;
+        free -= reserved_earlier;
         free
     }
 }
 
-/// Returns the requested amounts, up to and including the first resource that is not free. The order is devices,
-/// memory, CPUs (M4).
+/// Returns the amounts that an earmark collects for now. It collects devices first, then memory, then CPUs, and begins
+/// a resource only when the earlier ones are free (M4). So a task that still waits for a GPU keeps no CPUs idle.
 pub(in crate::master) fn collected_from(free: &Resources, asked: &Resources) -> Resources {
     let mut kept = asked.clone();
     if !free.covers_devices(asked) && !is_on(Bug::EarmarksEverything) {

@@ -85,7 +85,9 @@ impl AppliedEntry {
         for command in &self.commands {
             let (first_change, before) = (self.changes.len(), (self.state.revision(), self.state.version()));
             let answer = self.state.apply(time, command, &mut self.changes);
-            derive_events(&self.state, command, &answer, &self.changes[first_change..], before, |fact| self.events.push(fact));
+            derive_events(&self.state, command, &answer, &self.changes[first_change..], before, |fact| {
+                self.events.push(fact)
+            });
             self.answers.push(answer);
         }
     }

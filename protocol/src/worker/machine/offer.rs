@@ -1,4 +1,4 @@
-//! The offer of a worker: what it tells the master that it can run.
+//! The methods of `Worker` that compute its *offer*: what it tells the master that it can run.
 //!
 //! The offer lists the worker's task types, labels, slots and resources, and changes as the worker runs. For example,
 //! when a handler begins to wait for a child task, it lends its slot, and the offer gets one more slot. Each change is
@@ -94,8 +94,10 @@ impl Worker {
             self.prefetch.on_loan(now);
         }
         let slots = self.slots_with(lent);
-        let is_idle = self.running() < slots as usize;
-        self.attempts.loans.on_time(now, is_idle);
+        let has_free_slot = self.running() < slots as usize;
+        self.attempts.loans.on_time(now, has_free_slot);
+        // A bounded loan is only for tasks of other depths than its parent, so one depth cannot use these slots.
+        // `Nesting` tells the master these limits, and is left out if they restrict nothing.
         let per_depth = slots - self.attempts.loans.bounded();
         let nesting = self.min_depth().map(|min_depth| Nesting { slots, per_depth, min_depth });
         let nesting =
@@ -118,11 +120,11 @@ impl Worker {
         {
             return;
         }
-        let parents =
+        let of_parents =
             self.allocations.sum(|fence, _| self.attempts.loans.is_lent(fence) && !is_on(Bug::LendsNoProcessors));
-        let leftovers = self.allocations.sum(|_, session| self.session().is_some_and(|own| own != session));
-        if (&parents, &leftovers) != (&self.held_by_parents, &self.held_by_old_sessions) {
-            (self.held_by_parents, self.held_by_old_sessions) = (parents, leftovers);
+        let of_old_sessions = self.allocations.sum(|_, session| self.session().is_some_and(|own| own != session));
+        if (&of_parents, &of_old_sessions) != (&self.held_by_parents, &self.held_by_old_sessions) {
+            (self.held_by_parents, self.held_by_old_sessions) = (of_parents, of_old_sessions);
             self.announce_offer(now + HELLO_PAUSE * self.lent);
         }
         if !self.taken_gpus.is_empty() {
@@ -146,8 +148,11 @@ impl Worker {
             return;
         }
         let (loans, running) = (&self.attempts.loans, self.attempts.running());
-        let resource_holders =
-            Vec::from_iter(self.allocations.resource_holders().map(|it| it.0).filter(|it| running.contains_key(it)));
+        let resource_holders = Vec::from_iter(
+            self.allocations.resource_holders().map(|(fence, _)| fence).filter(|it| running.contains_key(it)),
+        );
+        // Each item is the fence of an attempt with its CPUs. The `others` have never waited for a task, so
+        // their slots and CPUs may go to any task.
         let lenders = self.allocations.resource_holders().filter(|it| loans.is_lent(it.0));
         let (parents, others): (Vec<_>, Vec<_>) = lenders.partition(|it| loans.is_parent(it.0));
         let deepest = parents.iter().map(|it| running[&it.0].depth).max();
@@ -175,9 +180,9 @@ impl Worker {
     /// Returns true if the worker can hold one more attempt. The master may have granted it for a slot that was lent
     /// until a moment ago, or for the extra slot of a hook (M13).
     pub(super) fn has_room(&self, delivery: Delivery, depth: Depth) -> bool {
-        let may_wait =
+        let may_be_prefetched =
             delivery == Delivery::AtLeastOnce || state::mutants::is_on(state::mutants::Bug::PrefetchesAtMostOnce);
-        let prefetched = if may_wait && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
+        let prefetched = if may_be_prefetched && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
         let extra = prefetched + u32::from(depth == Depth::HOOK && !self.is_outside);
         self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
     }

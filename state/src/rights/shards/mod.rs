@@ -1,7 +1,14 @@
 //! Sets of shards: a fixed number of partitions, which the state distributes evenly over the sessions that have joined
 //! the set. Each shard is granted with a fencing token, like a lock.
 //!
+//! Suppose that two processes join a set of eight shards, and hold four each. When a third joins, the state *revokes*
+//! some grants. Their holders stop that work and release the shards, and only then does the new member get them. A
+//! member that *drains* gives up all its shards in this way, and then leaves.
+//!
 //! Singletons and durable actors find their hosts in the same way, in sets with other purposes.
+//!
+//! `Step` is the context of the command that is being applied, and `step.grant()` takes the next revision. A *weight*
+//! is the size that a record counts for in the quota.
 //!
 //! # Invariants
 //!
@@ -125,7 +132,7 @@ impl Shards {
         set.count = count;
         set.members.push(member);
         self.joined.entry(session).or_default().insert(id.clone());
-        self.settle(id, set, session, step);
+        self.balance_and_store(id, set, session, step);
         Ok(())
     }
 
@@ -148,17 +155,18 @@ impl Shards {
                 self.joined.remove(&session);
             }
         }
-        self.settle(id, set, session, step);
+        self.balance_and_store(id, set, session, step);
         Ok(())
     }
 
     /// Balances, stores and reports a set after a change by this session, which has taken the newest revision.
-    fn settle(&mut self, id: &SetId, mut set: ShardSet, session: SessionId, step: &mut Step<'_>) {
-        let first = *step.revision;
+    fn balance_and_store(&mut self, id: &SetId, mut set: ShardSet, session: SessionId, step: &mut Step<'_>) {
+        let change_revision = *step.revision;
         set.balance(step);
         self.note_revocations(id, &set, step.time);
         // The change names this session, and every other member whose grants the balancing has changed.
-        let others = set.members.iter().filter(|member| member.holding.revision >= first && member.session != session);
+        let others =
+            set.members.iter().filter(|member| member.holding.revision >= change_revision && member.session != session);
         let members = others.map(|member| member.session).chain([session]).collect();
         step.changes.push(ClusterChange::Shards(Box::new(ShardChange { set: id.clone(), members })));
         if set.members.is_empty() {

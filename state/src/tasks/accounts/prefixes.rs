@@ -57,6 +57,10 @@ impl Charged for Tasks {
         let limits = if self.version >= Version::V10 { self.permits.taken_by(index) } else { 0 };
         let archived = if self.version >= Version::V11 { self.archive.taken_by(index) } else { 0 };
         let attachments_and_uploads = self.attachments.taken_by(index) + self.uploads.taken_by(index);
-        self.records.by_prefix().at(index) + self.jobs.by_prefix().at(index) + attachments_and_uploads + limits + archived
+        self.records.by_prefix().at(index)
+            + self.jobs.by_prefix().at(index)
+            + attachments_and_uploads
+            + limits
+            + archived
     }
 }

@@ -1,5 +1,8 @@
 //! Lists of tasks, and the search by conditions.
 //!
+//! These methods answer the queries that list tasks, as for `tenure task ls`. `page` and `newest` list all tasks,
+//! `find` applies conditions, and the `find_*_key` methods look up an idempotency key.
+//!
 //! # Invariants
 //!
 //! * One answer visits a limited number of records, however many there are. It names the last one, and the next search
@@ -174,18 +177,18 @@ impl Tasks {
             TaskRange::Before(before) => (Bound::Unbounded, before.map_or(Bound::Unbounded, Bound::Excluded)),
         };
         let TaskSearch { filter, prefix, job, schedule, parent, roots, held, .. } = search;
-        let of_parent = parent.map(|parent| BTreeSet::from_iter(self.workflows.jobs_of(parent)));
+        let jobs_of_parent = parent.map(|parent| BTreeSet::from_iter(self.workflows.jobs_of(parent)));
         // Only the last three conditions decode a record.
         let is_wanted = |id: TaskId, stored: &StoredTask| {
             job.as_deref().is_none_or(|name| self.jobs.of(id).is_some_and(|own| self.jobs.name(own) == name))
-                && of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))
+                && jobs_of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))
                 && (!*roots || self.jobs.parent_of(id).is_none())
                 && (!*held || self.in_doubt.is_held(id))
                 && schedule.as_deref().is_none_or(|name| stored.record().schedule() == Some(name))
                 && (!search.follows_work() || search.is_of_work(&stored.record()))
                 && (prefix.is_empty() || stored.record().spec().kind.starts_with(prefix.as_str()))
         };
-        filter.search_if(self.visited(filter, bounds), is_wanted, range, limit)
+        filter.search_if(self.candidates(filter, bounds), is_wanted, range, limit)
     }
 
     /// Returns the task with this idempotency key, or the last task that a signal has started for it. Finds nothing if
@@ -209,7 +212,7 @@ impl Tasks {
 
     /// Returns the tasks that a search has to visit. Assigned tasks are found through the index of their workers, so a
     /// search for them does not scan a long backlog.
-    fn visited(
+    fn candidates(
         &self,
         filter: &TaskFilter,
         bounds: (Bound<TaskId>, Bound<TaskId>),

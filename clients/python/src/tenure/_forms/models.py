@@ -6,6 +6,12 @@ JSON has all fields, so the names of the *set* fields, which the application has
 If that JSON would change the model, for example by excluding a field, only the fields of unknown types travel as
 pydantic's JSON. Release 0.9.0 cannot read this form. If even that changes a field, as it does a ``SecretStr``, the
 application must register its type.
+
+So there are three forms, each with a function for the sender and one for the receiver:
+
+* the values of all fields: :func:`state_of` and :func:`restored`
+* pydantic's JSON of the whole model: :func:`json_of` and :func:`parsed`
+* values for some fields and JSON for the others: :func:`split_state_of` and :func:`parsed_fields`
 """
 
 from __future__ import annotations
@@ -39,6 +45,7 @@ def validated(cls: Any, data: Any) -> Any:
     except Exception as error:
         cause = str(error)
         if is_validation_error(type(error)):
+            # Skip the title, and quote the first three entries.
             entries = error_args(error)[1:4]
             cause = "; ".join(f"`{'.'.join(map(str, path))}`: {text}" if path else text for _, text, *path in entries)
         raise ValueError(f"it is not a valid `{cls.__name__}` ({cause})") from None
@@ -80,6 +87,8 @@ def field_names(cls: Any, sent: Sequence[str]) -> dict[str, str]:
     names = {name: name for name in sent}
     for name, field in cls.model_fields.items():
         if name not in names:
+            # An alias is a string, an `AliasPath`, or an `AliasChoices` of those. Only a path of one name can be the
+            # old name of the field.
             choices = getattr(field.validation_alias, "choices", [field.validation_alias])
             paths = (getattr(choice, "path", [choice]) for choice in (*choices, field.alias))
             aliases = (path[0] for path in paths if len(path) == 1 and path[0] not in cls.model_fields)
@@ -108,8 +117,8 @@ def validated_field(cls: Any, name: str, value: Any) -> Any:
 
 def set_fields_of(model: Any) -> list[Any]:
     """Return the path and the set fields of a model and of each model inside it, unless all of its fields are set."""
-    partial = ((path, it) for path, it in _models_in(model, ()) if not it.model_fields_set >= fields_of(it).keys())
-    return [[list(path), sorted(it.model_fields_set)] for path, it in partial]
+    partly_set = ((path, it) for path, it in _models_in(model, ()) if not it.model_fields_set >= fields_of(it).keys())
+    return [[list(path), sorted(it.model_fields_set)] for path, it in partly_set]
 
 
 def parsed(cls: Any, text: str, set_fields: Sequence[Any]) -> Any:

@@ -6,7 +6,7 @@ the receiver refuses a call whose positions mean something else in its code. A f
 renamed causes a warning.
 
 The caller uses :func:`claim_positions` when it encodes the arguments, and the receiver uses :func:`check_positions`.
-``annotated`` always has the classes that occur in the annotations of the task's function, in this process.
+``annotated`` always has the classes that the annotations of the function's parameters name, in this process.
 """
 
 from __future__ import annotations

@@ -32,7 +32,7 @@ T = TypeVar("T")
 C = TypeVar("C", bound="AbstractAsyncContextManager[Any, None]")
 
 #: The unfinished calls of :meth:`Pool.start_first` in all pools.
-_all_first: PerProcess[set[Future[Any]]] = PerProcess(set)
+_all_started_first: PerProcess[set[Future[Any]]] = PerProcess(set)
 
 
 class Pool:
@@ -57,7 +57,7 @@ class Pool:
     def start_first(self, function: Callable[[], T]) -> Future[T]:
         """Start a function in one of the threads. Later calls of :meth:`call` begin when it has returned."""
         future = self.get().submit(copy_context().run, function)
-        for first in (self._first.get(), _all_first.get()):
+        for first in (self._first.get(), _all_started_first.get()):
             first.add(future)
             future.add_done_callback(first.discard)
         return future
@@ -184,7 +184,7 @@ async def release_in_own_thread(release: Callable[[], object]) -> None:
     Watches are opened with :meth:`Pool.start_first`. Without this wait, a watch that was requested before the release
     could begin after it, and miss it.
     """
-    earlier = _all_first.get().copy()
+    earlier = _all_started_first.get().copy()
     await in_own_thread(lambda: (wait(earlier), release()))
 
 

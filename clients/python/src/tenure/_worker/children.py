@@ -1,4 +1,9 @@
-"""The children of a supervisor: processes, or threads of its own process."""
+"""The children of a supervisor: processes, or threads of its own process.
+
+The *supervisor* is the part of a worker that talks to the cluster, and its children run the functions of tasks.
+``Child`` is the supervisor's end of the socket to one of them (see ``messages``). ``ChildThread`` and ``ChildProcess``
+add the start and the end of the thread or the process.
+"""
 
 from __future__ import annotations
 
@@ -203,6 +208,7 @@ class ChildProcess(Child):
         assert process.stdout is not None and process.stderr is not None
         waiter = threading.Thread(target=self._wait, name="tenure-wait", daemon=True)
         waiter.start()
+        # Each pipe of the child, with the supervisor's own descriptor that shows its output.
         pipes = {process.stdout.fileno(): 1, process.stderr.fileno(): 2}
         events = select.poll()
         for source in (self._channel.socket.fileno(), *pipes):

@@ -81,6 +81,6 @@ class JobTask:
 def status_of(view: Mapping[str, Any]) -> JobStatus:
     """Return the status in a response."""
     dates = {name: date_of(view.get(f"{name}_at")) for name in ("created", "ended", "expires")}
-    spans = {"time_left": span_of(view.get("left_ms")), "keep": span_of(view["keep_ms"])}
+    durations = {"time_left": span_of(view.get("left_ms")), "keep": span_of(view["keep_ms"])}
     holds = {"is_paused": bool(view.get("is_paused")), "waits_for": tuple(view.get("waits_for", ()))}
-    return record(JobStatus, view, **dates, **spans, **holds, on_failure=hook_of(view))
+    return record(JobStatus, view, **dates, **durations, **holds, on_failure=hook_of(view))

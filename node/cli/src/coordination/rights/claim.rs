@@ -15,16 +15,16 @@ use crate::coordination::held_session::{HeldSession, TRY_AGAIN_HINT, not_started
 use crate::shell::output::Output;
 use crate::shell::retry::reconnecting;
 
-/// Claims a primitive, and waits in line until `end`. The command has not started yet. So if the session is lost, or
-/// has less than `grace` left, it is replaced, and the primitive is claimed again.
+/// Claims a primitive, and waits in line until `wait_until`. The command has not started yet. So if the session is
+/// lost, or has less than `grace` left, it is replaced, and the primitive is claimed again.
 pub(super) async fn claim_with_retries(
     session: &mut HeldSession,
     (right, claim): (&RightId, NewClaim),
-    (end, grace): (Instant, Duration),
+    (wait_until, grace): (Instant, Duration),
     output: &Output,
 ) -> Result<Document<Claim>, Diagnostic> {
     loop {
-        let error = match claim_once(session, right, claim.clone(), end).await {
+        let error = match claim_once(session, right, claim.clone(), wait_until).await {
             Ok(grant) if grant.state == ClaimState::Held && session.ends_within(grace) => {
                 not_started(&named(right), session.end_reason())
             }
@@ -33,13 +33,13 @@ pub(super) async fn claim_with_retries(
             result => return result,
         };
         // The claim may still be in the line. It ends with its session, which holds nothing else.
-        // If the outcome is unknown, retries continue for one request timeout beyond `end`.
-        let last = if error.maybe_applied { end + session.cluster().call_timeout() } else { end };
-        if Instant::now() >= last {
+        // If the outcome is unknown, retries continue for one request timeout beyond `wait_until`.
+        let last_try_at = if error.maybe_applied { wait_until + session.cluster().call_timeout() } else { wait_until };
+        if Instant::now() >= last_try_at {
             return Err(error.maybe_applied(false));
         }
         tokio::time::sleep(PAUSE).await;
-        let remaining = end.saturating_duration_since(Instant::now());
+        let remaining = wait_until.saturating_duration_since(Instant::now());
         let next = reconnecting(Some(remaining), output, || session.successor()).await?;
         std::mem::replace(session, next).close().await;
     }
@@ -50,15 +50,15 @@ pub(super) async fn claim_once(
     session: &HeldSession,
     right: &RightId,
     claim: NewClaim,
-    end: Instant,
+    wait_until: Instant,
 ) -> Result<Document<Claim>, Diagnostic> {
     let cluster = session.cluster();
     // With `stay`, the node responds immediately and leaves the claim waiting in line. The loop below polls it.
-    let claim = NewClaim { session: session.id().to_owned(), stay: Instant::now() < end, ..claim };
+    let claim = NewClaim { session: session.id().to_owned(), stay: Instant::now() < wait_until, ..claim };
     let mut claim = cluster.fetch(rights::CLAIM.document().request(right, &claim).with_random_key()).await?;
     let mut last_error = None;
     while claim.state == ClaimState::Waiting {
-        let remaining = end.saturating_duration_since(Instant::now());
+        let remaining = wait_until.saturating_duration_since(Instant::now());
         if remaining.is_zero() {
             let why = format!("{} is held by another client", named(right));
             return Err(last_error.unwrap_or_else(|| Diagnostic::new(Code::Held, why)));

@@ -44,7 +44,11 @@ impl CommandOptions {
     /// Returns the payload of a command with these options. The directory is required on the node only if the user has
     /// named it, or if the program is a relative path in it. Otherwise it is only preferred. A cluster that is too old
     /// to know preferred directories gets none.
-    pub(crate) fn order(&self, command: Vec<OsString>, knows_preferred_folder: bool) -> Result<ExecPayload, Diagnostic> {
+    pub(crate) fn order(
+        &self,
+        command: Vec<OsString>,
+        knows_preferred_folder: bool,
+    ) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
         let is_in_directory = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
         let payload =

@@ -1,5 +1,8 @@
 //! `tenure task erase` and `tenure job erase`: erase finished tasks, with their files and related tasks (children,
 //! hooks and undo tasks).
+//!
+//! Erasure removes a task's data before its retention period ends, for example because its input was confidential. A
+//! task that cannot be erased yet is *kept*, and the command reports it as an error.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,7 +39,7 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &CommandFrame) -> Result<Ex
     }
     let kept = erasure.erase(&ids).await?;
     erasure.kept.extend(kept);
-    erasure.finish(KEPT_TASK).await
+    erasure.finish(KEPT_TASK_HINT).await
 }
 
 /// Removes a job, and erases its tasks and the tasks of all earlier jobs with this name.
@@ -56,7 +59,7 @@ pub(crate) async fn job(name: &str, is_forced: bool, frame: &CommandFrame) -> Re
             .hint("check the name; the job may be erased already"));
     }
     erasure.erase_when_free(&others).await?;
-    erasure.finish(KEPT_MEMBER).await
+    erasure.finish(KEPT_MEMBER_HINT).await
 }
 
 /// The requests of one command, and their results so far.
@@ -185,7 +188,7 @@ impl<'a> EraseCommand<'a> {
         (erased.related, erased.kept_related) = (self.related, id_strings(&self.kept_related));
         (erased.replays, erased.gaps) = (id_strings(&self.replays), self.gaps);
         print(&erased, self.output);
-        let kept = [(&erased.kept, "task", hint), (&erased.kept_related, "related task", KEPT_RELATED)];
+        let kept = [(&erased.kept, "task", hint), (&erased.kept_related, "related task", KEPT_RELATED_HINT)];
         let mut errors = Vec::new();
         for (tasks, noun, hint) in kept.into_iter().filter(|(tasks, ..)| !tasks.is_empty()) {
             let why = format!("{} cannot be erased: {}", counted(tasks.len(), noun), first_of(tasks));
@@ -193,7 +196,7 @@ impl<'a> EraseCommand<'a> {
         }
         if self.unknown > 0 {
             let why = format!("{} could not be found", counted(self.unknown, "task"));
-            errors.push(Diagnostic::new(Code::NotFound, why).hint(UNKNOWN));
+            errors.push(Diagnostic::new(Code::NotFound, why).hint(UNKNOWN_HINT));
         }
         errors.iter().for_each(|error| self.output.error(error));
         Ok(if errors.is_empty() { Exit::OK } else { Exit::FAILED })
@@ -244,16 +247,17 @@ fn print(erased: &ErasedTasks, output: &Output) {
     }
 }
 
-const KEPT_TASK: &str = "a task cannot be erased until it has finished and stopped, or while another task needs it; \
-                         to erase a task of a job, use `tenure job erase NAME`";
+const KEPT_TASK_HINT: &str = "a task cannot be erased until it has finished and stopped, or while another task \
+                              needs it; to erase a task of a job, use `tenure job erase NAME`";
 
-const KEPT_MEMBER: &str = "repeat the command when the tasks have stopped and no other task needs them; \
-                           to erase the tasks of another team, use that team's token";
+const KEPT_MEMBER_HINT: &str = "repeat the command when the tasks have stopped and no other task needs them; \
+                                to erase the tasks of another team, use that team's token";
 
-const KEPT_RELATED: &str = "they are unfinished, or a replay or another task needs them; erase them later by their ids, \
-                            which `-o json` lists in full";
+const KEPT_RELATED_HINT: &str = "they are unfinished, or a replay or another task needs them; erase them later by \
+                                 their ids, which `-o json` lists in full";
 
-const UNKNOWN: &str = "check the ids; a token with a prefix finds only tasks that have a record or are in the history";
+const UNKNOWN_HINT: &str =
+    "check the ids; a token with a prefix finds only tasks that have a record or are in the history";
 
 /// Maximum number of tasks in a request or a response.
 const PAGE: u32 = 1_000;

@@ -1,4 +1,7 @@
 //! The files of a rule that a build tool runs with `tenure run`: those that it needs, and those that it makes.
+//!
+//! For example, a rule of make runs its compiler in the cluster, in a shared directory. If the command is interrupted,
+//! make could take the half-written *target* for a finished one, so `--target` has it removed.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -1,4 +1,7 @@
 //! A master and the replicated state in one process.
+//!
+//! The benchmark of the master's decisions uses it, so that it measures no disk and no network. It applies the master's
+//! proposals directly to the state, without a log, and sends the messages that workers would send.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -1,5 +1,7 @@
 //! Benchmark of the primitives, and of the time until the cluster releases what a killed process held.
 //!
+//! A *figure* is one measured number. The `Rig` is the cluster under test, with a client for it.
+//!
 //! | figure | what |
 //! |---|---|
 //! | `txn_1`, `txn_128` | transactions of one condition and two writes, sequentially and concurrently |
@@ -44,14 +46,15 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
 /// Measures `txn_1` and `txn_128`.
 pub(super) async fn transactions(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = Vec::new();
+    // `width` is the number of transactions in flight.
     for width in [1, 128] {
         let name = format!("txn_{width}");
-        let once = async |index: usize| {
+        let one_transaction = async |index: usize| {
             let key = |part: &str| format!("bench/{index}/{part}");
             let transaction = rig.client.kv().txn().when(rev_of(key("barred")).is_absent());
             transaction.then(put(key("one"), VALUE)).then(put(key("two"), VALUE)).await.map(drop)
         };
-        figures.extend(Load { name: &name, width, length }.run(rig, once).await?);
+        figures.extend(Load { name: &name, width, length }.run(rig, one_transaction).await?);
     }
     Ok(figures)
 }
@@ -64,9 +67,9 @@ async fn notifications(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagn
     let (writer, watcher) = (rig.client_of(master).await?, rig.client_of(follower).await?);
     let watch = watcher.kv().watch(WATCHED).await?;
     let (sender, arrivals) = mpsc::channel(1);
-    let told = tokio::spawn(note_arrivals(watch, sender));
+    let watch_task = tokio::spawn(note_arrivals(watch, sender));
     let latencies = write_and_wait(&writer, arrivals, length).await;
-    told.abort();
+    watch_task.abort();
     Ok(latencies?.figures("watch.write_to_notify").into())
 }
 
@@ -92,7 +95,7 @@ async fn write_and_wait(
 ) -> Result<Latencies, Diagnostic> {
     let mut latencies = Latencies::new();
     let begin = Instant::now();
-    // The first write finds connections and sessions, so it is not counted.
+    // The first write also opens connections and sessions, so it is not counted.
     let mut is_first = true;
     while is_first || begin.elapsed() < length {
         let at = Instant::now();

@@ -1,5 +1,8 @@
 //! The files of a node: its outputs, the copies of other nodes' outputs, and the logs of failed attempts.
 //!
+//! `OutputStore` is the local disk of one node. It is not the optional output store, which is a shared directory or a
+//! bucket.
+//!
 //! An `Intent` says why a node sends a file. `Pair` is the usual case: the sender keeps the file, and this node holds a
 //! second copy. With `Leave`, the sender is leaving the cluster, so the limits are more generous. Files that this node
 //! writes for itself get the limits of `Pair`.

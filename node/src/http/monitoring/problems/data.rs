@@ -71,7 +71,10 @@ fn problem(capacity: &Capacity, steps_bytes: u64) -> ClusterProblem {
             "add workers, remove waiting tasks with `tenure task purge`",
         ),
         Resource::Steps => (
-            (ProblemCode::Quota, format!("the steps of tasks take {percent_used} % of the {mib} MiB that are left for them")),
+            (
+                ProblemCode::Quota,
+                format!("the steps of tasks take {percent_used} % of the {mib} MiB that are left for them"),
+            ),
             "steps",
             REMOVE_STEPS,
         ),

@@ -3,10 +3,13 @@
 //! Suppose that tasks of the type `train` need the label `gpu=a100`, and no worker for `train` has it. The tasks that
 //! have the same type, labels and resources form one *demand*, and the check reports one problem for it.
 //!
-//! A demand is *due* if its tasks could start as soon as a worker takes them. The master explains the oldest demands
-//! that are due. Each explanation costs it a pass over all workers. So this node checks the other demands itself, with
+//! A demand is *due* if its tasks could start as soon as a worker takes them. The master explains why the oldest due
+//! demands wait. Each explanation costs it a pass over all workers. So this node checks the other demands itself, with
 //! those rules of the master's filter that need only the workers' offers. These rules find every critical problem, even
 //! without a quorum.
+//!
+//! An explanation groups the workers by the reason why they reject the task (`Unfit`). The *closest* group is the one
+//! that comes nearest to accepting it, and its reason becomes the message.
 
 use std::collections::BTreeMap;
 
@@ -52,28 +55,28 @@ pub(super) async fn tasks(
     explanations.values().filter_map(avoidance).for_each(|problem| report.add(problem));
 
     // The three lists overlap, so the first one that contains a set of requirements supplies its number of tasks.
-    let mut found = BTreeMap::<Requirements, UnmetNeed>::new();
+    let mut unmet_needs = BTreeMap::<Requirements, UnmetNeed>::new();
     for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         // The master gives only the first reason of each worker, so taken slots can hide waiting parents.
         if let Some(closest) =
             explanations.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
         {
-            let need = unmet_part(need, &closest, &found);
-            found.entry(need).or_insert(UnmetNeed { closest, tasks, due: Some(example) });
+            let need = unmet_part(need, &closest, &unmet_needs);
+            unmet_needs.entry(need).or_insert(UnmetNeed { closest, tasks, due: Some(example) });
         }
     }
     for LaterDemand { kind, labels, resources, tasks, .. } in later.demands {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
         if let Some(closest) = closest_workers_in_offers(&need, workers).filter(needs_operator) {
-            let need = unmet_part(need, &closest, &found);
-            let finding = found.entry(need).or_insert(UnmetNeed { closest, tasks: 0, due: None });
+            let need = unmet_part(need, &closest, &unmet_needs);
+            let finding = unmet_needs.entry(need).or_insert(UnmetNeed { closest, tasks: 0, due: None });
             if finding.due.is_none() {
                 finding.tasks += tasks;
             }
         }
     }
-    found.iter().for_each(|(need, finding)| report.add(problem(need, finding)));
+    unmet_needs.iter().for_each(|(need, finding)| report.add(problem(need, finding)));
     Ok(())
 }
 
@@ -117,9 +120,13 @@ fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -
 }
 
 /// Returns the requirements without their resources, if tasks of any size have the same obstacle.
-fn unmet_part(need: Requirements, closest: &WorkerGroup, found: &BTreeMap<Requirements, UnmetNeed>) -> Requirements {
+fn unmet_part(
+    need: Requirements,
+    closest: &WorkerGroup,
+    unmet_needs: &BTreeMap<Requirements, UnmetNeed>,
+) -> Requirements {
     let any_size = Requirements { resources: Resources::default(), ..need.clone() };
-    let is_known = found.get(&any_size).is_some_and(|finding| finding.closest.unfit == closest.unfit);
+    let is_known = unmet_needs.get(&any_size).is_some_and(|finding| finding.closest.unfit == closest.unfit);
     if is_known || closest.unfit == Some(Unfit::LABEL) { any_size } else { need }
 }
 

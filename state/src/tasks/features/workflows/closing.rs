@@ -6,6 +6,9 @@
 //!
 //! A child that is closing counts as stopping in its job, so the undo tasks of a tree run from its leaves to its root.
 //! Tasks that depend on a closing task wait, and so do other tasks with its `one_per` key (W11).
+//!
+//! The type `Step`, and parameters of that type, are the context of the command that is being applied. Everywhere else,
+//! a step is a step of a workflow. `by` is an undo task: the task by which a step is undone.
 
 use std::collections::BTreeMap;
 use std::iter::successors;
@@ -41,14 +44,15 @@ impl Tasks {
             return;
         }
         if has_result {
+            // A task with a result undoes nothing, so its undo tasks are dropped.
             while self.workflows.pop_undo(id).is_some() {}
         }
         let jobs: Vec<JobId> = self.workflows.open_jobs_of(id).filter(|_| !is_on(Bug::SparesChildren)).collect();
         for &job in &jobs {
             self.jobs.stop_owned(job);
         }
-        let is_undone = !has_result && (self.has_undo_records(id) || self.undo.task_of(id).is_some());
-        if is_undone || has_leftovers || !jobs.is_empty() {
+        let needs_undo = !has_result && (self.has_undo_records(id) || self.undo.task_of(id).is_some());
+        if needs_undo || has_leftovers || !jobs.is_empty() {
             self.workflows.set_standing(id, SuspensionState::Closing);
         }
     }

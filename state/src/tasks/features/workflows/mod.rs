@@ -5,7 +5,10 @@
 //! attempt, and the task **sleeps** until a log entry ends the wait. A task that has finished is **closing** until its
 //! children have stopped and its steps are undone.
 //!
-//! This file has the tables and their indexes.
+//! This file has the tables and their indexes. A *row* is one element of a table, such as a stored step. *Round* has
+//! two senses. A task that restarts begins a new round (`restarts`). And the key of a child has a round, which counts
+//! the earlier children in its position whose steps were undone. These counts are stored for each *line*, which is a
+//! workflow together with its replays (`child_keys`).
 //!
 //! | module | subject |
 //! |---|---|
@@ -88,7 +91,7 @@ pub(in crate::tasks) struct Workflows {
     steps: Table<Arc<StoredStep>>,
     /// The undo tasks that have not begun, by the numbers of their steps.
     undos: Table<StepUndo>,
-    /// The *standing* of each task that sleeps, is paused or is closing.
+    /// The *standing* of each task that sleeps, is paused or is closing: which of these applies, and what it waits for.
     standings: Table<SuspensionState>,
     /// The queued signals of all tasks.
     inbox: SignalQueues,
@@ -98,6 +101,7 @@ pub(in crate::tasks) struct Workflows {
     round_inputs: Table<RoundInput>,
     /// The tasks that are done, and have signals that they have not received.
     undelivered: OrdSet<TaskId>,
+    /// The size of the steps of each task that has any.
     sizes: OrdMap<TaskId, Size>,
     /// The waits that are not decided, by the time at which they end.
     timers: OrdSet<(Moment, StepKey)>,
@@ -390,9 +394,9 @@ impl Tasks {
         match item {
             WorkflowItem::Step(task, step) => {
                 let is_new = self.workflows.step(task, &step.record.name).is_none();
-                let is_sound =
+                let is_valid =
                     is_new && task <= self.records.last_id() && self.workflows.check_step(task, &step.record).is_ok();
-                if is_sound {
+                if is_valid {
                     let is_undelivered = step.record.untaken_signal().is_some() && self.is_done(task);
                     self.workflows.undelivered.extend(is_undelivered.then_some(task));
                     let has_failed_undo = step.record.has_failed_undo;
@@ -402,18 +406,18 @@ impl Tasks {
                     }
                     self.workflows.discarded.extend(self.stage(task).is_none().then_some(task));
                 }
-                is_sound
+                is_valid
             }
             WorkflowItem::Signal(task, number, signal) => {
-                let is_sound = task <= self.records.last_id() && self.workflows.inbox.restore(task, number, signal);
-                self.workflows.discarded.extend((is_sound && self.stage(task).is_none()).then_some(task));
+                let is_valid = task <= self.records.last_id() && self.workflows.inbox.restore(task, number, signal);
+                self.workflows.discarded.extend((is_valid && self.stage(task).is_none()).then_some(task));
                 let is_undelivered = self.workflows.inbox.queued(task) > 0 && self.is_done(task);
                 self.workflows.undelivered.extend(is_undelivered.then_some(task));
-                is_sound
+                is_valid
             }
             WorkflowItem::Starter(task, starter) => {
-                let is_sound = self.stage(task).is_some() && starter.is_valid();
-                is_sound && self.workflows.starters.insert(&task, starter).is_none()
+                let is_valid = self.stage(task).is_some() && starter.is_valid();
+                is_valid && self.workflows.starters.insert(&task, starter).is_none()
             }
             WorkflowItem::RoundInput(task, input) => {
                 self.stage(task).is_some() && self.workflows.round_inputs.insert(&task, input).is_none()
@@ -440,7 +444,7 @@ impl Tasks {
     }
 
     fn restore_standing(&mut self, task: TaskId, standing: SuspensionState) -> bool {
-        let is_sound = !self.workflows.has_standing(task)
+        let is_valid = !self.workflows.has_standing(task)
             && match &standing {
                 SuspensionState::Asleep(_) | SuspensionState::AsleepAny(_) => {
                     let is_open =
@@ -453,10 +457,10 @@ impl Tasks {
                 }
                 SuspensionState::Closing => self.stage(task).is_some_and(TaskStage::is_final),
             };
-        if is_sound {
+        if is_valid {
             self.workflows.set_standing(task, standing);
             self.settle(task);
         }
-        is_sound
+        is_valid
     }
 }

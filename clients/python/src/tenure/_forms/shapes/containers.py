@@ -1,7 +1,11 @@
 """The shapes of lists, tuples, sets and dictionaries.
 
 A *shape* is a parsed annotation that restores the types of a decoded value, and records its findings in ``Notes``: see
-:mod:`.base`.
+:mod:`.base`. For example, JSON turns a tuple into a list, and the shape of ``tuple[int, ...]`` turns it back.
+
+The sender runs ``restore``, too (``notes.is_sending``), to learn what the receiver would get. ``notes.distance`` counts
+the parts that lack exactly the annotated type, so that a union can choose its closest member. ``notes.misfit`` is set
+if a part does not fit at all. ``found`` always holds the separate notes about one part.
 """
 
 from __future__ import annotations
@@ -171,11 +175,11 @@ class Dictionary(Container):
 
     def _restore_key(self, key: Any, notes: Notes) -> Any:
         is_doubtful = False
-        for reading in _key_candidates(key):
+        for candidate in _key_candidates(key):
             with suppress(ValueError):
-                restored = self._key.restore(reading, found := notes.fresh())
+                restored = self._key.restore(candidate, found := notes.fresh())
                 if not found.misfit:
-                    notes.distance += found.distance + (reading is not key)
+                    notes.distance += found.distance + (candidate is not key)
                     return restored
                 is_doubtful |= found.is_doubtful
         return notes.reject(key, f"{self._key.name} as a key", is_doubtful=is_doubtful)

@@ -64,6 +64,7 @@ impl JoinedFileDetector {
         if row.line.text.windows(UTF8_MARK.len()).any(|bytes| bytes == UTF8_MARK) {
             return Ok(Some(JoinedFileSign::WithinRow));
         }
+        // At least half of the row's parts are words of the header.
         if header_words > 0 && 2 * header_words >= parts.len() {
             return Ok(Some(JoinedFileSign::PossibleHeader));
         }
