@@ -159,7 +159,7 @@ pub(crate) async fn summary(state: &HttpState) -> Option<Summary> {
 
 async fn task_counts(state: &HttpState) -> Option<Counts> {
     let summary = summary(state).await?;
-    Some(counts(&summary, cancelled(state).await))
+    Some(counts(&summary, cancelled(state).await?))
 }
 
 async fn memory(state: &HttpState) -> Option<MemoryStatus> {
@@ -172,13 +172,11 @@ async fn archive(state: &HttpState) -> Option<ArchiveStats> {
     client.read_if_known::<ArchiveStats>(Query::Archive).await.ok().flatten()
 }
 
-/// Returns the number of cancelled tasks. It is zero if a node of the first release responds, because that release
-/// counts them as failed.
-async fn cancelled(state: &HttpState) -> u64 {
-    match state.node.client().timeout(TIMEOUT).read_stale(Query::Cancelled).await {
-        Ok(StateAnswer::Count(count)) => count,
-        _ => 0,
-    }
+/// Returns the number of cancelled tasks, or `None` if the read fails. The number is zero in a cluster of the first
+/// release, because that release counts them as failed.
+async fn cancelled(state: &HttpState) -> Option<u64> {
+    let client = state.node.client().timeout(TIMEOUT).stale();
+    client.read_if_known::<u64>(Query::Cancelled).await.ok().map(Option::unwrap_or_default)
 }
 
 fn counts(summary: &Summary, cancelled: u64) -> Counts {
