@@ -241,11 +241,14 @@ pub(crate) async fn complete_history(
     search: HistorySearch,
     page: HistoryPage,
 ) -> HistoryPage {
-    let own = page.clone();
-    delegate(files, move |files| async move { files.history.complete(asker, &search, own).await }).await.unwrap_or(page)
+    let local_page = page.clone();
+    delegate(files, move |files| async move { files.history.complete(asker, &search, local_page).await })
+        .await
+        .unwrap_or(page)
 }
 
-/// Runs work on the runtime of the files. Returns `None` if the node has stopped.
+/// Runs work on the tokio runtime that maintains the files, whichever thread calls it. Returns `None` if the node has
+/// stopped.
 async fn delegate<T, F>(files: Weak<Files>, work: impl FnOnce(Arc<Files>) -> F) -> Option<T>
 where
     T: Send + 'static,

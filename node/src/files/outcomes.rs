@@ -13,6 +13,7 @@ use super::Files;
 pub(crate) struct AttemptFiles {
     attempt: Attempt,
     outputs: Vec<FileRef>,
+    /// True if the attempt has failed, and the end of its log is to be kept.
     has_failed_log: bool,
 }
 

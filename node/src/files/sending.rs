@@ -2,6 +2,9 @@
 //!
 //! Each request has an `Intent`: `Look` only counts copies, `Pair` asks the other node to be the second location of the
 //! files, and `Leave` hands them over.
+//!
+//! This part of `Files` carries out the state machine's requests `Have`, `Probe`, `Put` and `Upload`. Here, *upload*
+//! means to put any file into the output store.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -66,6 +69,7 @@ impl Files {
             let is_last = part.is_empty() || end >= file.bytes;
             let answer = self.peers.ask(voter, &FileQuestion::Put { file, age, intent, offset, part }).await?;
             self.step(Input::Progressed);
+            // `Taken` acknowledges a part, and `Held` says that the voter has the whole file.
             match answer {
                 FileAnswer::Held(locations) if locations.len() == 1 => return Ok(locations[0]),
                 FileAnswer::Taken if !is_last => (offset, last_progress) = (end, Instant::now()),

@@ -63,6 +63,7 @@ impl Files {
         if !progress.is_complete {
             return Ok(progress);
         }
+        // Wait briefly for the copy to a second location, and tell the client if it is still in progress.
         progress.is_copying = if is_already_here {
             !self.wait_until(COPY_WAIT, |machine| !machine.is_transferring(file.id)).await
         } else {
@@ -96,6 +97,7 @@ impl Files {
         }
     }
 
+    /// Opens the upload on this disk after checking its hash. If it is missing or damaged, fetches it first.
     async fn open_upload(&self, hash: UploadHash) -> Result<File, TaskError> {
         if let Some(opened) = self.open_checked(hash).await {
             return Ok(opened);
@@ -103,7 +105,7 @@ impl Files {
         let file = self.find_upload(hash).await?;
         // Waits until no other attempt is fetching this upload. That attempt may have succeeded, so check again.
         let began = Instant::now();
-        let _claim = self.fetches.claim(file.id).await;
+        let _fetch_lock = self.fetches.claim(file.id).await;
         if let Some(opened) = self.open_checked(hash).await {
             return Ok(opened);
         }
@@ -143,6 +145,8 @@ impl Files {
         self.delete_if_damaged(file.id).await.map_err(write_error)?;
         let (me, mut offset, mut last_progress) = (self.peers.me, 0, began);
         loop {
+            // An iteration without progress yields the attempt's error, and the time without progress after which that
+            // error is returned.
             let (obstacle, stall_max) = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
                 Ok(Some(part)) if !part.is_empty() => {
                     let end = offset + part.len() as u64;
@@ -159,8 +163,8 @@ impl Files {
                 Ok(_) => return Err(TaskError::retry(message(LOST))),
                 Err(why) => {
                     // A new attempt would start from the first byte, so a fetch that has advanced waits longer.
-                    let is_brief = offset == 0 && StoredAnswer::is_store_outage(&why);
-                    (TaskError::postponed(message(&why)), if is_brief { STORE_STALL_MAX } else { STALL_MAX })
+                    let gives_up_early = offset == 0 && StoredAnswer::is_store_outage(&why);
+                    (TaskError::postponed(message(&why)), if gives_up_early { STORE_STALL_MAX } else { STALL_MAX })
                 }
             };
             if last_progress.elapsed() >= stall_max {

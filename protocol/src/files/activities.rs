@@ -43,7 +43,9 @@ pub(super) struct FileActivities {
     /// The waiting activities that wake up at a time.
     timers: BTreeSet<(Nanos, RequestId)>,
     transfers: TransferQueue,
-    last_wait: u64,
+    /// The number of the latest wait. Sleeps and waits for transfers get a `RequestId`, too, although they emit no
+    /// request.
+    last_wait_id: u64,
 }
 
 /// The procedures of one activity, the innermost last.
@@ -79,6 +81,7 @@ impl FileActivities {
         let mut ended = Vec::new();
         while let Some((stack, response)) = self.ready.pop_front() {
             match self.advance(stack, response, cx) {
+                // The activity that has ordered a group of transfers continues when the last of them has ended.
                 Some((FileActivity::Transfer(id), response)) => {
                     if let Some((wait, response)) = self.transfers.finish(id, response) {
                         self.deliver(wait, response);
@@ -155,9 +158,10 @@ impl FileActivities {
         }
     }
 
+    /// Stores an activity as waiting, and returns the new number under which it can be woken.
     fn wait(&mut self, stack: CallStack) -> RequestId {
-        self.last_wait += 1;
-        let wait = RequestId(self.last_wait);
+        self.last_wait_id += 1;
+        let wait = RequestId(self.last_wait_id);
         self.timers.extend(stack.deadline().map(|time| (time, wait)));
         self.waiting.insert(wait, stack);
         wait
@@ -172,6 +176,8 @@ impl FileActivities {
         Some(stack)
     }
 
+    /// Wakes the activities whose sleep has ended. If a time limit has expired instead, the called procedure is
+    /// abandoned, and its caller resumes with a failure.
     fn fire_timers(&mut self, now: Nanos) {
         while let Some(&(_, wait)) = self.timers.first().filter(|(time, _)| *time <= now) {
             let mut stack = self.stop_waiting(wait).expect("only a waiting activity has a timer");

@@ -15,6 +15,9 @@
 //! are still needed. Each activity runs a short procedure, which waits for one response at a time. All activities share
 //! the *ledger*, which lists the needed files with their partners.
 //!
+//! A *call* is an input for which the driver awaits a reply. A *pass* is a run over all files that was ordered, such as
+//! the *hand-over*, in which a leaving node gives its files to others.
+//!
 //! The rules are O1 to O6 and O9 in `docs/internals/rules.md`.
 //!
 //! # Invariants
@@ -64,6 +67,7 @@ pub struct FileReplica {
     awaited_copies: BTreeMap<CallId, StallCheck>,
     /// The number of times that any transfer has advanced.
     progress: u64,
+    /// The call of `Input::FinishShutdown` while it waits for its reply, and the stage that the shutdown has reached.
     shutdown: Option<(CallId, ShutdownStage)>,
 }
 
@@ -71,13 +75,16 @@ pub struct FileReplica {
 #[derive(Clone, Copy)]
 struct StallCheck {
     due: Nanos,
+    /// The value of `FileReplica::progress` when `due` was set.
     progress: u64,
 }
 
 /// The stages of [`Input::FinishShutdown`].
 #[derive(Clone, Copy)]
 enum ShutdownStage {
+    /// Looks for another voter that stays in the cluster. Without one, the hand-over is skipped.
     SeekingVoter,
+    /// Waits until the files of the last attempts and uploads are copied.
     AwaitingNewFiles,
     /// The hand-over with this number is the last one.
     HandingOver(u64),
@@ -168,6 +175,7 @@ impl FileReplica {
         }
     }
 
+    /// Passes the result of an activity that has ended to the timetable, the pass or the call that waits for it.
     fn finish(&mut self, now: Nanos, activity: FileActivity, response: Response, effects: &mut Vec<Effect>) {
         match activity {
             FileActivity::Routine(routine) => self.timetable.finish(routine, response.is_success(), now),
@@ -208,10 +216,10 @@ impl FileReplica {
     /// Moves a shutdown to its next stage. The last hand-over of files begins only after the files of all ended
     /// attempts are known, so that it covers them.
     fn advance_shutdown(&mut self, effects: &mut Vec<Effect>) {
-        let is_busy = self.shutdown.is_some() && self.has_new_files();
+        let awaits_new_files = self.shutdown.is_some() && self.has_new_files();
         let hand_overs = self.knowledge.passes.get_mut(MaintenancePass::HandOver);
         match self.shutdown {
-            Some((call, ShutdownStage::AwaitingNewFiles)) if !is_busy => {
+            Some((call, ShutdownStage::AwaitingNewFiles)) if !awaits_new_files => {
                 self.shutdown = Some((call, ShutdownStage::HandingOver(hand_overs.order())));
             }
             Some((call, ShutdownStage::HandingOver(number))) => {

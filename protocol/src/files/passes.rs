@@ -23,10 +23,11 @@ pub(super) struct Passes([PassSeries; MaintenancePass::ALL.len()]);
 pub(super) struct PassSeries {
     /// The most recent rounds, each with the number of the pass that serves it.
     rounds: VecDeque<(u64, u64)>,
-    /// This field and the next two are the numbers of the last pass that was ordered, that has begun, and that has
-    /// ended.
+    /// The number of the last pass that was ordered.
     ordered: u64,
+    /// The number of the last pass that has begun.
     begun: u64,
+    /// The number of the last pass that has ended.
     ended: u64,
     /// The last report of any pass.
     progress: Backlog,
@@ -81,6 +82,7 @@ impl PassSeries {
         (self.ended >= number).then_some(&self.result)
     }
 
+    /// Returns the result of the pass that serves a round, or the current progress if that pass has not ended.
     pub(super) fn backlog(&self, round: u64) -> Backlog {
         let number = self.rounds.iter().find(|(known, _)| *known == round).map(|(_, number)| *number);
         let result = number.and_then(|number| self.result(number)).cloned();

@@ -29,7 +29,8 @@ pub(super) struct Knowledge {
     pub(super) suspects: LossSuspects,
     pub(super) passes: Passes,
     pub(super) departure: Departure,
-    /// The time since which no other voter sees the files that this node puts into its store.
+    /// The time at which another voter first failed to see a file that this node had put into the store. It is reset
+    /// when a file is confirmed there. If it stays set, the nodes probably do not share the store.
     pub(super) unseen_since: Option<Nanos>,
     /// True if the last repair has found the disk short.
     was_short: bool,
@@ -44,7 +45,8 @@ pub(super) struct Departure {
     pub(super) last_hand_over: Option<Nanos>,
 }
 
-/// The [`Knowledge`], the environment and the time during one step.
+/// The view that a procedure gets for one step of the state machine: the time, the environment, the list of effects,
+/// and the fields of `Knowledge`, which are described there.
 pub(super) struct StepContext<'a> {
     pub(super) now: Nanos,
     pub(super) environment: &'a dyn Environment,
@@ -115,6 +117,8 @@ impl StepContext<'_> {
         self.read_voters_if_older(VOTERS_AGE_MAX)
     }
 
+    /// Like `read_voters`, with another limit for the age of the facts. If they are fresh, the procedure resumes with
+    /// an empty response, and finds the known facts in `self.voters`.
     pub(super) fn read_voters_if_older(&mut self, max_age: Duration) -> Next {
         if self.voters.begin_read(max_age, self.now) {
             Next::Ask(Request::ReadVoters(Consistency::Stale))
@@ -172,6 +176,7 @@ impl StepContext<'_> {
         }
     }
 
+    /// Notes whether a file matches its hash. If it does not, the output of its task is suspected to be lost.
     pub(super) fn note_verified(&mut self, id: FileId, is_intact: bool) {
         self.ledger.set_damaged(id, !is_intact);
         if !is_intact {

@@ -1,5 +1,9 @@
 //! The routines that maintain the files of tasks, and the pauses between their runs. A node repeats them for as long as
 //! it runs.
+//!
+//! `FileReplica` asks the timetable which routines are due, runs their procedures, and reports when each has ended. A
+//! *sweep* checks which of the files on the disk or in the output store are still needed. A *shortage* means that a
+//! writer has lacked disk space.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -20,6 +24,7 @@ pub(super) enum Routine {
     ShortageSweep,
     /// Deletes the needless objects in the output store.
     StoreSweep,
+    /// Deletes the old logs of tasks that have no record.
     LogExpiry,
     /// Copies the files that have lost their second copy.
     Repair,
@@ -86,7 +91,7 @@ impl Timetable {
 
     /// Returns a routine that is due, and counts it as running.
     pub(super) fn take_due(&mut self, now: Nanos) -> Option<Routine> {
-        let (routine, _) = self.wanted().find(|(_, due)| *due <= now)?;
+        let (routine, _) = self.eligible().find(|(_, due)| *due <= now)?;
         self.due.remove(&routine);
         self.running.insert(routine, now);
         self.has_shortage &= routine != Routine::ShortageSweep;
@@ -106,15 +111,18 @@ impl Timetable {
             Routine::LogExpiry if is_success => self.expiry_pause,
             _ => PAUSE,
         };
+        // The periodic sweep takes over once the first sweep has succeeded.
         let next = if routine == Routine::FirstSweep && is_success { Routine::Sweep } else { routine };
         self.due.insert(next, now + pause);
     }
 
     pub(super) fn next_deadline(&self) -> Nanos {
-        self.wanted().map(|(_, due)| due).min().unwrap_or(Nanos::NEVER)
+        self.eligible().map(|(_, due)| due).min().unwrap_or(Nanos::NEVER)
     }
 
-    fn wanted(&self) -> impl Iterator<Item = (Routine, Nanos)> {
+    /// Returns the routines that wait for their next run, with its time. The sweep for a shortage is left out unless
+    /// there has been a shortage.
+    fn eligible(&self) -> impl Iterator<Item = (Routine, Nanos)> {
         let due = self.due.iter().map(|(routine, due)| (*routine, *due));
         due.filter(|(routine, _)| *routine != Routine::ShortageSweep || self.has_shortage)
     }

@@ -1,7 +1,8 @@
 //! The other voters, and the order in which they are offered a file.
 //!
-//! A drained voter may be switched off next, and a voter in the same zone may fail together with this node. Both still
-//! get a file that no other voter takes.
+//! A node that needs a second copy of a file offers it to one voter after another. Some voters come last: a drained
+//! voter may be switched off next, a voter that has recently failed to respond may be down, and a voter in the same
+//! zone may fail together with this node. They still get a file that no other voter takes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -40,7 +41,7 @@ pub(super) struct Voters {
     others: Option<Vec<NodeId>>,
     details: VoterDetails,
     /// The drained nodes that the running hand-over has read. In a hand-over, this node gives its files away before it
-    /// leaves. A later stale read must not hide them.
+    /// leaves. These drains are kept apart from `details`, which a later stale read could replace with older facts.
     confirmed_drains: BTreeSet<NodeId>,
     last_read: Nanos,
 }
@@ -112,6 +113,8 @@ impl Voters {
         self.sort(voters, self.zone_of(holder), |node| environment.has_failed(node));
     }
 
+    /// Sorts the best voters first. Being drained weighs most, then a recent failure, and then being in `zone`, which
+    /// is the zone of the file's other copy.
     fn sort(&self, voters: &mut [PeerProcess], zone: Option<&str>, has_failed: impl Fn(NodeId) -> bool) {
         voters.sort_by_cached_key(|&PeerProcess { node, .. }| {
             (self.is_drained(node), has_failed(node), zone.is_some() && self.zone_of(node) == zone)

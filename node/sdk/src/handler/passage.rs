@@ -1,4 +1,8 @@
 //! The passage of an attempt through its steps: their order, and the loops that its waits for signals form.
+//!
+//! Suppose that a handler waits for `item-1`, `item-2` and `item-3`. Waits whose names differ only in digits form a
+//! *loop*. If a deployment shortens that loop, a signal that the task has already received would be dropped.
+//! `steps::dropped_signals` detects this by comparing the stored steps with the path that is recorded here.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +22,9 @@ pub(crate) struct Passage {
 /// A wait for signals that has returned to the handler.
 #[derive(Clone, Copy)]
 pub(crate) struct PassedWait {
+    /// The position of the wait in the order in which the cluster recorded the steps.
     pub(crate) number: u32,
+    /// Its position in the order in which the steps ended, or zero if the cluster has not numbered its end.
     pub(crate) end_order: u32,
     /// False after a timeout.
     pub(crate) has_value: bool,

@@ -10,6 +10,9 @@
 //!
 //! * Its losers are **held**: they neither return nor begin. If only waits are left beside them, the task pauses.
 //! * No other race may be decided in its place. If one is, the task pauses.
+//!
+//! The **end number** of a step is its position in the order in which the steps ended. A step is **open** while the
+//! handler awaits it. A race is called open if a loser has a handle, through which the handler can await it again.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -30,7 +33,9 @@ pub(crate) struct Races {
     received: HashSet<String>,
     /// The steps that have handles, through which the handler can await them again.
     started: HashSet<String>,
+    /// The handler's reaction to the latest outcome.
     reaction: Option<Reaction>,
+    /// The decisions of this attempt that have not been sent to the cluster.
     unstored: Vec<Win>,
     /// True if the handler may skip stored races because of a checkpoint.
     has_checkpoint: bool,
@@ -54,15 +59,19 @@ pub(crate) enum Contradiction {
     Replaced { loser: String, winner: String, earlier: String },
 }
 
+/// A race that an earlier attempt has decided.
 struct StoredRace {
     win: Win,
-    /// The end number and the beginning of the winner.
-    order: u32,
+    /// The end number of the winner.
+    end_order: u32,
+    /// The time at which the winner began.
     began: Option<ClusterTime>,
-    /// The step that began next after the end of the winner.
-    follower: Option<String>,
+    /// The step that began next after the end of the winner. If the handler has received its outcome, the handler is
+    /// past this race.
+    next_step: Option<String>,
     /// True if a replay has inherited it. The replay may run any race in front of it again.
     is_inherited: bool,
+    /// True if this attempt has repeated the race, or need not repeat it.
     is_repeated: bool,
 }
 
@@ -72,6 +81,7 @@ struct Reaction {
     ended: Option<ClusterTime>,
     /// The steps that have lost, with their end numbers. The number is zero if a step has not ended.
     losers: BTreeMap<String, u32>,
+    /// False while `losers` has entries that `Races::decide` has not seen.
     is_decided: bool,
     /// The index of the stored race that it has repeated.
     race: Option<usize>,
@@ -95,9 +105,9 @@ impl Races {
             let later = &begun[begun.partition_point(|other| other.began < step.ended)..];
             self.stored.push(StoredRace {
                 win: Win { winner: step.name.clone(), losers: step.losers.clone(), is_open: step.is_open_race },
-                order: step.end_order,
+                end_order: step.end_order,
                 began: step.began,
-                follower: later.iter().find(|other| other.name != step.name).map(|other| other.name.clone()),
+                next_step: later.iter().find(|other| other.name != step.name).map(|other| other.name.clone()),
                 is_inherited: step.attempt == 0,
                 is_repeated: false,
             });
@@ -136,7 +146,9 @@ impl Races {
         races.find(|race| self.is_pending(race)).map(|race| race.win.winner.as_str())
     }
 
-    /// Stops expecting the handler to repeat the race that this step has won, unless all its losers are open.
+    /// Stops expecting the handler to repeat the race that this step has won, unless all its losers are open. It is
+    /// called when work outside of steps may still delay a loser, because the duration of such work differs in each
+    /// attempt.
     pub(crate) fn waive_unless_open(&mut self, winner: &str, is_open: impl Fn(&str) -> bool) {
         if let Some(index) = self.by_winner.get(winner) {
             let race = &mut self.stored[*index];
@@ -147,20 +159,22 @@ impl Races {
     /// Compares the new losers of the last outcome with the stored races, and keeps those that must be stored.
     pub(crate) fn decide(&mut self) -> Result<(), Contradiction> {
         let Some(reaction) = self.reaction.as_ref().filter(|reaction| !reaction.is_decided) else { return Ok(()) };
-        let own = self.by_winner.get(&reaction.winner).copied();
+        let won_before = self.by_winner.get(&reaction.winner).copied();
         let has_same_losers = |race: &StoredRace| {
             self.is_pending(race) && race.win.losers.iter().all(|loser| reaction.losers.contains_key(loser))
         };
-        let index = reaction.race.or(own).or_else(|| self.stored.iter().position(has_same_losers));
-        let known = index.map(|index| &self.stored[index].win);
-        if own.is_none() {
-            self.check(reaction, known)?;
+        // Find the stored race that this decision repeats: the one that this reaction has matched already, the one that
+        // this step has won, or a pending one whose losers have all lost again.
+        let index = reaction.race.or(won_before).or_else(|| self.stored.iter().position(has_same_losers));
+        let stored_win = index.map(|index| &self.stored[index].win);
+        if won_before.is_none() {
+            self.check_against_stored(reaction, stored_win)?;
         }
-        let is_new = |loser: &&String| known.is_none_or(|win| !win.losers.contains(*loser));
-        let room = MAX_LOSERS.saturating_sub(known.map_or(0, |win| win.losers.len()));
-        let losers: Vec<String> = reaction.losers.keys().filter(is_new).take(room).cloned().collect();
+        let is_new = |loser: &&String| stored_win.is_none_or(|win| !win.losers.contains(*loser));
+        let capacity = MAX_LOSERS.saturating_sub(stored_win.map_or(0, |win| win.losers.len()));
+        let losers: Vec<String> = reaction.losers.keys().filter(is_new).take(capacity).cloned().collect();
         // A race stays in the step of its first winner, even if a deployment has renamed that step.
-        let winner = known.map_or(&reaction.winner, |win| &win.winner).clone();
+        let winner = stored_win.map_or(&reaction.winner, |win| &win.winner).clone();
         let is_open = losers.iter().any(|loser| self.started.contains(loser));
         if !losers.is_empty() {
             self.unstored.push(Win { winner, losers, is_open });
@@ -180,21 +194,22 @@ impl Races {
     }
 
     /// Checks the decision of a step that has won no stored race. It may repeat the `known` race of another step.
-    fn check(&self, reaction: &Reaction, known: Option<&Win>) -> Result<(), Contradiction> {
-        let (winner, last) = (reaction.winner.clone(), self.stored.last().map_or(0, |race| race.order));
+    fn check_against_stored(&self, reaction: &Reaction, known: Option<&Win>) -> Result<(), Contradiction> {
+        let (winner, last_race_end) = (reaction.winner.clone(), self.stored.last().map_or(0, |race| race.end_order));
         for (loser, order) in &reaction.losers {
             let is_known = known.is_some_and(|win| win.losers.contains(loser)) || self.winner_over(loser).is_some();
             // An earlier attempt has passed this outcome on its way to the last stored race.
-            if !is_known && (1..=last).contains(order) {
+            if !is_known && (1..=last_race_end).contains(order) {
                 return Err(Contradiction::Received { loser: loser.clone(), winner });
             }
         }
         if known.is_some() || self.has_checkpoint {
             return Ok(());
         }
-        // The handler has neither passed such a race, nor is it still on its way there.
+        // A pending race is replaced if the handler has neither passed it, nor can still be on its way there. The
+        // handler can be on its way only to a race whose winner began at or after the end of this winner.
         let is_replaced = |race: &&StoredRace| {
-            let is_passed = race.follower.as_ref().is_some_and(|follower| self.received.contains(follower));
+            let is_passed = race.next_step.as_ref().is_some_and(|next_step| self.received.contains(next_step));
             self.is_pending(race) && !race.is_inherited && !is_passed && race.began < reaction.ended
         };
         match (self.stored.iter().find(is_replaced), reaction.losers.keys().next()) {

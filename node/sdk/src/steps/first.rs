@@ -109,11 +109,13 @@ impl<'a, E: Send + 'a> First<'a, E> {
     /// Runs the race as a step, and returns the winner's event, or `None` after the timeout.
     async fn wait(self, until: When) -> Result<Option<E>, TaskError> {
         let active = ActiveStep::open(self.cx, self.name.clone(), StepKind::Signal)?;
-        // `new` remembers how far the handler has come, for the check that this wait does not replace a renamed one.
-        let (cx, new, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
+        // `opened_at` remembers how far the handler has come, for the check that this wait does not take the place of
+        // an earlier wait that a deployment has renamed or removed.
+        let (cx, opened_at, sources) = (self.cx, NewWait::at(self.cx), self.sources.clone());
+        // Until the cluster has recorded this wait, later waits for the same sources are held back.
         active.set_unsent_sources(sources.clone());
         let work = async {
-            let record = active.wait_for_outcome(find_or_begin_wait(&active, &sources, new, until).await).await;
+            let record = active.wait_for_outcome(find_or_begin_wait(&active, &sources, opened_at, until).await).await;
             (PassedWait::of(&record), self.event_of_winner(&active, record).await)
         };
         let (passed, event) = active.run(work.boxed()).await;
@@ -128,12 +130,12 @@ impl<'a, E: Send + 'a> First<'a, E> {
         let Self { name, sources, mut arms, .. } = self;
         let Some(StepOutcome::Value(value)) = record.outcome else { return None };
         let winner = record.winner.unwrap_or(name);
-        let Some(place) = sources.iter().position(|source| *source == winner) else {
+        let Some(index) = sources.iter().position(|source| *source == winner) else {
             let (wait, winner, rerun) = (quoted(&active.name), quoted(&winner), active.rerun_advice());
             let why = format!("the wait {wait} was won by {winner}; deploy code that waits for it, or use {rerun}");
             return active.pause(&why).await;
         };
-        let error = match arms.swap_remove(place)(active, &value) {
+        let error = match arms.swap_remove(index)(active, &value) {
             Ok(event) => return Some(event),
             Err(error) => error,
         };
@@ -154,7 +156,12 @@ impl<'a, E: Send + 'a> IntoFuture for First<'a, E> {
 }
 
 /// Returns the record of a wait for these sources, and begins the wait if it has none.
-async fn find_or_begin_wait(active: &ActiveStep<'_>, sources: &[String], new: NewWait, until: When) -> StepRecord {
+async fn find_or_begin_wait(
+    active: &ActiveStep<'_>,
+    sources: &[String],
+    opened_at: NewWait,
+    until: When,
+) -> StepRecord {
     let fence = active.cx.fence();
     // A race whose only source has the name of the wait is a plain wait for that signal.
     let action = if sources == [active.name.as_str()] {
@@ -167,7 +174,7 @@ async fn find_or_begin_wait(active: &ActiveStep<'_>, sources: &[String], new: Ne
     let record = match active.claim_record().await {
         Some(known) if !is_outdated(&known) => known,
         Some(_) => active.send(action).await,
-        None => match pause_before_wait(active, new, sources) {
+        None => match pause_before_wait(active, opened_at, sources) {
             Some(pause) => active.halt(pause).await,
             None => active.send(action).await,
         },

@@ -1,5 +1,8 @@
 //! Detects whether a value contains a hash map or a hash set, whose order would differ in each attempt.
 //!
+//! When a handler receives a signal or the result of a child, this check decides whether it gets the warning in
+//! `order`.
+//!
 //! It decodes the JSON with a deserializer that inspects the type of each collection, so the value's type needs to
 //! implement only `Deserialize`.
 //!
@@ -34,7 +37,7 @@ fn entries(map: Map<String, Value>, is_found: &Cell<bool>) -> impl Iterator<Item
 
 /// Defines the methods for integers and booleans. As keys of a JSON object they are strings, which must be parsed
 /// first.
-macro_rules! keys {
+macro_rules! key_methods {
     ($($method:ident)*) => {$(
         fn $method<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
             match self.value {
@@ -50,14 +53,15 @@ impl<'de> Deserializer<'de> for TypeProbe<'_> {
 
     fn deserialize_any<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value> {
         let Self { value, is_found } = self;
-        let note = |count: usize| is_found.set(is_found.get() || (count > 1 && is_hashed::<V::Value>()));
+        // `V::Value` is the type that the visitor builds, such as `HashSet<u8>`.
+        let note_collection = |count: usize| is_found.set(is_found.get() || (count > 1 && is_hashed::<V::Value>()));
         match value {
             Value::Array(items) => {
-                note(items.len());
+                note_collection(items.len());
                 visitor.visit_seq(SeqDeserializer::new(items.into_iter().map(|value| Self { value, is_found })))
             }
             Value::Object(map) => {
-                note(map.len());
+                note_collection(map.len());
                 visitor.visit_map(MapDeserializer::new(entries(map, is_found)))
             }
             scalar => scalar.deserialize_any(visitor),
@@ -82,8 +86,8 @@ impl<'de> Deserializer<'de> for TypeProbe<'_> {
         visitor.visit_enum(MapAccessDeserializer::new(MapDeserializer::new(entries(map, self.is_found))))
     }
 
-    keys!(deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 deserialize_bool);
-    keys!(deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128);
+    key_methods!(deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 deserialize_i128 deserialize_bool);
+    key_methods!(deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_u128);
 
     serde::forward_to_deserialize_any! {
         f32 f64 char str string bytes byte_buf unit unit_struct seq tuple tuple_struct map struct identifier ignored_any

@@ -22,11 +22,11 @@ pub async fn remedy_warning(client: &Client, task: TaskId, remedy: &Remedy) -> R
     }
     let steps = steps_without_values(client, task).await?;
     let step = steps.iter().find(|step| step.name == *name && step.outcome.is_some());
-    Ok(step.and_then(|step| kept_undo(task, step).or_else(|| unhandled_signal(task, step, &steps))))
+    Ok(step.and_then(|step| kept_undo_warning(task, step).or_else(|| unhandled_signal_warning(task, step, &steps))))
 }
 
 /// Returns the warning for a step whose undo task was recorded for its first run.
-fn kept_undo(task: TaskId, step: &StepRecord) -> Option<String> {
+fn kept_undo_warning(task: TaskId, step: &StepRecord) -> Option<String> {
     let name = step.name.escape_debug();
     let difference = if step.kind == StepKind::Children {
         "a child whose input has changed gets a new idempotency key, and its work may never be undone"
@@ -43,7 +43,7 @@ fn kept_undo(task: TaskId, step: &StepRecord) -> Option<String> {
 }
 
 /// Returns the warning for a wait that has taken a queued signal, if code or children have finished after it.
-fn unhandled_signal(task: TaskId, wait: &StepRecord, steps: &[StepRecord]) -> Option<String> {
+fn unhandled_signal_warning(task: TaskId, wait: &StepRecord, steps: &[StepRecord]) -> Option<String> {
     let is_work = |step: &StepRecord| matches!(step.kind, StepKind::Run | StepKind::Children) && !step.is_patch;
     let follows = |step: &StepRecord| step.outcome.is_some() && step.position() > wait.position();
     let later = steps.iter().filter(|step| wait.queued_as.is_some() && is_work(step) && follows(step));

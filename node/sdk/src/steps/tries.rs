@@ -1,4 +1,7 @@
 //! The retries and the time limit of a step's code.
+//!
+//! A *try* is one run of the step's code. An option that is `None` has its default: the constant at the end of this
+//! file, or no time limit.
 
 use std::time::Duration;
 

@@ -4,6 +4,9 @@
 //! requests up to [`AHEAD_MAX`] bytes, and takes each part from that response. The server keeps sending while the
 //! reader is busy, until the buffers of the connection are full.
 //!
+//! A *part* is what a reader gets from one read. A *chunk* is a piece of the response, of any size that the backend
+//! chooses.
+//!
 //! # Invariants
 //!
 //! * At most [`OPEN_MAX`] downloads reach beyond their first part. Further readers make one request for each part.
@@ -34,8 +37,10 @@ pub(super) struct Downloads {
 pub(super) struct StoreDownload {
     file: FileRef,
     unread: Range<u64>,
+    /// The rest of the last chunk, which no part has used yet.
     chunk: Bytes,
     chunks: Chunks,
+    /// Present if this download reads ahead, and so counts towards `OPEN_MAX`.
     _permit: Option<OwnedSemaphorePermit>,
 }
 

@@ -1,4 +1,7 @@
 //! The listing and deletion of the objects of this cluster. The state machine decides which objects are deleted.
+//!
+//! A sweep of the store reads a long listing one page at a time, with a separate request for each page. So the store
+//! keeps each unfinished listing open, under a number that the state machine has chosen.
 
 use std::io;
 use std::time::Duration;
@@ -19,9 +22,9 @@ impl Store {
         listing: u64,
         is_first: bool,
     ) -> Result<Option<Vec<StoredObject>>, String> {
-        let open = self.listings.lock().remove(&listing);
+        let continued = self.listings.lock().remove(&listing);
         let begun = is_first.then(|| self.backend.clone().list(cluster.to_string()));
-        let mut pages = begun.or(open).ok_or("the listing of the store has expired")?;
+        let mut pages = begun.or(continued).ok_or("the listing of the store has expired")?;
         let page = with_timeout(TIMEOUT, pages.try_next()).await.map_err(|error| self.explain(&error))?;
         let Some(names) = page else { return Ok(None) };
         self.delete_names(cluster, names.iter().filter(|name| name.starts_with(PROBE)).cloned().collect()).await?;

@@ -50,6 +50,7 @@ use self::source::CheckedSource;
 pub(crate) struct Store {
     backend: Arc<dyn StoreBackend>,
     downloads: Arc<Downloads>,
+    /// The last failure of the store, until a probe succeeds.
     fault: watch::Sender<Option<StoreFault>>,
     /// The directories of other clusters, if they were listed since the last probe.
     other_clusters: Arc<Mutex<Option<Vec<String>>>>,
@@ -60,26 +61,29 @@ pub(crate) struct Store {
 impl Store {
     /// Checks the settings of a store. Does not use the store, because a faulty one must not prevent a start.
     pub(crate) fn new(place: &str, config: Option<&Path>) -> Result<Self, Diagnostic> {
-        let wrong = |why: String| Diagnostic::new(Code::Config, format!("cannot use the store `{place}`: {why}"));
+        let config_error =
+            |why: String| Diagnostic::new(Code::Config, format!("cannot use the store `{place}`: {why}"));
         let backend: Arc<dyn StoreBackend> = match (place.split_once("://"), config) {
             (None, _) => {
-                let root = std::path::absolute(paths::expand_home(place).map_err(wrong)?);
-                Arc::new(SharedDirectory::new(root.map_err(|error| wrong(error.to_string()))?))
+                let root = std::path::absolute(paths::expand_home(place).map_err(config_error)?);
+                Arc::new(SharedDirectory::new(root.map_err(|error| config_error(error.to_string()))?))
             }
             #[cfg(feature = "s3")]
             (Some(("s3", path)), Some(config)) => {
                 let variables = settings::variables(|name| std::env::var(name).ok());
-                Arc::new(s3::Bucket::new(path, config, variables).map_err(wrong)?)
+                Arc::new(s3::Bucket::new(path, config, variables).map_err(config_error)?)
             }
             (Some(("s3", _)), None) if cfg!(feature = "s3") => {
-                return Err(wrong("a bucket needs keys".into()).hint("name the file that has them with --store-config"));
+                return Err(
+                    config_error("a bucket needs keys".into()).hint("name the file that has them with --store-config")
+                );
             }
             (Some(("s3", _)), _) => {
-                return Err(wrong("this build lacks the feature `s3`".into())
+                return Err(config_error("this build lacks the feature `s3`".into())
                     .hint("in a clone of Tenure, run `cargo install --locked --path node --features s3`"));
             }
             (Some((scheme, _)), _) => {
-                return Err(wrong(format!("`{scheme}` is not a known kind of store"))
+                return Err(config_error(format!("`{scheme}` is not a known kind of store"))
                     .hint("name a directory, or a bucket as s3://BUCKET/PREFIX"));
             }
         };

@@ -42,9 +42,9 @@ impl SharedDirectory {
     fn run<T: Send + 'static>(&self, work: impl FnOnce(&Path) -> io::Result<T> + Send + 'static) -> StoreFuture<T> {
         let (root, threads) = (self.root.clone(), Arc::clone(&self.threads));
         Box::pin(async move {
-            let thread = threads.acquire_owned().await;
+            let permit = threads.acquire_owned().await;
             let done = spawn_blocking(move || -> io::Result<T> {
-                let _thread = thread;
+                let _permit = permit;
                 if !root.try_exists()? {
                     return Err(io::Error::other(format!("the directory {} does not exist", root.display())));
                 }
@@ -86,9 +86,9 @@ impl StoreBackend for SharedDirectory {
     }
 
     fn list(self: Arc<Self>, directory: String) -> KeyPages {
-        let next = move |rest: Option<ReadDir>| {
+        let next = move |open_listing: Option<ReadDir>| {
             let directory = directory.clone();
-            self.run(move |root| match rest.map_or_else(|| fs::read_dir(root.join(directory)), Ok) {
+            self.run(move |root| match open_listing.map_or_else(|| fs::read_dir(root.join(directory)), Ok) {
                 Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
                 entries => {
                     let mut entries = entries?;
@@ -108,13 +108,13 @@ impl StoreBackend for SharedDirectory {
     }
 }
 
-/// Writes a temporary file, and renames it to `path`. Errors from setting permissions are ignored, because some file
-/// systems have none.
+/// Writes a temporary file, the *draft*, and renames it to `path`. Errors from setting permissions are ignored, because
+/// some file systems have none.
 fn write(root: &Path, path: &Path, mut source: CheckedSource) -> io::Result<()> {
     let (directory, root_metadata) = (path.parent().unwrap_or(root), root.metadata()?);
     if !directory.exists() {
         tolerate(ErrorKind::AlreadyExists, fs::create_dir(directory))?;
-        // With the sticky bit, the master could not delete the files of other users.
+        // The mask leaves out the root's sticky bit, with which the master could not delete the files of other users.
         let set_mode = |mask: u32| fs::set_permissions(directory, Permissions::from_mode(root_metadata.mode() & mask));
         // A sandbox may refuse every mode with the setgid bit, as systemd's `RestrictSUIDSGID` does.
         let _ = set_mode(SETGID | 0o777).or_else(|_| set_mode(0o777));
@@ -171,6 +171,7 @@ fn name_of(entry: &DirEntry) -> String {
     entry.file_name().to_string_lossy().into_owned()
 }
 
+/// Treats an error of this kind as a success.
 fn tolerate(kind: ErrorKind, result: io::Result<()>) -> io::Result<()> {
     result.or_else(|error| if error.kind() == kind { Ok(()) } else { Err(error) })
 }

@@ -33,6 +33,7 @@ impl Procedure for DiskSweep {
     }
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        // While `unconfirmed` has entries, the response is from the partner in its first entry.
         if let Some((partner, files)) = self.unconfirmed.pop_front() {
             match response {
                 Response::Locations(locations) => note_confirmations(partner, &files, locations, cx),
@@ -52,6 +53,7 @@ impl Procedure for DiskSweep {
             (Some(remaining), Response::Voters(_)) => {
                 Next::call(FileCheck::new(take_front(remaining, PAGE), self.occasion))
             }
+            // The check of a page has ended, with the files that stay.
             (Some(_), Response::Files(kept)) if self.occasion == Occasion::Routine => {
                 (self.unconfirmed, self.pause) = (batches_by_partner(&kept, cx), PAUSE_PER_KEPT * kept.len() as u32);
                 self.ask_next_partner()
@@ -77,6 +79,7 @@ impl DiskSweep {
     }
 }
 
+/// Groups the needed files by the node that has their second copy, in batches that fit into one request.
 fn batches_by_partner(files: &[DiskFile], cx: &StepContext<'_>) -> VecDeque<(PeerProcess, Vec<FileRef>)> {
     let mut groups = BTreeMap::<PeerProcess, Vec<FileRef>>::new();
     for file in cx.needed_files(files.iter().map(|file| file.id)) {

@@ -19,8 +19,9 @@ pub(in crate::files) struct KnownErasures {
     read: u64,
     /// The number of ranges whose outputs and logs were deleted.
     applied: u64,
-    /// True if this node has had the log or any data. Other nodes do not read the list.
-    is_concerned: bool,
+    /// True if this node has had the replicated log, or any output, task log or history. Other nodes have nothing to
+    /// erase, so their routine checks do not read the list.
+    may_hold_data: bool,
 }
 
 impl KnownErasures {
@@ -58,8 +59,8 @@ impl ErasureCheck {
 
 impl Procedure for ErasureCheck {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
-        cx.erasures.is_concerned |= cx.environment.part() != Part::Outside;
-        if self.is_ordered() || cx.erasures.is_concerned {
+        cx.erasures.may_hold_data |= cx.environment.part() != Part::Outside;
+        if self.is_ordered() || cx.erasures.may_hold_data {
             self.read_next_page(cx)
         } else {
             Next::Ask(Request::HasAnyData)
@@ -71,7 +72,7 @@ impl Procedure for ErasureCheck {
             // These two are the responses to `HasAnyData`.
             Response::Answer(false) => Next::DONE,
             Response::Answer(true) => {
-                cx.erasures.is_concerned = true;
+                cx.erasures.may_hold_data = true;
                 self.read_next_page(cx)
             }
             Response::Erasures(page) if !page.ranges.is_empty() => {
@@ -79,6 +80,7 @@ impl Procedure for ErasureCheck {
                 page.ranges.into_iter().for_each(|(first, last)| cx.erasures.tasks.insert(first, last));
                 self.read_next_page(cx)
             }
+            // An empty page marks the end of the list.
             Response::Erasures(end) => {
                 self.position = cx.erasures.read;
                 // A routine check deletes files only if the list has new ranges. An ordered check does so whenever the

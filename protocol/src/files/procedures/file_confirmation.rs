@@ -85,6 +85,7 @@ impl Procedure for FileConfirmation {
             // This node may have begun to leave meanwhile. Its last hand-over might then miss the files.
             Response::InStore { .. } if self.intent != Intent::Look && cx.is_leaving() => Next::fail(LEAVING),
             Response::InStore { found, unknown } => self.confirm(&found, &unknown, cx),
+            // The moves and deletions are done. For a leaving caller, the files are then synced before the reply.
             Response::Done if !self.unsynced.is_empty() => Next::Ask(Request::Sync(std::mem::take(&mut self.unsynced))),
             Response::Done => Next::End(Response::Locations(std::mem::take(&mut self.locations))),
             failure => Next::give_up(failure),
@@ -139,11 +140,13 @@ impl FileConfirmation {
         let caller = Partner::Node(self.caller.process());
         cx.ledger.enter(file, cx.now);
         if self.intent == Intent::Leave {
+            // The caller is leaving, so it cannot be the partner, and this copy must be durable.
             cx.ledger.unpair(file.id, caller, cx.now);
             self.unsynced.push(file.id);
         } else {
             cx.ledger.pair(file.id, caller, self.intent);
         }
+        // Let the next repair put the file into the store.
         if cx.belongs_in_store(file.id) {
             cx.ledger.schedule(file.id, cx.now, Duration::ZERO);
         }

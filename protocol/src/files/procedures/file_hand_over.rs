@@ -28,7 +28,7 @@ pub(super) struct FileHandOver {
     /// later has its sender as its partner, or waits for its own copy.
     offered: Vec<FileRef>,
     /// True after all files were offered once.
-    has_given: bool,
+    has_offered_all: bool,
     /// The reason why the sweep has not checked all files.
     sweep_failure: Option<String>,
     /// The reason why something could not be handed over. The procedure fails with it.
@@ -45,9 +45,11 @@ enum HandOverStage {
     Sweeping,
     /// Reads which voters are drained. They may be switched off next, so other partners are preferred.
     ReadingDrains,
+    /// Finds a durable partner for each file that lacks one, batch by batch.
     Giving,
     /// Only after a failed sweep: counts the outputs on the disk that are not in the ledger.
     CountingUnchecked,
+    /// Waits until a voter has fetched the task history.
     GivingHistory,
     /// Copies each file to a third node, to replace the copy on this one. This comes last, because a shutdown may run
     /// out of time.
@@ -57,7 +59,7 @@ enum HandOverStage {
 impl Procedure for FileHandOver {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
         cx.departure.last_hand_over = Some(cx.now);
-        report(files_to_give(cx), 0, cx);
+        report_remaining(files_to_give(cx), 0, cx);
         if cx.ledger.is_empty() { Next::Resume(Response::Done) } else { cx.read_voters() }
     }
 
@@ -81,7 +83,7 @@ impl Procedure for FileHandOver {
                 // The drains are read a second time after the files were given away. A receiver may have been drained
                 // meanwhile, and may have finished its own hand-over before these files arrived. They are then given
                 // away again.
-                if !dismiss_drained_partners(cx) && self.has_given {
+                if !dismiss_drained_partners(cx) && self.has_offered_all {
                     return self.count_remaining_files(cx);
                 }
                 self.offered = files_to_give(cx);
@@ -123,12 +125,14 @@ impl FileHandOver {
         self.enter(HandOverStage::ReadingDrains, Next::Ask(Request::ReadVoters(consistency)))
     }
 
+    /// Gives the next batch away. After the last batch of the first offer, the drains are read again. After the last
+    /// batch of a second offer, the remaining files are counted.
     fn give_next_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
         if !self.remaining.is_empty() {
-            report(self.remaining.iter().copied(), 0, cx);
+            report_remaining(self.remaining.iter().copied(), 0, cx);
             let batch = take_front(&mut self.remaining, BATCH);
             self.enter(HandOverStage::Giving, Next::call(PartnerSearch::new(batch, Intent::Leave)))
-        } else if std::mem::replace(&mut self.has_given, true) {
+        } else if std::mem::replace(&mut self.has_offered_all, true) {
             self.count_remaining_files(cx)
         } else {
             self.read_drains(cx)
@@ -144,10 +148,12 @@ impl FileHandOver {
         }
     }
 
+    /// Reports the outputs that could not be handed over, and then begins to hand over the history. `unchecked` is the
+    /// number of outputs on the disk that a failed sweep has not checked.
     fn give_history(&mut self, unchecked: u64, cx: &mut StepContext<'_>) -> Next {
         let obstacle = self.obstacle.take().or(self.sweep_failure.take()).unwrap_or_else(|| NO_VOTER.into());
         self.offered.retain(|file| cx.ledger.lacks_partner(file.id, Intent::Leave));
-        self.obstacle = (report(self.offered.drain(..), unchecked, cx) > 0).then_some(obstacle);
+        self.obstacle = (report_remaining(self.offered.drain(..), unchecked, cx) > 0).then_some(obstacle);
         cx.effects.push(Effect::OutputsHandedOver);
         self.enter(HandOverStage::GivingHistory, Next::Ask(Request::HandOverHistory))
     }
@@ -172,7 +178,7 @@ fn files_to_give(cx: &StepContext<'_>) -> Vec<FileRef> {
 
 /// Reports the work that remains in the hand-over: the outputs among `files`, plus `unchecked` outputs of unknown size.
 /// Returns their total number.
-fn report(files: impl IntoIterator<Item = FileRef>, unchecked: u64, cx: &mut StepContext<'_>) -> u64 {
+fn report_remaining(files: impl IntoIterator<Item = FileRef>, unchecked: u64, cx: &mut StepContext<'_>) -> u64 {
     let outputs = files.into_iter().filter(|file| !file.id.is_log());
     let (count, bytes) =
         outputs.fold((unchecked, 0), |(count, bytes), file| (count + 1, file.bytes.saturating_add(bytes)));
@@ -187,7 +193,8 @@ fn count_unchecked(listed: &[DiskFile], cx: &StepContext<'_>) -> u64 {
     kept.filter(|file| !known.contains(&file.id)).count() as u64
 }
 
-/// Dismisses the partners that are drained, if any voter is not. Returns true if there were such partners.
+/// Dismisses the drained partners, unless all voters that are up are drained, too. Returns true if it has dismissed
+/// any.
 fn dismiss_drained_partners(cx: &mut StepContext<'_>) -> bool {
     let mut drained = cx.ledger.partner_processes();
     drained.retain(|partner| cx.voters.is_drained(partner.node));

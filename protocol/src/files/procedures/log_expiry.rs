@@ -68,6 +68,7 @@ impl Procedure for LogExpiry {
                 Some((task, _)) => Next::Ask(Request::IsInHistory(*task)),
                 None => Next::Sleep(self.pause),
             },
+            // The response to `IsInHistory`.
             Response::Answer(is_in_history) => {
                 let (_, logs) = self.unrecorded.pop_front().expect("the history was asked about this task");
                 if is_in_history {

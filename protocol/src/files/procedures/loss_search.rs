@@ -7,6 +7,9 @@
 //! An audit only adds suspects. A separate, regular search checks each suspect again, and confirms or drops it. Here a
 //! *command* is a task that runs a program, and its output is *needed* unless it may be evicted.
 //!
+//! Both searches are a `LossSearch`. For each batch of tasks, it reads the voters, the records of the tasks, and the
+//! results that name their files. It then asks one node after another for the files that are still missing.
+//!
 //! # Invariants
 //!
 //! * A suspect is reported only after a check of its own, and only until its output is found or is not needed any more.
@@ -63,8 +66,9 @@ impl LossSuspects {
 /// Looks for the needed files of some tasks, batch by batch and at a slow pace.
 pub(in crate::files) struct LossSearch {
     scope: Scope,
-    /// The tasks of the present batch, and its start.
+    /// The tasks of the present batch.
     batch: Vec<TaskId>,
+    /// The time at which the batch began.
     began: Nanos,
     /// The needed files of the batch that have not been found yet, each with the node that has written it.
     missing: Vec<(NodeId, FileRef)>,
@@ -76,6 +80,7 @@ pub(in crate::files) struct LossSearch {
     lookups: VecDeque<(NodeId, Vec<FileRef>)>,
 }
 
+/// The tasks that a search covers.
 enum Scope {
     /// The suspects that are still to be checked.
     Suspects(VecDeque<TaskId>),
@@ -144,6 +149,7 @@ impl LossSearch {
     pub(in crate::files) fn audit(cx: &StepContext<'_>) -> Self {
         let running = if cx.environment.is_master() { cx.environment.processes() } else { BTreeSet::new() };
         let is_due = cx.suspects.audited.as_ref().is_none_or(|before| !before.is_subset(&running));
+        // An audit starts at the lowest id. With `None` in its place, it ends immediately.
         Self::new(Scope::Audit((is_due && !mutants::is_on(Bug::NeverAudits)).then_some(TaskId(0)), running))
     }
 
@@ -175,8 +181,8 @@ impl LossSearch {
 
     fn ask_next_node(&mut self, cx: &mut StepContext<'_>) -> Next {
         while self.lookups.is_empty() {
-            let Some((node, has_copies)) = self.nodes.pop_front() else { return self.end_batch(cx) };
-            let sought = self.missing.iter().filter(|(writer, _)| has_copies || *writer == node);
+            let Some((node, may_have_copies)) = self.nodes.pop_front() else { return self.end_batch(cx) };
+            let sought = self.missing.iter().filter(|(writer, _)| may_have_copies || *writer == node);
             let files = Vec::from_iter(sought.map(|(_, file)| *file));
             self.lookups = files.chunks(BATCH).map(|batch| (node, batch.to_vec())).collect();
         }
@@ -184,7 +190,10 @@ impl LossSearch {
         Next::Ask(Request::Have { node, files, intent: Intent::Look })
     }
 
-    /// Notes a node's response. `speaks_for_store` is false if this node's own lookup in the store decides.
+    /// Notes a node's response. If the node has not responded, its remaining lookups are skipped.
+    ///
+    /// `speaks_for_store` is true if this node relies on the responder's lookups in the store, so that a failed lookup
+    /// leaves the file's fate unknown. That holds for its own response, and for all responses if it has no store.
     fn note_lookup(&mut self, files: &[FileRef], response: Response, speaks_for_store: bool) {
         let Response::Locations(locations) = response else { return self.lookups.clear() };
         for (sought, location) in files.iter().zip(locations) {
@@ -196,6 +205,8 @@ impl LossSearch {
         }
     }
 
+    /// Updates the suspects with the result of a batch, and pauses. A file that was not found counts as lost only if
+    /// the store cannot have it.
     fn end_batch(&mut self, cx: &mut StepContext<'_>) -> Next {
         let ids = || self.missing.iter().map(|(_, file)| file.id);
         let not_found = BTreeSet::from_iter(ids().map(FileId::task));

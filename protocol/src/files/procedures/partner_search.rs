@@ -19,7 +19,8 @@ pub(super) struct PartnerSearch {
     asked: Option<(PeerProcess, Vec<FileRef>)>,
     /// The last refusal of a voter.
     refusal: Option<String>,
-    /// True if any voter may take a file, because it has responded or was not asked.
+    /// True if some voter may still take a file, because it has responded, or is drained and was not asked. If it stays
+    /// false, all asked voters have refused, and no transfer is tried.
     has_candidate: bool,
 }
 
@@ -39,6 +40,7 @@ impl PartnerSearch {
         }
     }
 
+    /// Asks the next voter about the files that still lack a partner. After the last voter, starts the transfers.
     fn ask_next_voter(&mut self, cx: &mut StepContext<'_>) -> Next {
         let intent = self.intent;
         let files = Vec::from_iter(self.files.iter().copied().filter(|file| cx.ledger.lacks_partner(file.id, intent)));

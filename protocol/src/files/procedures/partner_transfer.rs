@@ -54,10 +54,12 @@ pub(super) struct PartnerTransfer {
 
 #[derive(Clone, Copy)]
 enum TransferStage {
+    /// Reads the voters, and checks that the file is still on the disk.
     Preparing,
     Uploading,
     /// The voters are asked, one after the other, if they see the file in the store.
     SeekingWitness,
+    /// The file is being sent to this voter.
     Sending(PeerProcess),
 }
 
@@ -80,6 +82,7 @@ impl Procedure for PartnerTransfer {
                 self.begin_sending(cx)
             }
             (TransferStage::Uploading, Response::Done) => {
+                // A cluster without other voters has no witness.
                 if cx.voters.others().is_some_and(<[_]>::is_empty) || mutants::is_on(Bug::TrustsOwnStore) {
                     return self.confirm_stored(cx);
                 }
@@ -93,6 +96,7 @@ impl Procedure for PartnerTransfer {
             (TransferStage::SeekingWitness, Response::Locations(found))
                 if matches!(found[..], [FileLocation::No | FileLocation::Unknown]) =>
             {
+                // The voter does not see the file, so the two nodes may not share the store.
                 cx.unseen_since.get_or_insert(cx.now);
                 self.ask_next_witness(cx)
             }
@@ -123,6 +127,8 @@ impl PartnerTransfer {
         self.begin_sending(cx)
     }
 
+    /// Begins to offer the file to the voters. This ends the transfer immediately if the file already has a partner,
+    /// such as the store.
     fn begin_sending(&mut self, cx: &mut StepContext<'_>) -> Next {
         self.voters = cx.ranked_voters(self.file.id.task().0).into();
         self.send_to_next_voter(cx)

@@ -38,11 +38,17 @@ impl Procedure for Repair {
     }
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        // The `PartnerSearch` of a batch has ended.
         if let Some(batch) = self.batch.take() {
-            let is_stuck = batch.iter().all(|file| cx.ledger.lacks_partner(file.id, Intent::Pair));
-            return if is_stuck && !response.is_success() { Next::End(response) } else { self.check_next_batch() };
+            let none_has_partner = batch.iter().all(|file| cx.ledger.lacks_partner(file.id, Intent::Pair));
+            return if none_has_partner && !response.is_success() {
+                Next::End(response)
+            } else {
+                self.check_next_batch()
+            };
         }
         match response {
+            // An ordered repair first asks the partners whether they stay. A routine one relies on gossip.
             Response::Voters(_) if self.is_ordered => Next::call(PartnerProbe::default()),
             // The probe has ended. No retry is more than `PAUSE_MAX` away, so this includes all of them.
             Response::Done => self.repair(PAUSE_MAX, cx),

@@ -1,5 +1,8 @@
 """The cache of ended steps, with which a task that wakes up downloads only the steps that its worker lacks.
 
+Suppose that a workflow has 500 finished steps and sleeps between any two of them. Each new attempt needs all stored
+outcomes, so without a cache it would download all 500 again.
+
 Each list of steps comes with a *cursor*, a hash of the ended steps in it. If the next read presents that cursor and
 these steps are unchanged, the node leaves them out. After a restart of the task, an operator's change to a step, or a
 restore, the hash differs, and the node sends the whole list. So the cache needs no invalidation, and any entry can be
@@ -41,7 +44,7 @@ class Snapshot:
         return TASK_OVERHEAD + sum(step.size for step in self.ended.values())
 
     def updated(self, cursor: str, records: Iterable[Record]) -> Snapshot:
-        """Return this snapshot with the records of a partial list on top."""
+        """Return a copy of this snapshot in which the records of a partial list replace the steps with their names."""
         ended = dict(self.ended)
         for record in records:
             if record.get("end_order") is None:
@@ -53,7 +56,7 @@ class Snapshot:
     def find(self, record: Record) -> EndedStep | None:
         """Return the entry for a step with children, unless the entry belongs to another run of the step."""
         step = self.ended.get(record["name"])
-        is_same = step is not None and _run_of(step.record) == _run_of(record)
+        is_same = step is not None and _identity_of_run(step.record) == _identity_of_run(record)
         return step if is_same else None
 
 
@@ -118,7 +121,8 @@ def size_of(data: object) -> int:
     return ITEM_OVERHEAD + (sum(map(size_of, data)) if isinstance(data, list) else 0)
 
 
-def _run_of(record: Record) -> tuple[object, object]:
+def _identity_of_run(record: Record) -> tuple[object, object]:
+    """Return the fields that differ between two runs of a step: its end number, and the job of its children."""
     return record.get("end_order"), (record.get("children") or {}).get("job_id")
 
 

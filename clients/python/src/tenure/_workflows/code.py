@@ -1,4 +1,8 @@
-"""One run of the code of a step, and the fields that store its outcome."""
+"""One run of the code of a step, and the fields that store its outcome.
+
+``Workflow.step`` creates a :class:`CodeRun` for each try of a step without a stored outcome. The *code* is the function
+that the application has passed to ``step``. It may be blocking or ``async``, and may have a time limit.
+"""
 
 from __future__ import annotations
 
@@ -31,7 +35,7 @@ from .records import VALUE_MAX
 from .tries import OPTIONS
 
 #: The value and the error of the code.
-End = tuple[Any, Optional[Exception]]
+ValueAndError = tuple[Any, Optional[Exception]]
 
 
 class CodeRun:
@@ -41,9 +45,10 @@ class CodeRun:
         self._attempt = attempt
         self._code = code
         self._timeout = timeout
-        self._since = time.monotonic()
+        self._began = time.monotonic()
+        #: The number of imported modules, by which :meth:`outcome` finds the modules that the code has imported.
         self._module_count = len(sys.modules)
-        self._thread: Future[End] | None = None
+        self._thread: Future[ValueAndError] | None = None
         self._value: Any = None
         self.step = RunningStep(name)
         self.error: Exception | None = None
@@ -55,10 +60,11 @@ class CodeRun:
         return self._thread is not None and not self._thread.done()
 
     async def run(self, is_async: bool) -> None:
+        """Run the code, and keep its value or its error. A :class:`Mistake` is raised instead."""
         try:
             with state_of(self._attempt).steps.within(self.step):
                 self._value, self.error = (
-                    await asyncio.wait_for(self._awaited(), self._timeout) if is_async else self._blocking()
+                    await asyncio.wait_for(self._run_async(), self._timeout) if is_async else self._run_blocking()
                 )
         except asyncio.TimeoutError:
             self.has_timed_out = True
@@ -71,25 +77,25 @@ class CodeRun:
 
     def outcome(self) -> dict[str, Any]:
         """Return the fields that store the end of the code."""
-        step, took = self.step, {"took_ms": int((time.monotonic() - self._since) * 1000)}
+        step, took = self.step, {"took_ms": int((time.monotonic() - self._began) * 1000)}
         texts = {"output": _output_of(step.name, self._value)} if self.error is None else error_fields(self.error)
         if len(sys.modules) > self._module_count:
             _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(texts.values()))
         return {**texts, **({"effects": _effects_of(step)} if step.effects and self.error is None else {}), **took}
 
-    def _blocking(self) -> End:
+    def _run_blocking(self) -> ValueAndError:
         if self._timeout is None:
-            return self._called()
+            return self._call_code()
         if not wait([thread := self._start_thread()], self._timeout).done:
             raise asyncio.TimeoutError
         return thread.result()
 
-    async def _awaited(self) -> End:
-        # A plain function may block, or may hide an `async` one.
+    async def _run_async(self) -> ValueAndError:
+        # A plain function may block, so it runs in a thread. It may still return an awaitable, as a lambda can.
         if inspect.iscoroutinefunction(self._code):
-            value, error = self._called()
+            value, error = self._call_code()
         elif self._timeout is None:
-            value, error = await asyncio.to_thread(self._called)
+            value, error = await asyncio.to_thread(self._call_code)
         else:
             value, error = await asyncio.wrap_future(self._start_thread())
         try:
@@ -97,7 +103,7 @@ class CodeRun:
         except Exception as raised:
             return None, raised
 
-    def _called(self) -> End:
+    def _call_code(self) -> ValueAndError:
         try:
             # A thread stays in the step after a timeout or a cancellation.
             with state_of(self._attempt).steps.within(self.step), ending_children():
@@ -105,10 +111,11 @@ class CodeRun:
         except Exception as error:
             return None, error
 
-    def _start_thread(self) -> Future[End]:
-        # A worker can interrupt a call in a pool. In a shared pool, the time in its queue would count.
+    def _start_thread(self) -> Future[ValueAndError]:
+        # The code runs in a pool, because a worker can interrupt a call there. Each run has its own pool, because the
+        # wait in the queue of a shared one would count towards the time limit.
         pool = ThreadPoolExecutor(1, thread_name_prefix="step")
-        self._thread = pool.submit(copy_context().run, self._called)
+        self._thread = pool.submit(copy_context().run, self._call_code)
         pool.shutdown(wait=False)
         return self._thread
 
@@ -121,11 +128,12 @@ def check_code(attempt: Attempt, name: str, function: Any, kwargs: Mapping[str, 
                 raise Mistake(
                     f"the code of the step `{name}` takes no `{option}`; use with_options({option}=…).step(…)"
                 )
+    # The code is itself a task function. The options of its decorator do not apply when it runs as a step.
     if task := task_of(function):
         declared = {**task._declared, "retry_on": task.retry_on, "pause_on": task.pause_on or None}
-        if lost := ", ".join(option for option, it in declared.items() if it is not None and option not in own):
+        if ignored := ", ".join(option for option, it in declared.items() if it is not None and option not in own):
             remedy = "run it as a child with `call`, or give the step its own options with `with_options`"
-            warn(attempt, f"the step `{name}` runs `{task.kind}` without the {lost} of its decorator; {remedy}")
+            warn(attempt, f"the step `{name}` runs `{task.kind}` without the {ignored} of its decorator; {remedy}")
 
 
 def is_wrong_call(code: partial[Any], error: Exception) -> bool:
@@ -146,6 +154,7 @@ def is_wrong_call(code: partial[Any], error: Exception) -> bool:
 def _output_of(name: str, value: Any) -> str:
     try:
         output = "" if value is None else json_text(to_json(value, is_exact=True))
+        # Decode the value once, to make sure that later attempts can read it.
         value_of(output.encode())
     except Exception as error:
         raise Mistake(f"the value of the step `{name}` cannot be stored: {error}") from error

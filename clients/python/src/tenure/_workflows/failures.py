@@ -32,6 +32,7 @@ def failure_of(record: Record, raised: BaseException | None = None) -> StepFaile
     if cause is not None:
         failure = _with_class_of(cause, failure, record)
         failure.__cause__ = cause
+    # Walk along both chains of causes, and give each rebuilt error the traceback of its original.
     copy: BaseException | None = failure if cause is None else cause
     while copy is not None and raised is not None:
         copy.with_traceback(raised.__traceback__)
@@ -44,20 +45,24 @@ def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> S
 
     For a group, such as the error of a ``TaskGroup``, that is the nearest class which all its members have.
     """
-    cause, *others = members_of(cause)
+    cause, *other_members = members_of(cause)
     defaults = {name: value for name, value in vars(plain).items() if not hasattr(type(cause), name)}
     # Code that catches `StepFailed` relies on these attributes, so they override the attributes of the cause.
-    own = {"message": plain.message, "step": plain.step, "_stored_text": plain.message, "_record": record}
+    overrides = {"message": plain.message, "step": plain.step, "_stored_text": plain.message, "_record": record}
     for cls in type(cause).__mro__:
-        is_usable = Exception in cls.__mro__ and not any(base.__name__ in _UNMIXED for base in cls.__mro__)
-        if is_usable and all(isinstance(it, cls) for it in others):
+        is_usable = Exception in cls.__mro__ and not any(base.__name__ in _NEVER_INHERITED for base in cls.__mro__)
+        if is_usable and all(isinstance(it, cls) for it in other_members):
             with suppress(Exception):  # A class may refuse subclasses.
-                mixed: StepFailed = instance_of(_mixed(cls), cause.args, {**defaults, **attributes_of(cause), **own})
+                mixed: StepFailed = instance_of(
+                    _mixed(cls), cause.args, {**defaults, **attributes_of(cause), **overrides}
+                )
                 return mixed
     return plain
 
 
 class _Mixed(Detached):
+    """The first base of each class that combines ``StepFailed`` with the class of an original error."""
+
     _record: Record
 
     # These hide properties of the other class.
@@ -72,9 +77,10 @@ class _Mixed(Detached):
 
 @lru_cache(maxsize=1024)
 def _mixed(cls: type) -> type:
+    """Return a class that is named ``StepFailed``, and inherits from both ``StepFailed`` and ``cls``."""
     bases = (cls,) if issubclass(cls, StepFailed) else (StepFailed, cls)
     return type(StepFailed.__name__, (_Mixed, *bases), {"__module__": StepFailed.__module__})
 
 
 #: The classes that the interpreter treats specially. A failure with one of them could end a loop.
-_UNMIXED = ("StopIteration", "StopAsyncIteration")
+_NEVER_INHERITED = ("StopIteration", "StopAsyncIteration")

@@ -1,9 +1,17 @@
 """The stored steps of a task, and the rules for reading them.
 
-A step is *reached* once the function has come to it. A record can exist earlier, for example if a client has sent the
-signal of a wait in advance. A wait is *withdrawn* when the function has stopped awaiting it (``abandoned.py``). A
-*remedy* is an operator's change to a step, such as ``tenure task resume --rerun``. A *marker* is a step that records a
-change of the code (``deployments.py``).
+Each attempt calls the task's function from the top. When the function comes to a step, ``workflow.py`` looks up the
+step's *record* here, to find out whether an earlier attempt has already stored its outcome. :class:`Store` is the
+interface to the place that keeps the records, and :class:`Records` is one attempt's copy of them.
+
+* A step is *reached* once the function has come to it. Its record can exist earlier, for example if a client has sent
+  the signal of a wait in advance.
+* The cluster numbers the steps twice. ``record["number"]`` is the order in which they were recorded. The *end number*,
+  ``record["end_order"]``, is the order in which they ended.
+* The *sources* of a wait are the signals and steps that can end it.
+* A wait is *withdrawn* when the function has stopped awaiting it (``abandoned.py``).
+* A *remedy* is an operator's change to a step, such as ``tenure task resume --rerun``.
+* A *marker* is a step that records a change of the code (``deployments.py``).
 """
 
 from __future__ import annotations
@@ -75,17 +83,18 @@ class Records:
         self._attempt = attempt
         self._store = store
         self._by_name: dict[str, Record] = {}
+        # ``_reading`` is held for a whole read of the store, and ``_changing`` only while the fields below change.
         self._reading, self._changing = threading.Lock(), threading.Lock()
         #: The steps that earlier attempts have reached, including the waits that they have withdrawn.
         self.earlier: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
         #: The values of ``orders``.
-        self._numbers: set[int] = set()
+        self._end_numbers: set[int] = set()
         #: The end number of each finished step: its position in the order in which the steps ended. It is 0 for a step
         #: that ended before cluster version 10.
         self.orders: dict[str, int] = {}
-        #: The highest number up to which all ends are known.
+        #: The highest end number up to which this attempt knows every ended step. With 1, 2 and 4 known, it is 2.
         self.complete_through = 0
         #: True if the function may leave out stored steps although its code has not changed.
         self.has_checkpoint = attempt._checkpoint is not None
@@ -97,6 +106,7 @@ class Records:
         self.discarded_waits: Collection[str] = ()
         #: The steps that mark deployments.
         self.markers: tuple[Record, ...] = ()
+        #: True once the steps of earlier attempts are loaded, or if the task has none.
         self.is_read = not state_of(attempt).steps.are_stored
         #: True if a response has said that an operator is draining the worker.
         self.is_draining = False
@@ -129,17 +139,22 @@ class Records:
                 self.is_read = True
 
     def refresh(self, names: Container[str]) -> None:
-        """Read all finished steps, and these steps. For the others, a response in flight may be newer."""
+        """Read the store again, and update the finished steps and the steps in ``names``.
+
+        The other steps keep their records, because the response to a concurrent change may be newer than this read.
+        """
         with self._reading:
-            # A list with several pages is no snapshot, so it may lack an end that has happened during the read.
-            highest = max(self._numbers.copy(), default=0)
+            # A list with several pages is no snapshot, so it may lack a step that has ended during the read. The list
+            # is complete only up to the highest end number that was known before the read.
+            highest = max(self._end_numbers.copy(), default=0)
             for record in self._store.read():
                 if has_ended(record) or record["name"] in names:
                     self._keep(record)
             with self._changing:
-                self._complete(highest)
+                self._advance_complete_through(highest)
 
     def find(self, name: str, kind: str) -> Record | None:
+        """Return the record of a step, if it has one. Pause the task if the step is stored with another kind."""
         with self._changing:
             record = self._by_name.get(name)
         if record:
@@ -148,13 +163,16 @@ class Records:
 
     @contextmanager
     def taking_out(self, name: str, *, unless_in: Container[str]) -> Iterator[Record | None]:
-        """Forget a wait that the block withdraws, and yield its record. No read brings it back meanwhile."""
+        """Forget a wait that the block withdraws, and yield its record. No read brings it back meanwhile.
+
+        If the name is in ``unless_in``, the record stays and ``None`` is yielded.
+        """
         with self._reading:
             with self._changing:
                 self.unreceived -= {name}
                 record = None if name in unless_in else self._by_name.pop(name, None)
                 if record and (order := self.orders.pop(name, 0)):
-                    self._numbers.discard(order)
+                    self._end_numbers.discard(order)
                     self.complete_through = min(self.complete_through, order - 1)
                     self._expected = deque(it for it in self._expected if it[1] != name)
             yield record
@@ -185,7 +203,7 @@ class Records:
 
     def may_be_skipped_by_replay(self, record: Record) -> bool:
         """Return true if a replay has kept this finished step, and repeats a step that ended before it."""
-        return not record.get("attempt") and not self._numbers.issuperset(range(1, record["end_order"] + 1))
+        return not record.get("attempt") and not self._end_numbers.issuperset(range(1, record["end_order"] + 1))
 
     @property
     def has_end_numbers(self) -> bool:
@@ -205,30 +223,34 @@ class Records:
             return [self._by_name[name] for _, name in earlier if name not in reached]
 
     def stop_expecting(self, names: Collection[str]) -> None:
+        """Stop expecting the function to reach these steps, so that :meth:`unreached` leaves them out."""
         if names:
             with self._changing:
                 self._expected = deque(it for it in self._expected if it[1] not in names)
 
     def _keep(self, record: Record) -> None:
+        """Save a record, unless its step is already known to have ended."""
         with self._changing:
             if (name := record["name"]) in self.orders:
                 return
             self._by_name[name] = record
             if has_ended(record):
                 self.orders[name] = record.get("end_order") or 0
-                self._numbers.add(self.orders[name])
-                self._complete(0)
+                self._end_numbers.add(self.orders[name])
+                self._advance_complete_through(0)
                 if _is_marker(record):
                     self.markers += (record,)
 
-    def _complete(self, through: int) -> None:
+    def _advance_complete_through(self, through: int) -> None:
+        """Raise ``complete_through`` to at least ``through``, and then over the known end numbers that follow."""
         through = max(through, self.complete_through)
-        while through + 1 in self._numbers:
+        while through + 1 in self._end_numbers:
             through += 1
         self.complete_through = through
 
 
 def _was_reached(record: Record) -> bool:
+    """Return true if an attempt has reached a step. A withdrawn wait has lost ``is_reached``, but keeps ``attempt``."""
     return bool(record["is_reached"] or (record["kind"] == "signal" and record.get("attempt")))
 
 
@@ -239,12 +261,12 @@ def _is_marker(record: Record) -> bool:
 def check_name(name: object) -> None:
     """Refuse a name before the code of its step runs."""
     is_valid = isinstance(name, str) and 0 < len(name.encode("utf-8", "replace")) <= NAME_MAX
-    if not is_valid or any(map(_is_forbidden, "" if str(name).isprintable() else str(name))):
+    if not is_valid or any(map(_is_control_or_surrogate, "" if str(name).isprintable() else str(name))):
         raise Mistake(f"the name of a step has 1 to {NAME_MAX} bytes of text without control characters, not {name!r}")
 
 
-def _is_forbidden(sign: str) -> bool:
-    return sign < " " or "\x7f" <= sign <= "\x9f" or "\ud800" <= sign <= "\udfff"
+def _is_control_or_surrogate(character: str) -> bool:
+    return character < " " or "\x7f" <= character <= "\x9f" or "\ud800" <= character <= "\udfff"
 
 
 def check_kind(record: Record, kind: str) -> None:
@@ -286,6 +308,7 @@ def rerun(name: str) -> str:
 
 
 def checked(call: object, role: str) -> Call[Any]:
+    """Return the argument if it is a :class:`Call`. ``role`` names the argument in the error."""
     if not isinstance(call, Call):
         raise TypeError(f"{role} must be a call, such as function.with_args(ARGUMENTS), not {call!r}")
     return call
@@ -293,7 +316,10 @@ def checked(call: object, role: str) -> Call[Any]:
 
 @contextmanager
 def reading(name: str, subject: str, remedy: str = "") -> Iterator[None]:
-    """Pause the task if the block cannot decode a stored value."""
+    """Pause the task at the step ``name`` if the block cannot decode a stored value.
+
+    In the message, ``subject`` describes the value, and ``remedy`` tells the operator what to do.
+    """
     try:
         yield
     except ValueError as error:
@@ -303,7 +329,10 @@ def reading(name: str, subject: str, remedy: str = "") -> Iterator[None]:
 
 
 def as_type(name: str, subject: str, value: Any, wanted: Any, source: str, remedy: str = "") -> Any:
-    """Return a stored value as a type, or pause the task. An annotation may be wrong since the first run."""
+    """Return a stored value as the type ``wanted``, or pause the task.
+
+    The type may be wrong, so the message names its ``source``, such as an annotation, and advises to correct it.
+    """
     try:
         return fitted(value, wanted)
     except ValueError as error:
@@ -314,6 +343,7 @@ def as_type(name: str, subject: str, value: Any, wanted: Any, source: str, remed
 #: The beginning of the name of a step that marks a deployment.
 MARKER = "(code change "
 
+#: The ``source`` for :func:`as_type` if the type comes from a function's signature.
 ANNOTATION = "the return annotation of its function"
 
 #: The longest name and the largest value of a step, and the size of all values of a task, in bytes.
@@ -321,7 +351,7 @@ NAME_MAX = 128
 VALUE_MAX = 256 * 1024
 VALUES_MAX = 4 * 1024 * 1024
 
-#: The steps and the undo tasks of a task, the children of a step, and the levels of a tree of children.
+#: The maximum numbers of steps and undo tasks in a task, of children in a step, and of levels in a tree of children.
 STEPS_MAX = 1000
 UNDOS_MAX = 64
 CHILDREN_MAX = 100_000

@@ -19,6 +19,16 @@ it keeps its place in the order.
 
 Steps that a deployment has added in front of stored steps come before the outcomes that would overtake those stored
 steps (``deployments.py``). An operation that has lost a race is *held* until it loses that race again (``races.py``).
+
+Further terms:
+
+* An operation is *open* from its call until it returns or raises. It is *parked* while its step is not ready.
+* A *branch* is an asyncio task of the function. It is *busy* if it does work outside of steps, such as an
+  ``asyncio.sleep``. The duration of such work differs in each attempt.
+* The *reaction* to an outcome is what the function does after it has received that outcome, for example cancelling
+  the losers of a race.
+* To *waive* a stored race is to stop requiring that this attempt repeats it.
+* The *logical time* is the counter ``Operations.changes``, which grows whenever an operation changes its state.
 """
 
 from __future__ import annotations
@@ -80,16 +90,21 @@ class Sequencer:
         self._open.discard(operation)
 
     def note_loser(self, operation: Operation, *, continues: bool = False) -> None:
-        """Note that an operation has lost to the last outcome, if it was open by then."""
+        """Note that an operation has lost to the last outcome, if it was open by then.
+
+        ``continues`` is true if the function has not cancelled the operation, so that it may still return.
+        """
         reaction, name = self._reaction, operation.name
         if reaction and operation.began <= reaction.began and operation.step and name not in self._races.received:
-            # The function may await the result of a handle again.
+            # The value is true if the loser may still return to the function. That always holds for the result of a
+            # handle, which is not `is_new`, because the function may await it again.
             reaction.losers[name] = not operation.is_new or (continues and reaction.losers.get(name, True))
 
     def decide_race(self) -> None:
         """Find the operations that have lost to the last outcome. Pause the task if that contradicts a stored race."""
         if (reaction := self._reaction) is None or self._operations.state.ending.error is not None:
             return
+        # The rivals are the other branches of the winner's `wait` or `as_completed`. They lose when its branch ends.
         if reaction.rivals and reaction.task and reaction.task.done():
             for rival in reaction.rivals:
                 self.note_loser(rival, continues=True)
@@ -109,14 +124,16 @@ class Sequencer:
 
     async def _until_rest(self) -> None:
         """Yield to the event loop until the function has nothing ready to run."""
-        for turn in range(TURNS_MAX):
+        for iteration in range(ITERATIONS_MAX):
             if sys.version_info < (3, 11) and self.is_reacting:
                 for operation in self._open:
                     operation.look_for_cancellation()
-            activity = activity_of(self._operations.attempt, turn)
+            activity = activity_of(self._operations.attempt, iteration)
+            # A cancellation that follows a timeout is no reaction to an outcome. The code of a step may stay ready for
+            # long, so it is waited for only during the first iterations.
             if activity is Activity.TIMEOUT:
                 self.is_reacting = False
-            elif activity is Activity.NONE or (activity is Activity.STEP and turn >= TURNS):
+            elif activity is Activity.NONE or (activity is Activity.STEP and iteration >= TURNS):
                 break
             await asyncio.sleep(0)
         if self.is_reacting:
@@ -140,7 +157,7 @@ class Sequencer:
             self._operations.release(*self._open)
             await self._until_change()
             return
-        held = self._held()
+        held = self._held_losers()
         if not (candidates := self._candidates(held)):
             await self._await_winner(min(held, key=self._rank).name)
             return
@@ -149,17 +166,19 @@ class Sequencer:
         # An infinite order means that no candidate has an outcome.
         gated = [it for it in candidates if it.is_at_gate] if order == inf else []
         if order == inf and not gated:
-            await (self._idle() if candidates is self._open else self._await_added())
+            # `_candidates` returns `_open` itself unless it has narrowed the choice.
+            await (self._idle() if candidates is self._open else self._await_added_steps())
         elif self._awaits_cancellation() or self._awaits_earlier_step(order):
             await self._until_change(CHECK_INTERVAL)
         elif gated:
             await self._open_gates(gated)
         elif self._records.complete_through < order and any(self._rank(it)[0] == inf for it in self._open):
-            await self._learn_lower_numbers()
+            # An operation without a known outcome may have ended earlier, and would then have to return first.
+            await self._read_missing_end_numbers()
         else:
             await self._give_turn(operation)
 
-    def _held(self) -> set[Operation]:
+    def _held_losers(self) -> set[Operation]:
         """Return the losers of stored races that would otherwise return or run before they have lost again."""
         ready = (it for it in self._open if it.step and (it.is_at_gate or it.step in self._records.orders))
         return set() if self._operations.is_closed else {it for it in ready if self._races.winner_over(it.name)}
@@ -187,6 +206,7 @@ class Sequencer:
             self._operations.abort(pause_for_loser(loser, self._races.winner_over(loser)))
 
     async def _open_gates(self, gated: Collection[Operation]) -> None:
+        """Let these operations begin their new work. If it precedes stored steps, request a deployment marker."""
         if not (gated := {*gated} - self._queued_waits()):
             await self._until_change()
             return
@@ -208,7 +228,7 @@ class Sequencer:
             claimed.update(wait.sources)
         return queued
 
-    async def _await_added(self) -> None:
+    async def _await_added_steps(self) -> None:
         """Wait for the added operations. If they are parked, the task sleeps, and holds the other outcomes back."""
         if not self._operations.parked or not all(
             it.awaits_turn or it.is_at_gate for it in self._operations.active.copy()
@@ -227,7 +247,7 @@ class Sequencer:
         if self._idle_since[0] != self._operations.changes:
             self._idle_since = self._operations.changes, now()
         loop = asyncio.get_running_loop()
-        looks = [
+        checks = [
             loop.call_at(it.when() - TIMEOUT_CHECK_LEAD, self._note_timeout, it)
             for it in timeouts_of(self._operations.attempt)
         ]
@@ -235,10 +255,11 @@ class Sequencer:
             # A busy branch may set a timeout later. Each search covers the whole loop, so the intervals double.
             await self._until_change(max(now() - self._idle_since[1], CHECK_INTERVAL))
         finally:
-            for look in looks:
-                look.cancel()
+            for check in checks:
+                check.cancel()
 
     def _note_timeout(self, timer: asyncio.TimerHandle) -> None:
+        """Note that the function is about to give up on a step after a timeout, which no later attempt can repeat."""
         attempt = self._operations.attempt
         if not self._open or timer.cancelled() or limits_foreign_future(attempt, timer):
             return
@@ -255,6 +276,7 @@ class Sequencer:
         return self._records.orders.get(operation.step, inf), "", operation.began
 
     async def _give_turn(self, operation: Operation) -> None:
+        """Let an operation return its outcome, or wake it so that it can read that outcome."""
         if operation.awaits_turn:
             self.is_reacting, self._operations.timed_out = True, None
             if operation.step is not None:
@@ -266,6 +288,7 @@ class Sequencer:
         await asyncio.sleep(0)
 
     def _begin_reaction(self, winner: Operation, step: str) -> None:
+        """Begin the reaction to the outcome of ``step``, so that the operations which lose to it are noted."""
         self._operations.deployments.pass_over(step)
         self._reaction = None
         if self._records.orders[step]:
@@ -282,6 +305,7 @@ class Sequencer:
     def _awaits_cancellation(self) -> bool:
         """Return true while a cancelled step cleans up. In a later attempt, that step ends immediately."""
         unwinding = (it for it in self._open if it.is_cancelled_in_order and it.is_cancelling)
+        # A list, and not a generator, so that the delay begins for each of these operations.
         return any([self._may_delay(it, DELAY_MAX) for it in unwinding])
 
     def _awaits_earlier_step(self, order: float) -> bool:
@@ -300,7 +324,8 @@ class Sequencer:
         warn(self._operations.attempt, f"{text}; put slow work into a step")
         return False
 
-    async def _learn_lower_numbers(self) -> None:
+    async def _read_missing_end_numbers(self) -> None:
+        """Learn the lowest unknown end number: wait briefly for a response in flight, or read the store."""
         missing = self._records.complete_through + 1
         if any(it.is_sending for it in self._open) and self._may_delay(missing, RESPONSE_DELAY_MAX):
             await self._until_change(RESPONSE_DELAY_MAX)
@@ -318,8 +343,8 @@ class Sequencer:
         await self._operations.changed.next(seconds)
 
 
-#: The number of turns of the loop after which a function that keeps yielding counts as at rest.
-TURNS_MAX = 256
+#: The number of iterations of the event loop after which a function that keeps yielding counts as at rest.
+ITERATIONS_MAX = 256
 
 #: The time in seconds for which a busy branch or a cancelled step delays the others, and the time between two checks.
 DELAY_MAX = 10.0

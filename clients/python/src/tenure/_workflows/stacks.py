@@ -6,6 +6,10 @@ second branch is not busy: it cannot continue before the first, so the attempt c
 In general, a branch that waits for a lock, a queue, an event or a future depends on a sibling if that sibling holds the
 lock, or has the object *at hand*, which means within a few references of its variables. Any other such wait counts as
 work outside of steps: for example, a wait for a semaphore that only other attempts hold.
+
+``event_loop.py`` calls :func:`without_queued` to find the busy branches. Here, a *task* or *branch* is an asyncio task
+of the function. A *resting* task is in an operation such as a step or a wait, and a *joining* task only awaits other
+tasks, as ``gather`` does.
 """
 
 from __future__ import annotations
@@ -24,20 +28,21 @@ def without_queued(
 
     A task that is ``joining`` others usually has all shared objects at hand, so only its locks count.
     """
-    needs = {task: _needs_of(task) for task in waiting}
+    needs = {task: _awaited_objects(task) for task in waiting}
     held = {id(lock) for task in joining for lock in _locks_of(task)}
     at_hand: dict[int, object] = {}
-    found = [*resting]
-    while found and needs:
-        held.update(id(lock) for task in found for lock in _locks_of(task))
-        if not all(is_entering for is_entering, _ in needs.values()):
-            _collect((it for task in found for it in _variables_of(task)), at_hand)
-        found = [
+    # Start from the resting tasks. Each iteration finds the tasks that queue behind the ones that were found last.
+    blocked = [*resting]
+    while blocked and needs:
+        held.update(id(lock) for task in blocked for lock in _locks_of(task))
+        if not all(wants_lock for wants_lock, _ in needs.values()):
+            _collect_nearby((it for task in blocked for it in _variables_of(task)), at_hand)
+        blocked = [
             task
-            for task, (is_entering, objects) in needs.items()
-            if any(id(it) in held or (not is_entering and id(it) in at_hand) for it in objects)
+            for task, (wants_lock, objects) in needs.items()
+            if any(id(it) in held or (not wants_lock and id(it) in at_hand) for it in objects)
         ]
-        for task in found:
+        for task in blocked:
             del needs[task]
     return {*needs}
 
@@ -56,8 +61,8 @@ def callbacks_of(future: object) -> Any:
     return getattr(future, "_callbacks", None) or ()
 
 
-def _needs_of(task: asyncio.Task[Any]) -> tuple[bool, list[object]]:
-    """Return true if a task enters an ``async with`` of a lock, and the objects for which it waits."""
+def _awaited_objects(task: asyncio.Task[Any]) -> tuple[bool, list[object]]:
+    """Return a pair: true if a task is entering the ``async with`` of a lock, and the objects for which it waits."""
     frames = [frame for _, frame in calls_of(task) if _module_of(frame) in ("asyncio.locks", "asyncio.queues")]
     objects = [getattr(task, "_fut_waiter", None), *(frame.f_locals.get("self") for frame in frames)]
     return any(frame.f_code.co_name == "__aenter__" for frame in frames), [it for it in objects if it is not None]
@@ -79,13 +84,14 @@ def _locks_of(task: asyncio.Task[Any]) -> Iterator[object]:
 
 
 def _variables_of(task: asyncio.Task[Any]) -> Iterator[object]:
+    """Yield the callbacks of a task, and the local variables of the application's frames in its stack."""
     yield from (callback for callback, _ in callbacks_of(task))
     for _, frame in calls_of(task):
         if _module_of(frame).partition(".")[0] not in _OPAQUE:
             yield from frame.f_locals.values()
 
 
-def _collect(values: Iterable[object], found: dict[int, object]) -> None:
+def _collect_nearby(values: Iterable[object], found: dict[int, object]) -> None:
     """Add these values to ``found``, and the objects near them, such as their attributes."""
     for _ in range(DEPTH):
         new = {id(value): value for value in values if id(value) not in found}
@@ -94,6 +100,7 @@ def _collect(values: Iterable[object], found: dict[int, object]) -> None:
 
 
 def _parts_of(value: Any) -> Iterable[object]:
+    """Return the objects to which a value refers. For a function, these are only the variables of its closure."""
     cls = type(value)
     if cls is FunctionType:
         return gc.get_referents(*value.__closure__ or ())

@@ -42,10 +42,11 @@ class TaskRequests:
         """Send a request until a node responds, and return the response."""
         raise NotImplementedError
 
-    def _send(self, method: str, path: str, body: dict[str, Any] | None, trouble: str) -> Any:
+    def _send(self, method: str, path: str, body: dict[str, Any] | None, failure_text: str) -> Any:
+        """Send a request, and return the response. ``failure_text`` begins the message of the pause after a refusal."""
         try:
             return self._send_until_answered(method, path, body)
         except (Lost, Stopped):
             raise Stopped from None
         except TenureError as error:
-            raise Suspended("", f"{trouble}: {error}") from None
+            raise Suspended("", f"{failure_text}: {error}") from None

@@ -1,4 +1,8 @@
-"""The options of a step that has its own retries and time limit."""
+"""The options of a step that has its own retries and time limit.
+
+A *try* is one run of a step's code. A step with these options is tried again after an error, and the task's own retries
+are not used for that.
+"""
 
 from __future__ import annotations
 
@@ -36,6 +40,7 @@ class Tries:
         may_retry, delay_ms = (True, None) if error is None else verdict(error, self._retry_on)
         if not may_retry or number > self._retries:
             return None
+        # The backoff doubles with each try, unless the error names its own delay. 64 doublings exceed any maximum.
         return min(self._backoff_ms << min(number - 1, 64), self._backoff_max_ms) if delay_ms is None else delay_ms
 
 

@@ -5,11 +5,13 @@ polls the cluster, and wakes the wait if its signal arrives. When the attempt do
 suspends it. If a branch stays busy outside of steps, the task pauses: a suspension would cut that branch off, and
 otherwise the attempt would hold a worker for as long as the wait lasts.
 
-Each attempt passes all earlier steps again. So an attempt with many steps *lingers* for its children before it is
-suspended, or else a sliding window of calls would cost quadratic time.
+Each attempt passes all earlier steps again. A function that starts another child whenever one ends would therefore take
+quadratic time if it were suspended for each child. So an attempt with many steps *lingers*: it stays on its worker for
+a while and polls its children, before it is suspended.
 
 An *operation* is one call such as ``step_async`` (see ``operations.py``). ``Operations.changes`` is a counter that
 grows whenever an operation begins, parks, wakes or ends. The *root* is the asyncio task of the function itself.
+A *branch* is any asyncio task of the function, and is *busy* while it does work outside of steps.
 """
 
 from __future__ import annotations
@@ -53,8 +55,8 @@ class Watcher:
             while self._operations.parked:
                 if not self._operations.active:
                     await self._suspend_at_rest()
-                elif (left := self._read_at + READ_INTERVAL - now()) > 0:
-                    await self._operations.idle.next(left)
+                elif (until_next_read := self._read_at + READ_INTERVAL - now()) > 0:
+                    await self._operations.idle.next(until_next_read)
                 else:
                     await self._wake_ready()
         except (Exception, Suspended) as error:
@@ -65,7 +67,7 @@ class Watcher:
         # An operation that parks during the read may know a newer record.
         parked = self._operations.parked.copy()
         await in_thread(self._operations.state.host.pass_time, self._operations.awaited(), now() - self._read_at)
-        with suppress(Exception, Suspended):  # The next read or the next attempt finds them.
+        with suppress(Exception, Suspended):  # After a failed read, the next read or attempt finds the ready steps.
             await in_thread(self._records.refresh, {*parked.values()})
         self._read_at = now()
         # An operation that was cancelled during the read may have no record any more.
@@ -77,19 +79,21 @@ class Watcher:
         """Suspend the attempt or pause the task, unless one of the operations changes first."""
         changes = self._operations.changes
         # The pause must come before the time limit, which would fail the attempt and name no cause.
-        limit = min(BUSY_MAX, max(self._operations.state.assignment.deadline - now(), 0) / 2)
+        busy_limit = min(BUSY_MAX, max(self._operations.state.assignment.deadline - now(), 0) / 2)
         if self._abandoned.has_cancelled:
             await in_thread(self._abandoned.withdraw_cancelled)
-        is_busy = await self._lingers(changes) or await self._stays_busy(changes, limit)
-        # Only now is it certain that the function has caught up.
+        is_busy = await self._lingers(changes) or await self._stays_busy(changes, busy_limit)
+        # Only at this point is it certain that the function will not reach the abandoned waits after all.
         if not is_busy and self._abandoned and self._operations.changes == changes:
             await in_thread(self._abandoned.withdraw)
         if self._operations.changes != changes:
             return
         root = self._operations.state.steps.root
+        # If the function has already ended, the parked operations are only leftovers, and are woken so that they end.
         if not self._operations.is_closed or root in self._operations.tasks():
-            self._suspend(limit if is_busy else None)
+            self._suspend(busy_limit if is_busy else None)
         self._operations.wake(*self._operations.parked)
+        # The root is in no operation, so the suspension is not raised in it. It may be waiting for a suspended branch.
         if (
             root
             and not is_busy
@@ -110,7 +114,10 @@ class Watcher:
             root.cancel()
 
     async def _lingers(self, changes: int) -> bool:
-        """Wait for children while that is cheaper than a new attempt. Returns true if an operation has changed."""
+        """Wait for children while that is cheaper than a new attempt. Returns true if an operation has changed.
+
+        ``changes`` is the value that ``Operations.changes`` had when the attempt came to rest.
+        """
         state, steps = self._operations.state, len(self._operations.names)
         awaited = filter(None, map(self._records.get, self._operations.awaited()))
         if steps < LINGER_STEPS or not any(record["kind"] == "children" for record in awaited):
@@ -119,9 +126,9 @@ class Watcher:
         if self._operations.changes != changes:
             return True
         # The attempt keeps most of its time limit for its own work.
-        since, last = now(), self._began + (state.assignment.deadline - self._began) * LINGER_SHARE
+        since, latest_end = now(), self._began + (state.assignment.deadline - self._began) * LINGER_SHARE
         with Wait(attempt=self._attempt):  # The children may need the slot.
-            while self._operations.changes == changes and now() < min(since + steps * LINGER_PER_STEP, last):
+            while self._operations.changes == changes and now() < min(since + steps * LINGER_PER_STEP, latest_end):
                 if self._operations.is_closed or self._records.is_draining or state.host.is_draining():
                     break
                 await self._operations.changed.next(min(max(now() - since, CHECK_INTERVAL), READ_INTERVAL))
@@ -152,6 +159,7 @@ class Watcher:
             await self._operations.changed.next(interval / 2)
 
     def _suspend(self, busy_for: float | None) -> None:
+        """End the attempt with a suspension, or with a pause if a branch has stayed busy for ``busy_for`` seconds."""
         ending, root, is_busy = self._operations.suspension(), self._operations.state.steps.root, busy_for is not None
         if is_busy:
             why = f"a timeout or other work outside of steps has gone on for {busy_for:.2g} s beside the wait"
@@ -161,6 +169,7 @@ class Watcher:
             root.cancel()
 
     async def _is_busy(self) -> bool:
+        """Return true if the function has code that is ready to run, or timers or other work outside of steps."""
         await pass_turns()
         is_running = activity_of(self._attempt, TURNS) > Activity.STEP
         return is_running or has_foreign_work(self._attempt, self._operations.tasks())

@@ -13,6 +13,11 @@ Terms from the neighbouring modules:
 * A *setback* is an error, a timeout or a failed child that the function has seen (``setbacks.py``).
 * A wait is *abandoned* when the function has stopped awaiting it, and is then *withdrawn* (``abandoned.py``).
 * A *slip* is a programming error such as ``NameError``, which pauses the task (``steps/_mistakes.py``).
+* An operation is *parked* while it waits for its step, and is *active* otherwise (``operations.py``).
+* To *blame* a step is to tell the cluster that a replay must run it again if the attempt fails (``setbacks.py``).
+
+A *try* is one run of a step's code. A *round* is the life of a task from its start, or from a restart, until its result
+or its next restart.
 """
 
 from __future__ import annotations
@@ -54,6 +59,7 @@ from .waits import end_fields, has_other_sources, signal_value, source_fields, w
 from .watcher import Watcher
 
 T = TypeVar("T")
+#: Keyword arguments, options or the fields of a request, by name.
 Named = Mapping[str, Any]
 
 
@@ -71,7 +77,7 @@ class Workflow:
         self.operations = Operations(attempt, store, self._records, self._end)
         self._setbacks = self.operations.setbacks
         self._abandoned = AbandonedWaits(self.operations, store, self._records)
-        self._dropped = DroppedSignals(self._records, self.operations.names)
+        self._dropped_signals = DroppedSignals(self._records, self.operations.names)
         self._watcher = Watcher(self.operations, self._records, self._abandoned)
         #: The children from :meth:`start` that no operation has waited for.
         self._unawaited: set[str] = set()
@@ -85,6 +91,11 @@ class Workflow:
     async def step(
         self, name: str, function: Any, args: Any, kwargs: Named, undo: Any, options: Named, *, is_async: bool = False
     ) -> Any:
+        """Return the value of a step, and run its code first unless an outcome is stored.
+
+        Each iteration of the loop makes one try, or waits for the backoff before the next try. ``options`` are the
+        arguments of ``with_options``.
+        """
         async with Operation(self.operations, name, is_async, has_code=True) as operation:
             record, run = await self._stored_record(operation, "run"), None
             while record is None or not has_ended(record):
@@ -93,6 +104,7 @@ class Workflow:
                     continue
                 code = partial(function, *args, **kwargs)
                 tries = Tries(**{"retry_on": self._retry_on, **options}) if options else None
+                # The options are checked only before the first try of this attempt.
                 if run is None:
                     check_code(self._attempt, name, function, kwargs, options)
                 else:
@@ -111,10 +123,17 @@ class Workflow:
         return value
 
     async def patched(self, name: str, *, is_async: bool = False) -> bool:
+        """Return true if the task takes the new code behind this name. The first answer is stored as a step.
+
+        The answer is false if earlier attempts have reached steps that this one has not: they have then passed this
+        point with the old code.
+        """
         is_new = name not in self._patches
         self._patches.add(name)
         async with Operation(self.operations, name, is_async, is_new=is_new, has_code=True) as operation:
-            operation.step = None  # It comes before all outcomes, at least until its answer is known.
+            # The sequencer lets an operation without a step go before all outcomes. This one gets its place in the
+            # order only if its answer turns out to be true.
+            operation.step = None
             record = await self._stored_record(operation, "run")
             if record is None or not has_ended(record):
                 await operation.pass_gate()
@@ -136,8 +155,8 @@ class Workflow:
     async def _prepare_code(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
         """Prepare for the code of a step.
 
-        Suspend the attempt if the worker is draining. Otherwise record the step's undo task, or announce a step that
-        follows a setback.
+        Suspend the attempt if the worker is draining. Otherwise record the step's undo task. If the step has none and
+        follows a setback, blame it, which shows the cluster that the function has continued after the setback.
         """
         state = self._state
         if self._last_saved and state.assignment.may_repeat and (self._records.is_draining or state.host.is_draining()):
@@ -150,6 +169,7 @@ class Workflow:
         return record
 
     async def _run(self, operation: Operation, code: Callable[[], Any], tries: Tries | None) -> CodeRun:
+        """Make one try of a step's code. If the worker's lease has expired, first wait until it is renewed."""
         self.operations.refuse_after_stop()
         while not self._state.host.has_lease():
             await operation.request(self._attempt.stopped.wait, LEASE_PAUSE)
@@ -169,6 +189,7 @@ class Workflow:
         # fencing token stays valid if the worker itself has stopped the attempt.
         self.operations.refuse_after_stop()
         error = run.error
+        # `pause_ms` returns the backoff before the next try, or None if this try was the last one.
         if tries and error and (pause_ms := tries.pause_ms(number, None if run.has_timed_out else error)) is not None:
             record = await self._change(operation, self._store.retry, number, message_of(error), pause_ms)
         else:
@@ -233,6 +254,7 @@ class Workflow:
                 return First(winner, signal_value(record, types.get(winner, Any)))
 
     async def _result_of_winner(self, operation: Operation, winner: Started[T]) -> T:
+        """Return the result of the child or timer that has won the race of ``first``."""
         orders = self._records.orders
         if winner.name not in orders:
             await operation.request(self._records.refresh, ())
@@ -247,15 +269,16 @@ class Workflow:
         await self._begin_wait(operation, "signal", timeout, fields)
         record = await self._wait_until_ready(operation, operation.name)
         operation.has_setback = record["state"] == "elapsed"
-        self._dropped.note_wait(record)
+        self._dropped_signals.note_wait(record)
         return record
 
     async def _begin_wait(self, operation: Operation, kind: str, end: Any, fields: Named) -> None:
+        """Store a new wait, or the changed sources of an open one. ``end`` is its timeout or its date."""
         known = await self._stored_record(operation, kind)
         if known is None or has_other_sources(known, fields):
             await self._begin_work(operation)
             if known is None and kind == "signal":
-                self._dropped.check_new_wait(operation.name, operation.sources, operation.progress)
+                self._dropped_signals.check_new_wait(operation.name, operation.sources, operation.progress)
             await self._change(operation, self._store.wait, kind, {**end_fields(end), **fields})
 
     # ---- children ----
@@ -273,6 +296,7 @@ class Workflow:
             return started
 
     async def spawn(self, name: str, call: Call[Any], options: Named, *, is_async: bool = False) -> str:
+        """Submit a task that is independent of this one, and store its id as the value of a step."""
         async with Operation(self.operations, name, is_async, has_code=True) as operation:
             check_options(options, TaskOptions)
             record = await self._stored_record(operation, "run")
@@ -335,7 +359,7 @@ class Workflow:
     def accept_result(self) -> None:
         """Prepare for the result of the function, or note an ending that replaces it. This may block."""
         try:
-            self._leave_round()
+            self._finish_round()
         except (Exception, Suspended) as error:
             self.operations.abort(error)
         else:
@@ -345,14 +369,16 @@ class Workflow:
         """Note a pause in place of an error with which the function itself fails the task. This may block."""
         if _failed_steps(error) or self._attempt.stopped.is_set():
             return
-        if self.operations.names and self._dropped.dropped_wait() and self._attempt.is_final(error):
+        # If the task would fail permanently without reaching a wait that has received a signal, that signal would be
+        # lost.
+        if self.operations.names and self._dropped_signals.dropped_wait() and self._attempt.is_final(error):
             try:
                 self._abandoned.withdraw()
-                self._dropped.check_end()
+                self._dropped_signals.check_end()
             except (Exception, Suspended) as ending:
                 self.operations.abort(ending)
 
-    def _leave_round(self, *, is_restart: bool = False) -> None:
+    def _finish_round(self, *, is_restart: bool = False) -> None:
         """Before a result or a restart, withdraw the abandoned waits, and check that no step or signal is lost."""
         # A branch that was cut short may have been given a coroutine that it had no chance to await.
         if not self.operations.has_cut_short:
@@ -363,7 +389,7 @@ class Workflow:
             self._abandoned.withdraw()
         # A function may find that its work is obsolete, and return before its first step.
         if self.operations.names or is_restart:
-            self._dropped.check_end()
+            self._dropped_signals.check_end()
 
     def _warn_of_unawaited_children(self) -> None:
         """Warn of the children that the result of the function cancels, although it has never looked at them."""
@@ -374,18 +400,23 @@ class Workflow:
             warn(self._attempt, f"the task returns, so the child of {steps} is cancelled unless it has ended; {remedy}")
 
     async def restart(self, args: Sequence[Any], kwargs: Named) -> NoReturn:
+        """End this round, so that the task starts again with these arguments.
+
+        The only other open operations may be those that the function has cancelled.
+        """
         async with Operation(self.operations, "", False, is_new=False) as operation:
             others = {*self.operations.active, *self.operations.parked} - {operation}
             if running := [it.name for it in others if not it.is_dropped]:
                 raise Mistake(f"the task restarts during the step `{min(running)}`; await that first")
             self.operations.decide_race(others)
             self.operations.refuse_after_ending()
+            # A wait whose request is still in flight may take a signal, which the restart would discard.
             for request in self.operations.beginning.copy():
-                request.wait()  # Its wait may take a signal, which the restart would discard.
+                request.wait()
             for loser in others:
                 self.operations.has_cut_short = True
                 self._abandoned.note_cancelled(loser.name)
-            self._leave_round(is_restart=True)
+            self._finish_round(is_restart=True)
             new, _ = resolve(Call(self._state.assignment.function or self._attempt.kind, args, kwargs), (), "task")
             headers = with_header(self._attempt.headers, new)
             raise Suspended("", restart={"payload": new["payload_text"], "headers": headers})
@@ -417,16 +448,21 @@ class Workflow:
     async def _stored_record(self, operation: Operation, kind: str) -> Record | None:
         """Return the step of an operation, if an earlier attempt has reached it."""
         operation.kind = kind
-        self._dropped.note_step(operation.name)
+        self._dropped_signals.note_step(operation.name)
         if not self._records.is_read:
             await operation.request(self._records.read)
         return self._records.find(operation.name, kind)
 
     async def _change(self, operation: Operation, change: Callable[..., Record], *args: Any) -> Record:
+        """Call a method of the store for the operation's step, and keep the record that it returns."""
         return await operation.change(change, operation.name, *args)
 
     async def _begin_work(self, operation: Operation, *, is_patch: bool = False) -> None:
-        """Wait until an operation may do something that has no stored outcome."""
+        """Wait until an operation may do something that has no stored outcome.
+
+        Before such new work, the cluster must learn what the function has decided so far: the losers of its races, the
+        waits that it has abandoned, and whether a deployment has changed its steps.
+        """
         if operation.step is not None:
             await operation.pass_gate()
         if operation.step is None or not operation.is_async:  # The sequencer does this before it opens a gate.
@@ -437,7 +473,7 @@ class Workflow:
         if self._abandoned:
             await operation.request(self._abandoned.withdraw)
         if not is_patch:
-            self._dropped.check_new_work(operation.name, self.operations.open_names())
+            self._dropped_signals.check_new_work(operation.name, self.operations.open_names())
         if self.operations.deployments.needs_marker:
             await operation.request(self.operations.deployments.store_marker)
 
@@ -469,6 +505,7 @@ def _is_submitted(record: Record) -> bool:
 
 
 def _step_value(record: Record, function: object, raised: Exception | None) -> Any:
+    """Return the stored value of an ended step as the return type of ``function``, or raise its stored failure."""
     if record["state"] == "failed":
         raise failure_of(record, raised)
     name = record["name"]

@@ -1,4 +1,8 @@
-"""Bridges between threads and coroutines, so that one implementation serves functions with and without ``async``."""
+"""Bridges between threads and coroutines, so that one implementation serves functions with and without ``async``.
+
+For example, ``step`` and ``step_async`` share one coroutine in ``_workflows/workflow.py``. For ``step``, that coroutine
+never yields, and :func:`blocking` runs it. For ``step_async``, it passes its blocking requests to :func:`in_thread`.
+"""
 
 from __future__ import annotations
 
@@ -40,6 +44,7 @@ def must_await(method: F) -> F:
             attempt._state.steps.coroutines.add(coroutine, f"{method.__name__}({name!r})")
         return coroutine
 
+    # `begin` is a plain function, so it is marked to make it pass for an `async` one.
     if mark := getattr(inspect, "markcoroutinefunction", None):
         return cast(F, mark(begin))
     vars(begin)["_is_coroutine"] = vars(asyncio.coroutines)["_is_coroutine"]  # The mark before Python 3.12.
@@ -47,6 +52,7 @@ def must_await(method: F) -> F:
 
 
 def in_thread(function: Callable[..., T], /, *args: Any) -> asyncio.Future[T]:
+    """Call a blocking function in another thread, with the caller's context variables."""
     # This does not use the event loop's default executor, which the code of steps may occupy.
     return asyncio.wrap_future(_THREADS.get().submit(copy_context().run, function, *args))
 
@@ -84,6 +90,7 @@ class Notifier:
                 timer.cancel()
 
     async def until(self, condition: Callable[[], object]) -> None:
+        """Wait until the condition is true. It is checked again after each notification."""
         event = asyncio.Event()
         self._waiters[event] = asyncio.get_running_loop()
         try:

@@ -3,6 +3,10 @@
 Suppose that a deployment has a misspelt name, so that a workflow raises ``NameError`` after it has charged a card. A
 failure would run the undo tasks and refund the charge, only because of a bug. So the task pauses until the code is
 fixed.
+
+Three kinds of errors pause a task: a ``Mistake``, which Tenure raises for a wrong use of its API; a *slip*, which is a
+programming error such as that ``NameError``; and the errors that the task lists in its option ``pause_on``. The first
+two do so only if a failure could undo steps.
 """
 
 from __future__ import annotations
@@ -35,6 +39,7 @@ def pause_for(attempt: Attempt, error: BaseException) -> Suspended | None:
     if not (is_slip(attempt, error) and state_of(attempt).pauses_at_mistakes) and not _is_in_pause_on(attempt, error):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
+    # `step` names a step whose code has run, but whose outcome could not be stored. Otherwise it is empty.
     step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
     if isinstance(error, Mistake) and error.is_out_of_steps:
         remedy = f"`{resume} --restart` starts over and repeats every step, and `{resume} --result VALUE` ends the task"
@@ -88,18 +93,19 @@ def _is_wrong_call(error: BaseException, classes: tuple[type, ...]) -> bool:
     """Return true if a method of a workflow does not take its arguments. Such a call has no frame in the traceback."""
     if type(error) is not TypeError:
         return False
-    label = "__qualname__" if sys.version_info >= (3, 10) else "__name__"
+    # The message of such an error begins with the name of the method. From Python 3.10 on, it includes the class.
+    name_attribute = "__qualname__" if sys.version_info >= (3, 10) else "__name__"
     methods = (getattr(cls, name) for cls in classes for name in dir(cls) if not name.startswith("_"))
-    return any(str(error).startswith(f"{getattr(it, label)}() ") for it in methods if inspect.isfunction(it))
+    return any(str(error).startswith(f"{getattr(it, name_attribute)}() ") for it in methods if inspect.isfunction(it))
 
 
 def _is_in_pause_on(attempt: Attempt, error: Exception) -> bool:
     """Return true if the task's option ``pause_on`` names this error."""
     function = state_of(attempt).assignment.function
-    chosen, errors = function.pause_on if function else (), [error, *members_of(error)]
+    pause_on, errors = function.pause_on if function else (), [error, *members_of(error)]
     # These errors say themselves how the attempt ends, so `pause_on` does not apply to them.
-    has_meaning = any(isinstance(one, (Fatal, Retry, Stopped)) for one in errors)
-    return not has_meaning and any(isinstance(one, chosen) for one in errors)
+    decides_own_ending = any(isinstance(one, (Fatal, Retry, Stopped)) for one in errors)
+    return not decides_own_ending and any(isinstance(one, pause_on) for one in errors)
 
 
 #: Slips: the programming errors that no program raises on purpose.

@@ -12,14 +12,15 @@ pub(crate) fn summary(task: &Task) -> Option<String> {
     let also = if others.is_empty() { String::new() } else { format!(" (and waits for {})", listed(others)) };
     task.waits_for
         .as_deref()
-        .map(|step| sleep(step) + &also)
-        .or_else(|| task.pause.as_ref().map(pause))
+        .map(|step| describe_sleep(step) + &also)
+        .or_else(|| task.pause.as_ref().map(describe_pause))
         .or_else(closing)
 }
 
 /// Returns the [`summary`], followed by what will end this condition.
 pub(crate) fn description(task: &Task) -> Option<String> {
-    let more = match task.waits_for.as_deref() {
+    let advice = match task.waits_for.as_deref() {
+        // The step is a race, and `of` names the signals and steps that can end it.
         Some(step) if !step.of.is_empty() => {
             format!("; `tenure task signal {} NAME VALUE --queue` sends a signal", task.id)
         }
@@ -34,10 +35,11 @@ pub(crate) fn description(task: &Task) -> Option<String> {
             task.id
         ),
     };
-    Some(summary(task)? + &more)
+    Some(summary(task)? + &advice)
 }
 
-fn sleep(step: &Step) -> String {
+/// Describes the step for which a sleeping task waits.
+fn describe_sleep(step: &Step) -> String {
     let name = &step.name;
     match (&step.children, &step.until) {
         (Some(children), _) => format!("sleeps until the children of `{name}` end: {}", timeline::progress(children)),
@@ -51,7 +53,7 @@ fn sleep(step: &Step) -> String {
     }
 }
 
-fn pause(pause: &StepPause) -> String {
+fn describe_pause(pause: &StepPause) -> String {
     let StepPause { step, why, .. } = pause;
     if step.is_empty() { format!("pauses: {why}") } else { format!("pauses at `{step}`: {why}") }
 }

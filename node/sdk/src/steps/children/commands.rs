@@ -3,7 +3,7 @@
 //!
 //! # Invariants
 //!
-//! * Each attempt gets the same report or an error, because only the stored results decide which files are loaded.
+//! * Each attempt gets the same result or an error, because only the stored results decide which files are loaded.
 //! * A `stdout` is whole or `null`.
 
 use api::types::encoded;
@@ -47,17 +47,19 @@ impl<'a> Commands<'a> {
         let files = OutputFiles::parse(result);
         let mut report: Map<String, Value> =
             serde_json::from_slice(result).map_err(|error| Error::Codec(error.to_string()))?;
-        for (stream, missing) in
+        for (stream, missing_bytes) in
             [(OutputStream::Stdout, &mut cut.stdout_bytes), (OutputStream::Stderr, &mut cut.stderr_bytes)]
         {
-            let Some(left) = files.of(stream).and_then(|file| self.bytes_left.checked_sub(file.bytes)) else {
+            // Skip a stream that has no file, or whose file does not fit.
+            let Some(left_after) = files.of(stream).and_then(|file| self.bytes_left.checked_sub(file.bytes)) else {
                 continue;
             };
             let (text, encoding) = encoded(&self.load(task, stream).await?);
             report.extend([(stream.to_string(), text.into()), (format!("{stream}_encoding"), json!(encoding))]);
             report.remove(&format!("{stream}_file"));
-            (self.bytes_left, *missing) = (left, 0);
+            (self.bytes_left, *missing_bytes) = (left_after, 0);
         }
+        // The handler must not take the end of the output for all of it.
         if cut.stdout_bytes > 0 {
             report.insert("stdout".into(), Value::Null);
         }

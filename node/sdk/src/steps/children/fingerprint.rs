@@ -1,5 +1,8 @@
 //! The fingerprint of a value: a hash that ignores the order in maps and hash sets, which differs in each attempt.
 //!
+//! A later attempt must match its inputs with the children that an earlier attempt has submitted (see `inputs`). If an
+//! input contains a `HashSet`, equal values can have different JSON, so their bytes cannot be compared.
+//!
 //! The order in lists and tuples counts. JSON cannot tell those from sets, so the hash is made from the typed value.
 //! A fingerprint is never stored.
 
@@ -12,7 +15,7 @@ use crate::handler::task;
 
 pub(super) type Fingerprint = [u8; 32];
 
-/// Returns the fingerprint of an input as a handler reads it, or `None` if it is no `T`.
+/// Returns the fingerprint of an input as a handler reads it, or `None` if it cannot be decoded as a `T`.
 pub(super) fn of<T: Serialize + DeserializeOwned>(payload: &[u8]) -> Option<Fingerprint> {
     let input = Sorted(task::decode::<T>(payload).ok()?);
     let json = match serde_json::to_value(&input) {

@@ -1,4 +1,7 @@
 //! The outcomes of children that have ended.
+//!
+//! When a step such as `map` or `call` has ended, each attempt reads its children from the cluster, matches them with
+//! the inputs that the handler has given, and decodes their results.
 
 use std::fmt;
 
@@ -68,7 +71,8 @@ pub(in crate::steps) struct ChildOutcomeReader<T> {
 impl<T: Send> ChildOutcomeReader<T> {
     /// Waits for all children, and returns their outcomes in the order of the inputs.
     pub(super) async fn all(&self, active: &ActiveStep<'_>, record: StepRecord) -> Vec<Result<T, ChildError>> {
-        let stored = members(active, active.wait_for_outcome(record).await).await;
+        let stored = stored_children(active, active.wait_for_outcome(record).await).await;
+        // For each stored child, the position of its input among the inputs of this attempt.
         let places = places(active, &self.inputs, &stored).await;
         let outcomes = self.read(active, stored.tasks).await;
         let mut placed: Vec<_> = places.into_iter().zip(outcomes).collect();
@@ -84,7 +88,7 @@ impl<T: Send> ChildOutcomeReader<T> {
         // input.
         let stored = match record.only_child.take().filter(|_| record.small_children.is_empty()) {
             Some(member) => StoredChildren::only(*member),
-            None => members(active, record).await,
+            None => stored_children(active, record).await,
         };
         if let Err(child) = self.inputs.places_of(&stored.inputs) {
             let name = quoted(&active.name);
@@ -122,7 +126,7 @@ impl<T: Send> ChildOutcomeReader<T> {
 }
 
 /// Returns the children of a step that has ended. They are read from the cluster unless the record includes them.
-async fn members(active: &ActiveStep<'_>, record: StepRecord) -> StoredChildren {
+async fn stored_children(active: &ActiveStep<'_>, record: StepRecord) -> StoredChildren {
     let Some(job) = &record.children else {
         return active.pause_at_unreadable("the stored step", &"it has no children").await;
     };

@@ -36,7 +36,8 @@ impl StoredChildren {
     }
 }
 
-/// Reads `count` children of a job, with their inputs. Retries for as long as the attempt runs.
+/// Reads the children of a job with their inputs, page by page, until it has `count` of them. Retries for as long as
+/// the attempt runs.
 pub(super) async fn read(client: &Client, job: &StepChildren, count: u64) -> Result<Vec<MemberView>, Error> {
     let mut all = Vec::new();
     while (all.len() as u64) < count {

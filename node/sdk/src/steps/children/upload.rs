@@ -1,4 +1,8 @@
 //! The upload of the children of a step, in parts. An attempt continues the upload of an earlier one.
+//!
+//! Suppose that a `map` has 50,000 inputs. They do not fit into one command of the log, so they are encoded and sent
+//! part by part. If the worker dies in between, the next attempt sends only the children that the step lacks. This
+//! upload is unrelated to the upload of files.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -15,7 +19,7 @@ use crate::tasks::jobs::member_of;
 use crate::tasks::submission::traced;
 use crate::tasks::submit::{PART, Submit};
 
-/// The children of a step.
+/// The children of a step, while they are being submitted.
 pub(super) struct ChildUpload<'a, T> {
     total: u64,
     /// The children that are not encoded yet.
@@ -23,9 +27,11 @@ pub(super) struct ChildUpload<'a, T> {
     /// The inputs of the children that are encoded.
     inputs: ChildInputs,
     /// The children that are encoded, but not sent.
-    missing: VecDeque<TaskDefinition>,
-    /// True if each attempt gives them in another order. The idempotency key of a child includes its position.
+    unsent: VecDeque<TaskDefinition>,
+    /// True if the inputs come from a hash collection, so that each attempt gives them in another order. They are then
+    /// sorted, because the idempotency key of a child includes its position.
     pub(super) needs_sorting: bool,
+    /// The undo task of the step, or the error from building it, until the first part takes it.
     pub(super) undo: Option<Result<TaskDefinition, Error>>,
 }
 
@@ -35,7 +41,7 @@ impl<'a, T> ChildUpload<'a, T> {
             total: tasks.len() as u64,
             tasks: Box::new(tasks),
             inputs,
-            missing: VecDeque::new(),
+            unsent: VecDeque::new(),
             needs_sorting: false,
             undo: None,
         }
@@ -57,9 +63,10 @@ impl<'a, T> ChildUpload<'a, T> {
         // them.
         let stored = StoredChildren::of(active.value_or_halt(stored::read(active.cx.client(), job, sent).await).await);
         let all = active.value_or_halt(self.encode_rest()).await;
-        let taken: HashSet<usize> = places(active, &self.inputs, &stored).await.into_iter().collect();
-        self.missing = (0..).zip(all).filter(|(place, _)| !taken.contains(place)).map(|(_, task)| task).collect();
-        self.send(active, taken.len() as u64).await
+        // The positions of the inputs that already have a child.
+        let submitted: HashSet<usize> = places(active, &self.inputs, &stored).await.into_iter().collect();
+        self.unsent = (0..).zip(all).filter(|(place, _)| !submitted.contains(place)).map(|(_, task)| task).collect();
+        self.send(active, submitted.len() as u64).await
     }
 
     /// Returns the inputs of all children.
@@ -72,8 +79,8 @@ impl<'a, T> ChildUpload<'a, T> {
     async fn send(&mut self, active: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
         if self.needs_sorting {
             let rest = active.value_or_halt(self.encode_rest()).await;
-            self.missing.extend(rest);
-            self.missing.make_contiguous().sort_by(|one, other| one.spec.payload.cmp(&other.spec.payload));
+            self.unsent.extend(rest);
+            self.unsent.make_contiguous().sort_by(|one, other| one.spec.payload.cmp(&other.spec.payload));
         }
         loop {
             let part = self.next_part(sent + 1, active.cx.span());
@@ -101,9 +108,9 @@ impl<'a, T> ChildUpload<'a, T> {
         part.undo = self.undo.take().transpose()?;
         while part.tasks.len() < PART
             && bytes < PART_BYTES
-            && let Some(task) = self.missing.pop_front().map(Ok).or_else(|| self.encode_next())
+            && let Some(task) = self.unsent.pop_front().map(Ok).or_else(|| self.encode_next())
         {
-            let task = child(task?, span);
+            let task = traced_member(task?, span);
             bytes += task.size();
             part.tasks.push(task);
         }
@@ -111,7 +118,7 @@ impl<'a, T> ChildUpload<'a, T> {
     }
 }
 
-fn child(task: TaskDefinition, span: Option<&Span>) -> JobTask {
+fn traced_member(task: TaskDefinition, span: Option<&Span>) -> JobTask {
     member_of(match span {
         Some(span) => traced(task, span),
         None => task,

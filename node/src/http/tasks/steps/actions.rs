@@ -33,8 +33,8 @@ pub(super) struct Report {
     error: Option<String>,
     error_detail: Option<String>,
     took_ms: Option<u64>,
-    #[serde(default)]
     /// True if the step stores the decision whether the task runs the new code of a deployment.
+    #[serde(default)]
     is_patch: bool,
 }
 
@@ -102,10 +102,11 @@ pub(super) fn wait(new: &NewStepWait) -> Result<StepAction, Diagnostic> {
     }
 }
 
-/// Returns the action that submits children.
+/// Returns the action that submits children. A step may send them in several parts: `new.first` is the number of the
+/// first child in this part, and `new.total` counts the children of all parts.
 pub(super) fn children(new: &NewStepChildren) -> Result<StepAction, Diagnostic> {
-    let child = |(place, task): (u64, &NewTask)| {
-        task.definition().map_err(|why| in_batch(&format!("child {}", new.first.saturating_add(place)), why))
+    let child = |(index, task): (u64, &NewTask)| {
+        task.definition().map_err(|why| in_batch(&format!("child {}", new.first.saturating_add(index)), why))
     };
     let tasks = (0_u64..).zip(&new.tasks).map(child).collect::<Result<Vec<_>, _>>()?;
     check_payloads(&tasks)?;
@@ -137,7 +138,7 @@ pub(super) fn invalid(why: impl Into<String>) -> Diagnostic {
     Diagnostic::new(Code::Invalid, why)
 }
 
-/// The length of an error that is sent to the log, in bytes. The log keeps less.
+/// Maximum length of an error message in a command for the log, in bytes. The stored step keeps an even shorter part.
 const ERROR_MAX: usize = 8 * 1024;
 
 #[cfg(test)]

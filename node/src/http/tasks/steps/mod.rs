@@ -1,5 +1,9 @@
 //! The routes under `/v1/tasks/{id}/steps`, the signals of a task, and the resumption of a paused task.
 //!
+//! Two kinds of callers use these routes. A running attempt records its steps, and proves with its fencing token that
+//! it still holds the task (`change_for_attempt`). Any other client sends signals, skips waits or resumes the task, and
+//! needs no fencing token (`change_for_client`).
+//!
 //! The log checks the fencing token of a request, so any node serves it, whether or not it runs the attempt.
 //!
 //! # Invariants
@@ -73,7 +77,7 @@ async fn list(state: HttpState, headers: HeaderMap, id: Name, query: StepsQuery)
         (answer.cursor, answer.is_partial) = (Some(cursor.to_string()), is_partial);
     }
     answer.next = page.steps.last().filter(|_| page.has_more).map(|last| last.name.clone());
-    answer.steps = page.steps.into_iter().map(|record| shown(&state, record, &calendar)).collect();
+    answer.steps = page.steps.into_iter().map(|record| step_response(&state, record, &calendar)).collect();
     Ok(answer)
 }
 
@@ -92,6 +96,7 @@ async fn read_steps(
     Ok((client.read(Query::Steps(query)).await?.try_into()?, None))
 }
 
+/// Records the undo task of a step whose code is about to run.
 async fn undo(
     state: HttpState,
     headers: HeaderMap,
@@ -104,6 +109,7 @@ async fn undo(
     change_for_attempt(&state, &headers, (id, name), action).await
 }
 
+/// Stores the value or the error of a step.
 async fn store(
     state: HttpState,
     headers: HeaderMap,
@@ -118,6 +124,7 @@ async fn store(
     change_for_attempt(&state, &headers, (id, name), action).await
 }
 
+/// Records that a try of a step's code has failed, and when the next one may begin.
 async fn retry(
     state: HttpState,
     headers: HeaderMap,
@@ -152,6 +159,7 @@ async fn wait(
     change_for_attempt(&state, &headers, (id, new.name), action).await
 }
 
+/// Takes back a wait for a signal that the task's code has stopped awaiting.
 async fn withdraw(
     state: HttpState,
     headers: HeaderMap,
@@ -163,6 +171,7 @@ async fn withdraw(
     change_existing(&state, &headers, (id, name), action).await
 }
 
+/// Records which steps have lost a race to this step, so that later attempts get the same winner.
 async fn win(
     state: HttpState,
     headers: HeaderMap,
@@ -210,6 +219,7 @@ async fn skip(
     change_for_client(&state, &headers, (id, name), StepAction::Skip).await
 }
 
+/// Sends a signal that has one value for its name. `queue` sends one of several.
 async fn signal(
     state: HttpState,
     headers: HeaderMap,
@@ -236,10 +246,11 @@ async fn queue(
         .answer(client.send_signal_raw(task, &queued.name, &queued.id, value))
         .await
         .map_err(|why| naming_task(task, why))?;
-    record_signal(task, "send", Some(queued.name.clone()));
+    audit_client_action(task, "send", Some(queued.name.clone()));
     Ok(queued)
 }
 
+/// Queues a signal in the task with an idempotency key, and starts that task if none is unfinished.
 async fn start(
     state: HttpState,
     headers: HeaderMap,
@@ -254,7 +265,7 @@ async fn start(
     let task = state.definition(&signal.task).await?;
     let request = state::SignalWithStart::new(task, answer.name.clone(), answer.id.clone(), value);
     let submitted = state.answer(sdk::tasks::signals::signal_with_start(&state.client(&headers), request)).await?;
-    record_signal(submitted.task, "send", Some(answer.name.clone()));
+    audit_client_action(submitted.task, "send", Some(answer.name.clone()));
     (answer.task, answer.is_started) = (submitted.task.to_string(), submitted.fresh);
     Ok(answer)
 }
@@ -274,7 +285,7 @@ async fn resume(
     resumed.warning = warning.map_err(|why| naming_task(task, why))?;
     if !is_preview {
         state.answer(client.write(Operation::Remedy { task, remedy })).await.map_err(|why| naming_task(task, why))?;
-        record_signal(task, "resume", None);
+        audit_client_action(task, "resume", None);
     }
     Ok(resumed)
 }
@@ -288,7 +299,7 @@ async fn change_for_attempt(
     action: StepAction,
 ) -> HandlerResult<ChangedStep> {
     let record = change(state, headers, step, action).await?;
-    Ok(changed(state, record, &Calendar::default()))
+    Ok(changed_step(state, record, &Calendar::default()))
 }
 
 /// Signals or skips a step, and responds with dates.
@@ -301,11 +312,12 @@ async fn change_for_client(
     let (task, name) = (task_id(&step.0)?, step.1.clone());
     let verb = if matches!(action, StepAction::Skip) { "skip" } else { "signal" };
     let record = change(state, headers, step, action).await?;
-    record_signal(task, verb, Some(name));
-    Ok(changed(state, record, &state.calendar().await))
+    audit_client_action(task, verb, Some(name));
+    Ok(changed_step(state, record, &state.calendar().await))
 }
 
-fn record_signal(task: TaskId, action: &'static str, name: Option<String>) {
+/// Writes a client's signal, skip or resumption to the audit log.
+fn audit_client_action(task: TaskId, action: &'static str, name: Option<String>) {
     audit::record(&audit::AuditEvent::TaskSignalled {
         task: task.to_string(),
         action,
@@ -344,14 +356,14 @@ fn reworded(task: TaskId, error: &Error) -> Option<Diagnostic> {
     Some(Diagnostic::new(Code::Conflict, why).hint("each attempt must send the same children in the same order"))
 }
 
-fn changed(state: &HttpState, record: StepRecord, calendar: &Calendar) -> ChangedStep {
+fn changed_step(state: &HttpState, record: StepRecord, calendar: &Calendar) -> ChangedStep {
     let mut answer = ChangedStep::default();
-    answer.step = shown(state, record, calendar);
+    answer.step = step_response(state, record, calendar);
     answer
 }
 
 /// Converts the record of a step for a response, with the children that were read with it.
-fn shown(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Step {
+fn step_response(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Step {
     let mut step = Step::new(&record, calendar);
     if let Some(children) = &mut step.children {
         let shown = |child| member(child, &children.job, &*state.node, calendar);

@@ -1,4 +1,8 @@
-"""The signals that a test gives to the workflows that run without a cluster."""
+"""The signals that a test gives to the workflows that run without a cluster.
+
+A test gives its signals in advance, and they are kept in ``QUEUED`` and ``PLAIN``. Each task has an :class:`Inbox`,
+which remembers the signals that the task's waits have taken. The *sources* of a wait are the names that it accepts.
+"""
 
 from __future__ import annotations
 
@@ -33,9 +37,9 @@ class Inbox:
         """Return the fields with which the next signal ends a wait. Without ``sources``, it waits for its own name."""
         with self._lock:
             signals = (*QUEUED, *PLAIN.values())
-            left = (it for it in signals if it.name in (sources or [wait]) and it not in self._taken)
+            available = (it for it in signals if it.name in (sources or [wait]) and it not in self._taken)
             # A wait for its own name also gets a plain signal that another wait has taken.
-            signal = next(left, None if sources else PLAIN.get(wait))
+            signal = next(available, None if sources else PLAIN.get(wait))
             if signal is None:
                 return None
             if signal not in self._taken:
@@ -49,6 +53,7 @@ class Inbox:
             self._taken.discard(self._by_wait.pop(wait, None))
 
     def restart(self) -> None:
+        """Begin a new round, in which the plain signals can be received again."""
         self._taken.difference_update(PLAIN.values())
         self._by_wait.clear()
 

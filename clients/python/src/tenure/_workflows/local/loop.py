@@ -1,4 +1,8 @@
-"""The event loop for the ``async`` functions of tasks without a cluster."""
+"""The event loop for the ``async`` functions of tasks without a cluster.
+
+Suppose that a test runs an ``async`` task function without a worker. The caller expects a plain value, so this module
+runs the coroutine to its end. The caller may itself be inside an event loop, as an ``async`` test is.
+"""
 
 from __future__ import annotations
 
@@ -24,11 +28,13 @@ class LocalLoop:
         self._loop: asyncio.AbstractEventLoop | None = None
 
     def finish(self, coroutine: Coroutine[Any, Any, Any]) -> Any:
+        """Run a coroutine in this loop, block until it ends, and return its value."""
         self._loop = self._loop or asyncio.new_event_loop()
         if self._loop.is_running():  # A child runs in a thread while its parent is busy.
             return asyncio.run_coroutine_threadsafe(coroutine, self._loop).result()
         if asyncio._get_running_loop() is None:
             return self._loop.run_until_complete(coroutine)
+        # The calling thread is inside another loop, and a thread can run only one loop at a time.
         with ThreadPoolExecutor(1, thread_name_prefix="tenure-test") as thread:
             return thread.submit(copy_context().run, self._loop.run_until_complete, coroutine).result()
 
@@ -52,9 +58,10 @@ def waiting_tasks(attempt: Attempt) -> Iterator[asyncio.Task[Any]]:
 
 
 async def _clean_up() -> None:
-    left = asyncio.all_tasks() - {asyncio.current_task()}
-    for task in left:
+    """Cancel the asyncio tasks that remain and release the loop's resources, as ``asyncio.run`` does at its end."""
+    remaining = asyncio.all_tasks() - {asyncio.current_task()}
+    for task in remaining:
         task.cancel()
-    await asyncio.gather(*left, return_exceptions=True)
+    await asyncio.gather(*remaining, return_exceptions=True)
     await asyncio.get_running_loop().shutdown_asyncgens()
     await asyncio.get_running_loop().shutdown_default_executor()

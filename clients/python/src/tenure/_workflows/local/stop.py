@@ -2,8 +2,11 @@
 
 Suppose that a function calls ``run.sleep`` inside ``while True`` and a bare ``except``. It then catches the exception
 that should suspend it, and loops for ever. A worker ends the process of such a function. Here it runs in the thread of
-the test, and would catch any error that an operation raises. So a trace function raises the exception at the top of the
-loop, outside of its ``try``.
+the test, and would catch any error that an operation raises. So a trace function (see ``sys.settrace``) raises the
+exception at the top of the loop, outside of its ``try``.
+
+The *ending* of an attempt is the suspension or error that ends it. Each operation that the function begins after the
+ending is *refused*: it raises that exception again.
 """
 
 from __future__ import annotations
@@ -35,32 +38,35 @@ class StoppingWorkflow(Workflow):
         super()._end(error)
 
     def _break_loop(self) -> None:
+        """Trace the frames of the task's function, so that the next iteration of a loop in them raises the ending."""
         for frame in _frames_of_function():
             frame.f_trace = partial(self._trace, frame.f_lasti)
-        earlier = sys.gettrace()
-        if earlier is not _ignore and asyncio._get_running_loop() and (task := asyncio.current_task()):
-            task.add_done_callback(lambda _: sys.settrace(earlier))
-        sys.settrace(_ignore)
+        previous_trace = sys.gettrace()
+        # In an event loop, restore the thread's trace function when the current asyncio task ends.
+        if previous_trace is not _trace_nothing and asyncio._get_running_loop() and (task := asyncio.current_task()):
+            task.add_done_callback(lambda _: sys.settrace(previous_trace))
+        sys.settrace(_trace_nothing)
 
-    def _trace(self, position: int, frame: FrameType, event: str, _: object) -> Any:
-        # An instruction before `position`, where the frame was at the refusal, means that a loop has jumped back.
-        if event == "line" and frame.f_lasti < position:
+    def _trace(self, refused_at: int, frame: FrameType, event: str, _: object) -> Any:
+        # An instruction before `refused_at`, where the frame was at the refusal, means that a loop has jumped back.
+        if event == "line" and frame.f_lasti < refused_at:
             self.operations.refuse_after_ending()
         return frame.f_trace
 
 
 @contextmanager
 def keeping_trace() -> Iterator[None]:
-    """Give the thread back to its debugger or coverage tool after a stop."""
-    earlier = sys.gettrace()
+    """Restore the thread's trace function after the block, because a debugger or a coverage tool may need it."""
+    previous_trace = sys.gettrace()
     try:
         yield
     finally:
-        if sys.gettrace() in (None, _ignore):
-            sys.settrace(earlier)
+        if sys.gettrace() in (None, _trace_nothing):
+            sys.settrace(previous_trace)
 
 
 def _frames_of_function() -> Iterator[FrameType]:
+    """Yield the application's frames on the stack, outwards as far as the task's function or the event loop."""
     frame = inspect.currentframe()
     while frame and frame.f_code is not LocalTask._enter.__code__:
         package = frame.f_globals.get("__name__", "").partition(".")[0]
@@ -71,7 +77,7 @@ def _frames_of_function() -> Iterator[FrameType]:
         frame = frame.f_back
 
 
-def _ignore(*_: object) -> None:
+def _trace_nothing(*_: object) -> None:
     """Trace no further frame. The trace functions of frames are called only if their thread has one, too."""
 
 

@@ -1,4 +1,9 @@
-"""Tasks that run without a cluster in a single attempt: direct calls, and Django's immediate mode."""
+"""Tasks that run without a cluster in a single attempt: direct calls, and Django's immediate mode.
+
+Suppose that a unit test calls a task's function directly, and the function calls a child. No worker exists, so
+:class:`LocalTask` runs that child immediately in the same process, with its undo tasks and its hook. ``attempts.py``
+builds on this for tests that need several attempts. All these tasks have the id ``t0``.
+"""
 
 from __future__ import annotations
 
@@ -32,7 +37,10 @@ from .store import Described, EagerStore
 
 
 class Stuck(Fatal):
-    """A task would not end on a cluster. Neither it nor its parents fail, so nothing is undone."""
+    """The task cannot finish here, for example because it pauses.
+
+    On a cluster it would wait, and not fail. So its parents do not fail either, and nothing is undone.
+    """
 
 
 class NeedsCluster(TypeError):
@@ -94,6 +102,7 @@ class LocalTask:
             return {**child, "state": "failed", "message": message_of(error), "output": traceback.format_exc()}
 
     def _result(self) -> Any:
+        """Run the function in one attempt, and return its result. A suspension becomes :class:`Stuck`."""
         attempt = self._attempt(1)
         state_of(attempt).assign(NO_HOST, Assignment(self._function, self._input(), undoes=self._undoes()))
         store = EagerStore(_run_child, attempt.effects, self.undone)
@@ -127,12 +136,13 @@ class LocalTask:
         """Call the function from its top."""
         context = copy_context()
         context.run(CURRENT.set, attempt)
-        result = context.run(self._bound(attempt))
+        result = context.run(self._bind_arguments(attempt))
         if inspect.isawaitable(result):
             return context.run(self.finish, state_of(attempt).steps.run_async(result))
         return result
 
-    def _bound(self, attempt: Attempt) -> Callable[[], Any]:
+    def _bind_arguments(self, attempt: Attempt) -> Callable[[], Any]:
+        """Return the function, or the test's fake in its place, with the task's arguments."""
         if self._function is None:
             assert self._fake is not None
             return partial(self._fake, *self.call.args, **self.call.kwargs)
@@ -148,6 +158,7 @@ class LocalTask:
     def _run_after_failure(
         self, call: Call[Any], new: Mapping[str, Any], undone: Record | None, *, is_undo: bool
     ) -> None:
+        """Run an undo task or a hook. Its own failure is only logged."""
         try:
             replace(self, call=call, new=new, is_of_step=is_undo, undone=undone).run()
         except Exception:
@@ -180,6 +191,7 @@ def _stuck_at(ending: Suspended) -> Stuck:
 
 
 def _failure_of(new: Mapping[str, Any], error: Exception) -> Failure:
+    """Return the input of the ``on_failure`` hook for this error."""
     key = f", key {new['once_key']}" if new.get("once_key") and "#auto-" not in new["once_key"] else ""
     return Failure(
         text=f"task t0 ({new['kind']}{key}) failed: {message_of(error)}",

@@ -1,5 +1,8 @@
 //! The command of a step: its process, the signals for it, and its stdout.
 //!
+//! In `tenure step build -- make`, the command is `make`. Its stdout is both printed and captured, because it becomes
+//! the value of the step. In this file, a *signal* is a Unix signal.
+//!
 //! The command inherits stdin and stderr. Its stdout is a pipe, which is read to its end, as a shell does for `$(…)`.
 
 use std::ffi::OsString;
@@ -57,6 +60,7 @@ pub(super) async fn run(
         Ok(child) => child,
         Err(error) => {
             output.warning(&format!("cannot start `{}`: {error}", program.display()));
+            // A shell uses the same codes for a program that is missing or cannot be executed.
             let exit = Exit(if error.kind() == ErrorKind::NotFound { 127 } else { 126 });
             return Ok(ChildEnd::Failed(exit, CapturedStdout::default()));
         }
@@ -70,7 +74,8 @@ pub(super) async fn run(
         // Many programs exit with 0 when they were asked to end.
         return Ok(ChildEnd::Stopped(if exit == Exit::OK { interrupt } else { exit }));
     }
-    let mut is_noted = false;
+    // The command has exited. Wait until its stdout is closed, too.
+    let mut has_shown_note = false;
     loop {
         tokio::select! {
             biased;
@@ -80,8 +85,8 @@ pub(super) async fn run(
                 let end = if exit == Exit::OK { ChildEnd::Succeeded(printed) } else { ChildEnd::Failed(exit, printed) };
                 return Ok(end);
             }
-            () = sleep(NOTE_AFTER), if !is_noted => {
-                is_noted = true;
+            () = sleep(NOTE_AFTER), if !has_shown_note => {
+                has_shown_note = true;
                 output.note(STILL_OPEN);
             }
         }
@@ -101,9 +106,10 @@ fn start(
 /// Waits for the end of the command, and forwards the signals that it has not received itself. Returns its exit code,
 /// and the exit code for the last signal.
 async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exit, Option<Exit>)> {
-    let mut last = None;
+    let mut last_interrupt = None;
     loop {
-        // The probes start after the command, so they get no signal that the command has missed.
+        // The probes are idle processes that show whether a signal went to the whole group, and so to the command too.
+        // They start after the command, so they get no signal that the command has missed.
         let probes = SignalProbes::start();
         let interrupt = tokio::select! {
             biased;
@@ -111,19 +117,19 @@ async fn wait(child: &mut Child, interrupts: &mut Interrupts) -> io::Result<(Exi
             _ = child.wait() => None,
         };
         if interrupt.is_some() {
-            // `timeout` signals this process first, and then the group.
+            // The program `timeout` signals this process first, and then the group. The two count as one signal.
             interrupts.skip_repeats().await;
         }
         let id = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-        let is_delivered = probes.end(id).await;
-        let Some(interrupt) = interrupt else { return Ok((exit_of(child.wait().await?), last)) };
-        last = Some(interrupt);
+        let command_got_signal = probes.end(id).await;
+        let Some(interrupt) = interrupt else { return Ok((exit_of(child.wait().await?), last_interrupt)) };
+        last_interrupt = Some(interrupt);
         let signal = match interrupt {
             Exit::INTERRUPTED => Signal::SIGINT,
             Exit::HUNG_UP => Signal::SIGHUP,
             _ => Signal::SIGTERM,
         };
-        if let Some(id) = id.filter(|_| !is_delivered) {
+        if let Some(id) = id.filter(|_| !command_got_signal) {
             // This fails if the command runs as another user.
             let _ = kill(id, signal);
         }

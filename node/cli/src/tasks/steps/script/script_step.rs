@@ -1,4 +1,8 @@
 //! The requests of `tenure step` about the record of its step.
+//!
+//! For `tenure step build -- make`, the parent module first asks here whether the step `build` is stored. If it is not,
+//! that module records the undo command, runs `make`, and stores the outcome. Requests are repeated while the cluster
+//! does not respond.
 
 use std::time::{Duration, Instant};
 
@@ -61,6 +65,7 @@ impl<'a> ScriptStep<'a> {
         }
         match step.state {
             StepState::Pending => Ok(None),
+            // This same attempt has finished the step, so the script uses the name twice.
             _ if self.scope.number == Some(step.attempt) => Err(used_twice(self.name)),
             _ => Ok(Some(step)),
         }
@@ -133,7 +138,7 @@ impl<'a> ScriptStep<'a> {
                 ((whole.output, whole.output_encoding), whole.effects) = (shown(value), effects);
                 match self.request_with_retries(None, STORE.request(&self.scope.task, &whole)).await {
                     Ok(changed) => return Ok(changed.step),
-                    Err(error) if error.code.is_retryable() || awaited_remedy(&error).is_some() => {
+                    Err(error) if error.code.is_retryable() || awaited_condition(&error).is_some() => {
                         return Err(unstored(error));
                     }
                     Err(error) if error.code == Code::Internal => return Err(unstored(error)),
@@ -156,8 +161,8 @@ impl<'a> ScriptStep<'a> {
             store.error_detail = None;
             stored = self.request_with_retries(None, STORE.request(&self.scope.task, &store)).await;
         }
-        let unkept = "the failure of the step may not be stored, so the next attempt may run it again";
-        stored.map(|changed| changed.step).map_err(|error| error.cause(unkept))
+        let consequence = "the failure of the step may not be stored, so the next attempt may run it again";
+        stored.map(|changed| changed.step).map_err(|error| error.cause(consequence))
     }
 
     /// Returns an outcome of this step without a value or an error.
@@ -176,15 +181,15 @@ impl<'a> ScriptStep<'a> {
         request: Request<A>,
     ) -> Result<A, Diagnostic> {
         let CommandFrame { output, timeout, .. } = self.frame;
-        let (begin, mut is_noted) = (Instant::now(), false);
+        let (begin, mut has_shown_note) = (Instant::now(), false);
         loop {
             let error = match reconnecting(timeout.or(limit), output, || self.cluster.fetch(request.clone())).await {
                 Err(error) if timeout.is_none_or(|timeout| begin.elapsed() < timeout) => error,
                 response => return response,
             };
-            let Some(remedy) = awaited_remedy(&error) else { return Err(error) };
-            if !std::mem::replace(&mut is_noted, true) {
-                output.note(format!("step `{}` waits for {remedy}: {}", self.name, error.message));
+            let Some(condition) = awaited_condition(&error) else { return Err(error) };
+            if !std::mem::replace(&mut has_shown_note, true) {
+                output.note(format!("step `{}` waits for {condition}: {}", self.name, error.message));
             }
             tokio::time::sleep(REFUSED_PAUSE).await;
         }
@@ -198,7 +203,7 @@ pub(super) fn used_twice(name: &str) -> Diagnostic {
 }
 
 /// Returns what a step must wait for (free quota or an upgrade), if this refusal is temporary.
-fn awaited_remedy(error: &Diagnostic) -> Option<&'static str> {
+fn awaited_condition(error: &Diagnostic) -> Option<&'static str> {
     if is_cluster_full(error) {
         return Some("room");
     }
