@@ -1,5 +1,7 @@
 //! The driver of the node's [`FileReplica`]: it gives the machine its inputs, its time and its environment.
 //!
+//! `FileReplica` is the state machine that decides which files of tasks this node copies, hands over and deletes.
+//!
 //! Any thread may step the machine, which takes no longer than a lookup in memory or a pass over its ledger, the list
 //! of the files that are still needed. One task on the runtime of the files carries out the effects.
 
@@ -29,6 +31,7 @@ pub(super) struct Driver {
     started: Instant,
     /// The queue of effects. It is bounded because each activity of the machine has at most one open request.
     effects: mpsc::UnboundedSender<Effect>,
+    /// The callers that wait for a reply of the machine.
     callers: Mutex<BTreeMap<CallId, oneshot::Sender<Response>>>,
     last_call: AtomicU64,
     /// Notified when the machine's deadline has become earlier.
@@ -109,9 +112,11 @@ impl Files {
 
     /// Carries out the effects, and tells the machine of deadlines and events, for as long as the node runs.
     pub(super) async fn drive(self: Arc<Self>, mut effects: EffectReceiver) {
+        // The machine gets `JoinedLog` each time this node begins to both store the log and know a leader.
+        // `Part::Outside` is the role of a node that stores no log.
         let (mut running, mut mastership, mut holds_log_with_leader) = (JoinSet::new(), self.mastership.clone(), false);
         loop {
-            let idle = self.machine().next_deadline().since(self.driver.now());
+            let until_deadline = self.machine().next_deadline().since(self.driver.now());
             let is_changed = move |known: &KnownMaster| {
                 holds_log_with_leader != (known.part != Part::Outside && known.leader.is_some())
             };
@@ -123,7 +128,7 @@ impl Files {
                         std::panic::resume_unwind(panic);
                     }
                 }
-                _ = timeout(idle, self.driver.earlier_deadline.notified()) => self.step(Input::Tick),
+                _ = timeout(until_deadline, self.driver.earlier_deadline.notified()) => self.step(Input::Tick),
                 () = self.outputs.shortage() => self.step(Input::Shortage),
                 true = has_role_changed => {
                     holds_log_with_leader = !holds_log_with_leader;
@@ -146,6 +151,7 @@ impl Files {
         }
     }
 
+    /// Deletes a file if it is a copy. An output that this node has written itself stays.
     async fn delete_copy(&self, id: FileId) {
         let is_deleted = self.on_disk(move |disk| {
             disk.find(id).is_some_and(|local| local.dir == OutputDir::Copies) && disk.delete(id).is_ok()

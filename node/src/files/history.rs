@@ -4,6 +4,9 @@
 //! the tasks that finished meanwhile, so its history has a *gap*. Each node that stores the log fetches the tasks in
 //! its gaps from the voters. Until a gap is filled, searches on this node also query the voters. A node that leaves
 //! asks a voter to fill its own gaps from the leaving node first.
+//!
+//! `KnownMaster` is this node's view of the master and of its own role. The role `Part::Outside` means that the node
+//! stores no log, and so needs no history.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -135,18 +138,18 @@ impl ClusterHistory {
         }
         self.has_tried_filling.store(true, Ordering::Relaxed);
 
-        let (mut last_missing, mut tried, mut pause) = (GapsToFill::default(), Instant::now(), CHECK_INTERVAL);
+        let (mut last_missing, mut last_try, mut pause) = (GapsToFill::default(), Instant::now(), CHECK_INTERVAL);
         loop {
             sleep(CHECK_INTERVAL).await;
             let missing = self.gaps_to_fill(handle).await;
-            if missing != last_missing || tried.elapsed() >= pause {
+            if missing != last_missing || last_try.elapsed() >= pause {
                 self.fill(handle, &missing).await;
                 pause = if missing == last_missing {
                     Backoff::new(CHECK_INTERVAL, RETRY_MAX).after(pause)
                 } else {
                     CHECK_INTERVAL
                 };
-                (last_missing, tried) = (missing, Instant::now());
+                (last_missing, last_try) = (missing, Instant::now());
             }
         }
     }
@@ -193,7 +196,8 @@ impl ClusterHistory {
             let reply = self.ask(source, HistoryRequest::Fetch(gap)).await?;
             let began = Instant::now();
             handle.fill(gap, reply).await?;
-            // This leaves the disk to the replicated log for at least half of the time.
+            // Pause for as long as the write took, so that the replicated log has the disk for at least half of the
+            // time.
             sleep(began.elapsed()).await;
         }
     }

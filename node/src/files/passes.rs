@@ -3,7 +3,7 @@
 //! For example, a new voter asks all nodes to repair their missing copies. A pass can take longer than one request may.
 //! So the caller chooses a random id, the *round*, and repeats the request with that id until the pass has ended.
 //!
-//! A pass reports its `Backlog`: the files that it has not dealt with, and the obstacle if there is one.
+//! A pass reports its `Backlog`: the files that it has not dealt with, and the *obstacle*, the reason why they remain.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,6 +24,7 @@ impl Files {
         if node == self.peers.me {
             return Ok(self.poll_own_pass(pass, round).await);
         }
+        // `Tend` is the message that starts or polls a pass.
         match self.peers.ask(node, &FileQuestion::Tend { chore: pass, round }).await? {
             FileAnswer::Backlog(backlog) => Ok(backlog),
             other => Err(self.peers.refusal(node, other)),
@@ -37,9 +38,10 @@ impl Files {
         let mut nodes = BTreeSet::from_iter(self.peers.voters().await);
         nodes.extend(self.peers.directory.others().into_iter().map(|peer| peer.node).chain([self.peers.me]));
         let rounds = Vec::from_iter(nodes.iter().map(|node| timeout_at(deadline, self.run_pass(*node, pass))));
-        let ends = join_limited(CONCURRENT_NODES, rounds).await;
-        let reasons =
-            ends.into_iter().map(|end| end.map_or_else(|_| Some("it has not finished yet".into()), Result::err));
+        let results = join_limited(CONCURRENT_NODES, rounds).await;
+        let reasons = results
+            .into_iter()
+            .map(|result| result.map_or_else(|_| Some("it has not finished yet".into()), Result::err));
         nodes
             .into_iter()
             .zip(reasons)

@@ -22,9 +22,10 @@ pub(crate) struct Peers {
     pub(crate) me: NodeId,
     pub(crate) client: Client,
     pub(crate) directory: Arc<dyn Directory>,
+    /// The connections over which files travel, which are separate from the links.
     pub(crate) exchange: Option<FileExchange>,
     /// The cached list of the other voters.
-    known: Arc<Mutex<Option<KnownVoters>>>,
+    cached_voters: Arc<Mutex<Option<KnownVoters>>>,
     /// The nodes that have recently failed to respond, with the time of the last failure.
     failures: Arc<Mutex<BTreeMap<NodeId, Instant>>>,
 }
@@ -43,6 +44,7 @@ pub(crate) struct FilePeer {
     pub(crate) node: NodeId,
     pub(crate) incarnation: Incarnation,
     pub(crate) name: String,
+    /// The address at which it accepts connections from other nodes.
     pub(crate) link: SocketAddr,
     /// True if it is alive, only suspected, or linked to this node.
     pub(crate) is_up: bool,
@@ -61,7 +63,7 @@ impl Peers {
         directory: Arc<dyn Directory>,
         exchange: Option<FileExchange>,
     ) -> Self {
-        Self { me, client, directory, exchange, known: Arc::default(), failures: Arc::default() }
+        Self { me, client, directory, exchange, cached_voters: Arc::default(), failures: Arc::default() }
     }
 
     /// Returns true if the cluster version is known to support the exchange of files. Once that is true, the check
@@ -70,7 +72,8 @@ impl Peers {
         timeout(TIMEOUT, compat::exchanges_files(&self.client)).await == Ok(Ok(true))
     }
 
-    /// Returns true if the cluster version is known to support the location `Unknown` in a response.
+    /// Returns true if the cluster version is known to support `FileLocation::Unknown`, with which a node responds if
+    /// its output store has failed.
     pub(super) async fn has_unknown_locations(&self) -> bool {
         timeout(TIMEOUT, compat::has_unknown_file_locations(&self.client)).await == Ok(Ok(true))
     }
@@ -85,17 +88,18 @@ impl Peers {
     ///
     /// The list comes from the replicated state, because a worker can put any role into its gossip tags.
     pub(crate) async fn known_voters(&self) -> Option<Vec<NodeId>> {
-        if let Some(known) = self.known.lock().as_mut() {
+        if let Some(known) = self.cached_voters.lock().as_mut() {
             if known.read_at.elapsed() < VOTERS_AGE_MAX {
                 return Some(known.voters.clone());
             }
-            // Only this caller waits for the new list.
+            // Mark the old list as fresh, so that concurrent callers use it, and only this caller waits for the new
+            // list.
             known.read_at = Instant::now();
         }
         if let Some(voters) = self.read_voters().await {
-            *self.known.lock() = Some(KnownVoters { voters, read_at: Instant::now() });
+            *self.cached_voters.lock() = Some(KnownVoters { voters, read_at: Instant::now() });
         }
-        self.known.lock().as_ref().map(|known| known.voters.clone())
+        self.cached_voters.lock().as_ref().map(|known| known.voters.clone())
     }
 
     /// Reads the facts that decide where files are copied. The drained workers and the zones are read through `client`.

@@ -1,4 +1,8 @@
 //! The readiness of a new voter. It is ready when it has received its files, so that the next machine may be replaced.
+//!
+//! Suppose that an operator replaces the voters one by one, and waits for the readiness check after each. The log alone
+//! reaches a new voter quickly. If the voter were ready then, the operator could remove the last node that has some
+//! output, or some part of the task history or the archive.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;

@@ -1,7 +1,8 @@
 //! Reads of files, wherever they are: on this disk, at the node that the result names, in the store, or at a voter.
 //!
 //! For example, a client asks node A for an output that node B has written. A tries its own disk, then B, then the
-//! output store, and then the other voters.
+//! output store, and then the other voters. B is the *named* node, because the task's result names it as the writer. A
+//! file is read in *parts*, one for each request.
 //!
 //! A reader never requests bytes beyond the end of a file. An empty part therefore means that the file is damaged, and
 //! the other locations are tried.
@@ -270,11 +271,11 @@ impl Files {
     /// Returns a node's response for each of these files. If this node has a store, only its own failures to read the
     /// store count.
     async fn locate_at(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
-        let (mut found, speaks_for_store) = (BTreeMap::new(), node == self.peers.me || self.store.is_none());
+        let (mut found, counts_store_failures) = (BTreeMap::new(), node == self.peers.me || self.store.is_none());
         for batch in files.chunks(BATCH) {
             let Ok(places) = self.have(node, batch.to_vec(), Intent::Look).await else { break };
             let responses = batch.iter().map(|file| file.id).zip(places);
-            found.extend(responses.filter(|(_, held)| speaks_for_store || *held != FileLocation::Unknown));
+            found.extend(responses.filter(|(_, held)| counts_store_failures || *held != FileLocation::Unknown));
         }
         found
     }
@@ -291,6 +292,7 @@ fn is_store_outage(found: &ReadResult) -> bool {
 /// Returns the more useful of two results, or the first if they rank equally. From best to worst, the results are
 /// a part, an outage of the store, another error (the file may still exist), a damaged file, and a missing one.
 fn best_of(first: ReadResult, second: ReadResult) -> ReadResult {
+    // Tuples compare from left to right, and true is greater than false.
     let rank =
         |found: &ReadResult| (is_part(found), is_store_outage(found), found.is_err(), matches!(found, Ok(Some(_))));
     if rank(&second) > rank(&first) { second } else { first }
@@ -319,7 +321,7 @@ mod tests {
 
     #[test]
     fn a_file_is_lost_or_damaged_only_if_all_places_have_answered() {
-        // The words of released nodes.
+        // This is the text with which released nodes report an outage of the store.
         let outage = Err("the store cannot be read (away)".into());
         let rising: [ReadResult; 5] =
             [Ok(None), Ok(Some(Bytes::new())), Err("down".into()), outage, Ok(Some("text".into()))];

@@ -24,7 +24,8 @@ use tokio::time::timeout;
 use super::{Files, records};
 
 impl Files {
-    /// Responds to another node.
+    /// Responds to another node. `Put` brings a part of a file, `Have` asks where this node has some files, `Read` asks
+    /// for a part, and `Tend` starts or polls a maintenance pass.
     pub(super) async fn answer(&self, caller: FileCaller, question: FileQuestion) -> FileAnswer {
         let answer = match question {
             FileQuestion::Put { file, age, intent, offset, part } => {
@@ -70,8 +71,9 @@ impl Files {
             return Ok(FileAnswer::Busy);
         };
         self.delete_if_damaged(file.id).await.map_err(|error| format!("cannot replace {}: {error}", file.id))?;
-        let granted = if caller.is_member { intent } else { Intent::Pair };
-        let received = self.on_disk(move |disk| disk.receive(caller.node, file, age, granted, offset, &part)).await;
+        let storage_intent = if caller.is_member { intent } else { Intent::Pair };
+        let received =
+            self.on_disk(move |disk| disk.receive(caller.node, file, age, storage_intent, offset, &part)).await;
         drop(permit);
         match received {
             // `receive` returns true when the file is complete.
@@ -99,12 +101,14 @@ impl Files {
         let is_permitted = |file: &FileRef| !foreign.contains(&file.id.attempt);
         let permitted = Vec::from_iter(files.iter().copied().filter(is_permitted));
         let locations = self.confirm(caller, permitted, intent).await?;
+        // Nodes of earlier releases cannot decode `Unknown`, so it becomes `No` until the cluster is upgraded.
         let hides_unknown =
             locations.contains(&FileLocation::Unknown) && !Box::pin(self.peers.has_unknown_locations()).await;
         let mut locations = locations.into_iter().map(|found| match found {
             FileLocation::Unknown if hides_unknown => FileLocation::No,
             found => found,
         });
+        // The response has one location for each file in the request. A file that the caller may not access gets `No`.
         let location = |file| if is_permitted(file) { locations.next() } else { None }.unwrap_or(FileLocation::No);
         Ok(files.iter().map(location).collect())
     }

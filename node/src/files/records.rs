@@ -1,4 +1,8 @@
 //! Reads facts about files from the replicated records of their tasks and uploads.
+//!
+//! The bytes of a file are outside the log, but the result of its task names the file with its length and hash. The
+//! node reads these records to learn whether a file is still needed, what content it must have, and whether a worker
+//! may send it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -22,7 +26,7 @@ struct FileFacts {
     /// still get one.
     files: Option<Vec<(NodeId, FileRef)>>,
     /// The numbers of its attempts, each with a node on which or through which it ran.
-    runs: Vec<(u32, NodeId)>,
+    attempt_nodes: Vec<(u32, NodeId)>,
 }
 
 impl FileFacts {
@@ -38,7 +42,7 @@ impl FileFacts {
         });
         Self {
             files: named,
-            runs: grants.chain(task.runners.iter().map(|(number, runner)| (*number, runner.via))).collect(),
+            attempt_nodes: grants.chain(task.runners.iter().map(|(number, runner)| (*number, runner.via))).collect(),
         }
     }
 
@@ -124,11 +128,14 @@ pub(super) async fn foreign_attempts(
     node: NodeId,
     mut attempts: BTreeSet<Attempt>,
 ) -> Result<BTreeSet<Attempt>, Error> {
+    // A stale read proves most attempts. The linearizable read is only for those that remain.
     for client in [client.clone().stale(), client.clone()] {
         let tasks = Vec::from_iter(attempts.iter().map(|attempt| attempt.task));
         let records = read(&client, &tasks).await?;
-        attempts.retain(|it| records.get(&it.task).is_none_or(|record| !record.runs.contains(&(it.number, node))));
+        attempts
+            .retain(|it| records.get(&it.task).is_none_or(|record| !record.attempt_nodes.contains(&(it.number, node))));
     }
+    // The record may have expired. The history still has the node of the task's last attempt.
     for attempt in attempts.clone() {
         let task = past_task(client, attempt.task).await?;
         if task.is_some_and(|task| task.node == Some(node) && task.attempts == attempt.number) {

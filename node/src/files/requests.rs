@@ -1,5 +1,8 @@
 //! The requests of the state machine, carried out on the disk, in the store, at other nodes and in the cluster.
 //!
+//! The machine (`protocol::files`) performs no I/O. It emits a `Request`, whose variants are documented there, and
+//! `driver` calls `perform` and gives the response back to the machine.
+//!
 //! Two kinds of log occur here. The *whole log* of an attempt is in `TaskLogs`. For a failed attempt, the end of its
 //! log is also kept as a separate file, which is copied like an output.
 
@@ -139,6 +142,8 @@ impl Files {
         kept.inspect_err(|error| tracing::debug!(%attempt, %error, "the end of a log is not kept")).ok()
     }
 
+    /// Removes erased tasks from the history. With `includes_files`, also deletes their logs and outputs, even if the
+    /// history has failed.
     async fn erase(&self, tasks: TaskSet, time: ClusterTime, includes_files: bool) -> Result<(), String> {
         let history = self.history.erase(tasks.clone(), time).await;
         if includes_files {
@@ -169,6 +174,7 @@ impl Files {
     }
 
     /// Looks for files in the output store. A lookup that has not succeeded within [`STORE_TIMEOUT`] proves nothing.
+    /// With `in_any_cluster`, the directories of other clusters count, too, such as the one from before a restore.
     async fn find_in_store(&self, store: &Store, files: Vec<FileRef>, in_any_cluster: bool) -> Response {
         let (cluster, deadline) = (self.cluster(), Instant::now() + STORE_TIMEOUT);
         let look_up = |file| async move {

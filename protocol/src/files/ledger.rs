@@ -1,9 +1,9 @@
 //! The ledger: the files that a node must keep, each with its partner. It is only in memory, and the periodic sweeps of
 //! the disk rebuild it.
 //!
-//! A file's *partner* is its second place: a process of another node, or the shared store. A *retry* is the next
-//! attempt to find a partner, or to put the file into the store. The `Intent` says how good a partner must be: for
-//! `Pair`, it only has to have the file. For `Leave`, it must have the file durably, because this node is leaving.
+//! A file's *partner* is its second place: a process of another node, or the shared store. A *retry* is the next try to
+//! find a partner, or to put the file into the store. The `Intent` says how good a partner must be: for `Pair`, it only
+//! has to have the file. For `Leave`, it must have the file durably, because this node is leaving.
 //!
 //! # Invariants
 //!
@@ -23,8 +23,10 @@ pub(super) struct Ledger {
     entries: BTreeMap<FileId, FileLedgerEntry>,
     /// The files that lack a partner, or wait for the store.
     retries: BTreeMap<FileId, ScheduledRetry>,
-    /// The processes that may be partners. The search for lost ones reads only these.
+    /// The processes that may be the partner of some file. The check for lost partners reads this set, so that it need
+    /// not read all entries.
     processes: BTreeSet<PeerProcess>,
+    /// The files on the disk that cannot be read, or do not have their recorded content.
     damaged: BTreeSet<FileId>,
 }
 
@@ -132,21 +134,22 @@ impl Ledger {
     pub(super) fn end_retry(&mut self, id: FileId, now: Nanos) {
         if self.partner(id).is_some() {
             self.retries.remove(&id);
-        } else if let Some(next) = self.retries.get_mut(&id) {
-            next.due = now + BACKOFF.nth(next.failures);
-            next.failures += 1;
+        } else if let Some(retry) = self.retries.get_mut(&id) {
+            retry.due = now + BACKOFF.nth(retry.failures);
+            retry.failures += 1;
         }
     }
 
     /// Returns the files whose retry is due at this time, those with the fewest failures first.
     pub(super) fn due(&self, time: Nanos) -> Vec<FileId> {
-        let due = self.retries.iter().filter(|(_, next)| next.due <= time).map(|(id, next)| (next.failures, *id));
+        let due = self.retries.iter().filter(|(_, retry)| retry.due <= time).map(|(id, retry)| (retry.failures, *id));
         BTreeSet::from_iter(due).into_iter().map(|(_, id)| id).collect()
     }
 
-    /// Counts the outputs that have no partner after one failed retry, or after [`SOLE_AFTER`].
+    /// Counts the outputs that have no partner after one failed retry, or after [`SOLE_AFTER`]. This node may have the
+    /// only copy of them, which raises an alarm.
     pub(super) fn sole_outputs(&self, time: Nanos) -> usize {
-        let overdue = self.retries.iter().filter(|(_, next)| next.failures > 0 || next.since + SOLE_AFTER <= time);
+        let overdue = self.retries.iter().filter(|(_, retry)| retry.failures > 0 || retry.since + SOLE_AFTER <= time);
         overdue.filter(|(id, _)| !id.is_log() && self.partner(**id).is_none()).count()
     }
 

@@ -8,7 +8,7 @@ use crate::state::{TaskDetails, TaskStage};
 use crate::{NodeId, TaskId};
 
 /// The records that a linearizable read has found. A file without a record is not needed, because a task or an upload
-/// is recorded before its first file is created, and an id is never used again (O5).
+/// is recorded before its first file is created, and an id is never used again (O5 in `docs/internals/rules.md`).
 #[derive(Clone, Debug, Default)]
 pub struct FileRecords {
     /// The tasks whose files are retained.

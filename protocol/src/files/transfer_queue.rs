@@ -1,9 +1,11 @@
 //! The queue that limits how many files a node sends concurrently, to other nodes or to the output store. The transfers
-//! that one activity, such as a repair, orders together form a *group*.
+//! that one activity, such as a repair, orders together form a *group*. A group is identified by a `RequestId`, and its
+//! activity gets one response when all its transfers have ended.
 //!
 //! # Invariants
 //!
-//! * A node makes one transfer of a file at a time, because the receiver has one temporary file for it for each sender.
+//! * A node makes one transfer of a file at a time, because the receiver would write two transfers of that file from
+//!   the same sender into the same temporary file.
 //! * One activity gets at most half of the transfers, so a repair leaves room for the outputs of attempts that have
 //!   just ended. Such an attempt occupies its worker's slot until its outputs are copied.
 

@@ -12,6 +12,9 @@
 //! The **journal** (`handler::journal`) holds what the attempt knows about its steps, and `journal.open()` gives access
 //! to the steps that have begun and not yet returned. A step **loses a race** if the handler drops it because another
 //! step has returned first, as in `select!`.
+//!
+//! A step begins in three layers, each of which calls the next: `claim_record` checks that no received signal is lost,
+//! `claim_unchecked` waits until new work may begin, and `find` reserves the name and looks up the record.
 
 use std::fmt::Display;
 use std::future::{Pending, pending, poll_fn};
@@ -57,9 +60,9 @@ pub(super) struct ActiveStep<'a> {
     is_start: bool,
     /// Set when the code of the step begins.
     pub(super) began_code: OnceLock<()>,
-    /// Set if it is a wait that may take a signal, or has taken one.
+    /// Set if it is a wait that may take a signal, or has taken one. Such a wait is withdrawn if it loses a race.
     may_take_signal: OnceLock<()>,
-    /// Set if its stored record was opened again.
+    /// Set if a withdrawal, an operator or a replay has reset its stored record, so that the step happens again.
     reopened: OnceLock<Reopening>,
     /// Set when the step has ended with an error, a timeout or failed children.
     setback: OnceLock<Setback>,
@@ -115,14 +118,14 @@ impl<'a> ActiveStep<'a> {
     pub(super) async fn run<T: Send>(&self, work: BoxFuture<'_, T>) -> T {
         let journal = self.cx.journal();
         self.stop_if_halted().await;
-        let mut whole = pin!(async {
+        let mut work_and_turn = pin!(async {
             let returned = POLLED.scope(self.ticket, work).await;
             self.wait_in_phase(StepPhase::Returning).await;
             returned
         });
         let returned = poll_fn(|context| {
             journal.open().note_poll(self.ticket, context.waker());
-            whole.as_mut().poll(context)
+            work_and_turn.as_mut().poll(context)
         })
         .await;
         if let Some(setback) = self.setback.get() {
@@ -152,7 +155,8 @@ impl<'a> ActiveStep<'a> {
         known
     }
 
-    /// Like [`Self::claim_record`], but without the check for dropped signals, for which `patched` is the remedy.
+    /// Like [`Self::claim_record`], but without the check in `dropped_signals`. `patched` uses this, because it is the
+    /// remedy for the pause that the check causes.
     pub(super) async fn claim_unchecked(&self) -> Option<StepRecord> {
         let known = self.find().await;
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
@@ -386,8 +390,9 @@ impl<'a> ActiveStep<'a> {
             let open = journal.open();
             (open.has_lost_race(self.ticket), open.is_order_stored(), open.is_overtaken_addition(self.ticket))
         };
-        // An addition is a step that a deployment has inserted in front of stored steps. Those steps may have won the
-        // race in an earlier attempt, and the new step has held them up.
+        // An addition is a step that a deployment has inserted in front of stored steps. The branch of those stored
+        // steps may have won the race in an earlier attempt, and have lost it in this one only because the new step has
+        // delayed it.
         if has_lost_race && is_addition {
             let why = format!(
                 "the new step {name} has lost a race that an earlier attempt decided otherwise; deploy code that skips \
@@ -399,6 +404,8 @@ impl<'a> ActiveStep<'a> {
             journal.open().note_loser(self.ticket);
             self.may_take_signal.get().into_iter().for_each(|()| journal.note_cancelled(&self.name));
         } else if has_lost_race {
+            // The next attempt may decide this race differently. The mistake is only noted here, because the handler
+            // may still fail, as with `try_join!`. It takes effect at the next step or at a result.
             let why = format!(
                 "the step {name} was dropped when another step finished whose order is not stored, so the next attempt \
                  may see another order; use `first` for a race, and `join!` to continue after an error"

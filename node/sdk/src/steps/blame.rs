@@ -4,6 +4,9 @@
 //! take the same branch. If the error has ended the task, a replay must run the step again. So the attempt **blames**
 //! the steps that a replay should repeat. Without these requests, the cluster assumes that the last stored step ended
 //! the task.
+//!
+//! The same request also **announces** a new step after a caught error. It shows that the handler got past that error,
+//! even if the new step never stores an outcome.
 
 use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction};

@@ -61,7 +61,7 @@ pub struct Children<'a, T> {
     name: String,
     upload: ChildUpload<'a, T>,
     decode: Decode<T>,
-    /// Returns true if an output is decoded in another order in each attempt.
+    /// Returns true if an output contains a `HashMap` or a `HashSet`, whose order differs in each attempt.
     is_reordered: fn(&[u8]) -> bool,
 }
 
@@ -188,7 +188,7 @@ impl<'a, T: Send + 'a> Children<'a, T> {
         self
     }
 
-    /// Sets if the children are sorted before they are submitted. That is needed if the inputs come from a hash
+    /// Sets whether the children are sorted before they are submitted. That is needed if the inputs come from a hash
     /// collection.
     fn sorted_if(mut self, needs_sorting: bool) -> Self {
         self.upload.needs_sorting = needs_sorting;
@@ -301,7 +301,8 @@ impl<'a, T: Send + 'a> IntoFuture for Child<'a, T> {
 }
 
 /// Returns the key of a detached task. It begins with the task type, so that a token with a prefix may use it. A key
-/// that would be too long is hashed, because it grows with each task that detaches its own next run.
+/// that would be too long is hashed, because each key contains the key of its parent, and so grows along a chain of
+/// tasks that each detach the next.
 fn key_of_detached(kind: &str, step_key: &str) -> String {
     let key = format!("{kind}/{step_key}");
     if key.len() <= MAX_KEY {
@@ -320,6 +321,7 @@ where
     Children { cx, name, upload, decode: from_json, is_reordered: hashed::fills_hash_collection::<H::Output> }
 }
 
+/// Prepares children of the task type `kind`, whose inputs and outputs are raw bytes.
 fn raw(cx: &TaskCx, name: String, kind: String, payloads: Vec<Bytes>) -> Children<'_, Bytes> {
     let tasks = payloads.into_iter().map(move |payload| cx.client().submit_raw(kind.as_str(), payload));
     let upload = ChildUpload::new(tasks, ChildInputs::new(fingerprint::of::<serde_json::Value>));

@@ -1,4 +1,8 @@
 //! Steps that run a piece of the handler's code and store its value, as opposed to steps that only wait.
+//!
+//! The first half of this file is the public builder. `Step::outcome` is where an awaited step begins: it returns the
+//! stored outcome, or calls `try_once`. A **try** is one execution of the step's code. An attempt makes at most one try
+//! of each step.
 
 use std::future::IntoFuture;
 use std::panic::AssertUnwindSafe;
@@ -262,15 +266,15 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         }
     }
 
-    /// Runs the code, and stores its outcome. `failed` is the number of earlier tries, if the step has a record.
-    async fn try_once(self, active: &ActiveStep<'_>, failed: Option<u32>) -> StepRecord {
+    /// Runs the code, and stores its outcome. `failed_tries` is the number of earlier tries, if the step has a record.
+    async fn try_once(self, active: &ActiveStep<'_>, failed_tries: Option<u32>) -> StepRecord {
         let Self { cx, code, undo, tries, is_patch, .. } = self;
         let fence = cx.fence();
         hand_over_if_draining(active).await;
         if let Some(undo) = undo {
             let by = Box::new(active.value_or_halt(undo).await);
             active.send(StepAction::Undo { fence, by }).await;
-        } else if failed.is_none() {
+        } else if failed_tries.is_none() {
             announce(cx, &active.name).await;
         }
         await_lease(active).await;
@@ -283,6 +287,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         // Effects that the code adds through the task's context belong to this step, too.
         let returned = cx.effects().divert(&step.effects, running).await.map(encode);
         let (took, effects) = (began.elapsed(), step.effects().take());
+        // The outer result comes from the code, and the inner result from encoding its value.
         match returned {
             Ok(Ok(value)) if is_patch => {
                 active.send(compat::steps::patch(cx.client(), fence, value.into()).await).await
@@ -295,7 +300,9 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
                 record
             }
             Ok(Err(error)) => active.refuse_outcome(error).await,
-            Err(error) => handle_failed_try(active, error, tries, failed.unwrap_or(0).saturating_add(1), took).await,
+            Err(error) => {
+                handle_failed_try(active, error, tries, failed_tries.unwrap_or(0).saturating_add(1), took).await
+            }
         }
     }
 }
@@ -330,6 +337,7 @@ async fn hand_over_if_draining(active: &ActiveStep<'_>) {
         && cx.may_repeat
         && let Some(ended) = journal.last_ended()
     {
+        // The task waits for a step that has already ended, so it can continue immediately.
         active.halt::<()>(TaskError::suspended(Suspension::Wait(ended))).await;
     }
 }
@@ -359,7 +367,8 @@ async fn with_timeout_and_panic_guard<T>(
     }
 }
 
-/// Handles the error of the try with this number. Returns only if it is the outcome of the step.
+/// Handles the error of the try with this number. Returns only if the error is stored as the outcome of the step.
+/// `tries` has the step's own retry options, if it has any.
 async fn handle_failed_try(
     active: &ActiveStep<'_>,
     error: TaskError,

@@ -3,7 +3,7 @@
 //! Suppose that a handler joins a sleep of one day with an HTTP request outside of any step. The attempt should be
 //! suspended for the sleep, but that would drop the request. So the driver must know what the handler awaits, although
 //! it cannot look into a future. Each poll therefore gets a new waker, and the driver counts the clones of that waker
-//! which no step holds.
+//! which no step holds. A pending future keeps a clone of its waker, so each such clone stands for other work.
 //!
 //! The handler is **at rest** if a poll has not woken it again, and **busy** if it awaits anything other than steps.
 //!
@@ -58,8 +58,8 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
     if !returned.as_ref().is_err_and(TaskError::is_retryable) {
         decide_race(journal);
     }
-    // A halt replaces whatever the handler has returned. A race that the next attempt may decide differently replaces
-    // only a result.
+    // The error of a halt replaces whatever the handler has returned. `lost_race` is the error for a race that the next
+    // attempt may decide differently. It replaces a result, but not an error of the handler.
     let lost_race = journal.lost_race.get().filter(|_| returned.is_ok());
     let ending = journal.halted_by().or(lost_race).cloned().map_or(returned, Err);
     let task_continues = |error: &TaskError| {
@@ -87,8 +87,9 @@ struct WorkflowDriver<'a> {
     tick: WorkflowTimer,
     /// The read of the task's steps that is in flight.
     reading: Option<BoxFuture<'a, ()>>,
-    /// The time that is left for a busy handler to reach the stored steps that ended before an open one.
+    /// The time that is left for a busy handler to reach stored steps that must return before the next open step.
     catching_up: Option<WorkflowTimer>,
+    /// The current period in which all steps wait, if the handler may be busy.
     standstill: Option<Standstill>,
 }
 
@@ -102,7 +103,7 @@ struct Standstill {
     timer: WorkflowTimer,
     /// Set once the attempt has offered its slot to other tasks, because the awaited children may need it. The inner
     /// value is `None` if there was no slot to lend.
-    lent: Option<Option<SlotWait>>,
+    slot_loan: Option<Option<SlotWait>>,
 }
 
 /// The work that a handler awaits beside its steps.
@@ -230,11 +231,13 @@ impl<'a> WorkflowDriver<'a> {
         // so.
         let is_behind = || journal.open().lacks_end_before(order);
         let has_active = journal.open().has_active();
-        // Before a pause, a doubt is enough for that.
-        let is_doubtful = matches!(next, NextStepEvent::Held(_)) && other_work != OtherWork::None;
-        if (other_work == OtherWork::Certain || is_doubtful) && !has_active && is_behind() {
+        // `Held` means that only the loser of a stored race could continue, which pauses the task (see
+        // `handler::races`). Before that, the handler also gets this time if it is only possibly busy.
+        let may_avert_pause = matches!(next, NextStepEvent::Held(_)) && other_work != OtherWork::None;
+        if (other_work == OtherWork::Certain || may_avert_pause) && !has_active && is_behind() {
             ready!(self.catching_up.get_or_insert_with(|| Box::pin(sleep(CATCH_UP))).as_mut().poll(context));
         } else if order > 0 {
+            // A timer that has elapsed stays, so that the attempt does not wait for a removed step again.
             self.catching_up.take_if(|timer| !timer.is_elapsed());
         }
         match next {
@@ -267,7 +270,7 @@ impl<'a> WorkflowDriver<'a> {
             let standstill = self.standstill.get_or_insert_with(|| {
                 // The waker's clone may be left over from work that has just ended, which a further poll will show.
                 context.waker().wake_by_ref();
-                Standstill { changes, began: Instant::now(), timer: Box::pin(sleep(SUSPENSION_DELAY)), lent: None }
+                Standstill { changes, began: Instant::now(), timer: Box::pin(sleep(SUSPENSION_DELAY)), slot_loan: None }
             });
             ready!(standstill.timer.as_mut().poll(context));
             // A step that waits for its retry can continue only in the next attempt.
@@ -289,8 +292,8 @@ impl<'a> WorkflowDriver<'a> {
 impl Standstill {
     /// Gives a busy handler more time, and lends its slot meanwhile. The attempt must not reach its time limit.
     fn poll_extension(&mut self, cx: &TaskCx, context: &mut Context<'_>) -> Poll<()> {
-        if self.lent.is_none() {
-            self.lent = Some(Slot::lend_current(None));
+        if self.slot_loan.is_none() {
+            self.slot_loan = Some(Slot::lend_current(None));
             self.timer.as_mut().reset(self.began + cx.time_left().map_or(BUSY_MAX, |left| BUSY_MAX.min(left / 2)));
         }
         self.timer.as_mut().poll(context)

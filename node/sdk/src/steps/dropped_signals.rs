@@ -7,12 +7,19 @@
 //!
 //! Waits form a **loop** if their names differ only in digits. A wait that is not reached yet may still follow, for
 //! example after an added step. So the task pauses at the first of three points at which the rule is evidently broken:
-//! a new wait opens in place of the old one, new work follows a loop that is cut short, or the round ends.
+//! a new wait opens in place of the old one, new work follows a loop that is cut short, or the round ends. A **round**
+//! is the life of a task up to its result, its final failure or its next restart. The three `pause_before` functions
+//! check these points.
+//!
+//! A record has two positions: `number` counts the steps as they are created, and `end_order` as they end. An attempt
+//! with a checkpoint skips stored steps although its code is unchanged, so most checks do not apply to it. A
+//! **rollback** is a deployment that restores the earlier code.
 //!
 //! # Invariants
 //!
 //! * Each verdict follows the withdrawal of the waits that the attempt does not await (see `withdrawals`).
-//! * A verdict depends only on the stored steps and on the code of this attempt, so other code ends the pause.
+//! * A verdict depends only on the stored steps and on the code of this attempt, so deploying suitable code ends the
+//!   pause.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,7 +68,8 @@ pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: 
     let old = find_wait(active.cx, |steps| {
         // After a rollback, a loop continues at its withdrawn wait, whatever the other code has done there.
         let resumes_loop = active.reopening().is_some() && !steps.passage.loop_of(&active.name).is_empty();
-        // A rollback leaves out the `patched` in front of a wait, too.
+        // Find the stored step that the earlier code has received next at this point. Steps of `patched` are skipped,
+        // because a rollback leaves out the `patched` in front of a wait, too.
         let ends = steps.unreached.values().filter(|step| !step.is_patch).map(|step| step.end_order);
         let next = ends.filter(|order| *order > new.after_step).min().filter(|_| !resumes_loop);
         steps.last_left_out(|wait| {
@@ -72,7 +80,8 @@ pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: 
     Some(pause(&format!("the new wait {} takes the place of", quoted(&active.name)), &old, ""))
 }
 
-/// Returns the pause for a step that follows a loop which is cut short. Its outcome would outlast a rollback.
+/// Returns the pause for a step that follows a loop which is cut short. The step must not run, because its outcome
+/// would stay stored even after a rollback.
 pub(super) fn pause_before_work(active: &ActiveStep<'_>) -> Option<TaskError> {
     // A branch that is at a finished step may still be on its way to the wait.
     let has_finished_step = active.cx.journal().open().has_finished();
@@ -88,6 +97,7 @@ pub(super) async fn pause_before_end(cx: &TaskCx, ending: Result<&Bytes, &TaskEr
     if cx.is_cancelled() {
         return None;
     }
+    // This first check needs no request, and almost every attempt returns here.
     find_wait(cx, |steps| steps.dropped_wait())?;
     if let Err(error) = ending
         && !ends_round(cx, error).await
@@ -110,8 +120,11 @@ impl NewWait {
 
 /// The stored steps of a task, and the part of them that the attempt has passed.
 struct StepSurvey<'a> {
+    /// All stored steps that the attempt knows.
     known: &'a KnownSteps,
+    /// The stored steps that this attempt has not reached, by name.
     unreached: &'a BTreeMap<String, StepRecord>,
+    /// The steps that this attempt has reached, and the waits that have returned to its handler.
     passage: &'a Passage,
     has_checkpoint: bool,
 }
@@ -133,7 +146,8 @@ impl<'a> StepSurvey<'a> {
     fn dropped_wait(&self) -> Option<&'a StepRecord> {
         self.cut_off_wait().or_else(|| {
             let wait = self.last_left_out(|_| !self.has_checkpoint)?;
-            // After a rollback, the handler returns to an older wait.
+            // A passed wait that was created before the left-out wait, but ended after it, shows a rollback: the
+            // handler has returned to a wait of the earlier code.
             let is_rolled_back =
                 self.passage.waits().any(|it| it.number < wait.number && it.end_order > wait.end_order);
             let is_removed = is_rolled_back || self.continues_after(wait, |name| !self.unreached.contains_key(name));
@@ -148,13 +162,15 @@ impl<'a> StepSurvey<'a> {
             if !self.has_checkpoint {
                 return passed.iter().any(|it| it.end_order < wait.end_order);
             }
-            // A checkpoint may contain any signal, unless the handler evidently repeats the iterations before it.
+            // A checkpoint may hold the signal of any wait, so the handler may skip that wait. But if it has passed
+            // only earlier waits, and two of them with signals, it evidently runs the loop again.
             passed.iter().all(|it| it.end_order < wait.end_order) && passed.iter().filter(|it| it.has_value).count() > 1
         })
     }
 
     /// Returns the last of the unreached waits that have delivered a signal and meet this condition.
     fn last_left_out(&self, condition: impl Fn(&StepRecord) -> bool) -> Option<&'a StepRecord> {
+        // For a wait that has ended, `can_withdraw` means that it has taken a signal.
         let mut waits = Vec::from_iter(self.unreached.values().filter(|step| step.can_withdraw && step.end_order > 0));
         waits.sort_by_key(|wait| wait.end_order);
         waits.into_iter().rfind(|&wait| condition(wait))

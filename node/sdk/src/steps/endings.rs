@@ -2,6 +2,10 @@
 //!
 //! Suppose that an order has charged a card, and then panics because of a bug in new code. A failure would undo the
 //! steps of the task, and perhaps its parent's steps too. So a mistake in the code pauses such a task instead.
+//!
+//! The decision depends on the `ErrorCause` of the error: `Work` is an ordinary failure, `Rule` an exceeded limit or a
+//! broken rule, and `Bug` a panic outside of steps or a result that cannot be sent. `Outcome` is a mistake after the
+//! code of a step has run, but before its outcome was stored.
 
 use std::panic::AssertUnwindSafe;
 
@@ -78,6 +82,7 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
         compat::steps::await_pauses(cx.client(), |why| cx.log(format!("the pause waits for an upgrade: {why}"))).await;
     }
     cx.reports().flush_progress(cx).await;
+    // `lowered` converts the suspension to an older form if the cluster does not know it.
     TaskError::suspended(compat::steps::lowered(cx.client(), suspension).await)
 }
 
@@ -86,6 +91,7 @@ async fn should_pause(cx: &TaskCx, error: &TaskError, is_relayed: bool) -> bool 
     match error.fault() {
         // A pause needs a further attempt, which an at-most-once task must not have.
         _ if !cx.may_repeat => false,
+        // The handler has asked for pauses in place of retries.
         _ if cx.pauses_on_errors() && error.is_retryable() && error.delay().is_none() => true,
         ErrorCause::Work => false,
         ErrorCause::Rule | ErrorCause::Outcome if is_in_workflow(cx) => true,

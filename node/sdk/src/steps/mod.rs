@@ -4,7 +4,8 @@
 //! submit tasks. `active_step` has the rules that they share, and `requests` the calls of clients. `driver` polls a
 //! handler, and `endings` decides what its error means. `handler::journal` keeps the state of an attempt, and
 //! `withdrawals` frees the signals of the waits that it does not await. `dropped_signals` pauses a task whose
-//! new code would lose a signal that it has received.
+//! new code would lose a signal that it has received. `wins` stores which step has won a race, and `blame` tells the
+//! cluster which steps a replay must repeat.
 //!
 //! # Invariants
 //!

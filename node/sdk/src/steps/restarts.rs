@@ -58,7 +58,8 @@ impl TaskCx {
 async fn restart<T: Send>(cx: &TaskCx, input: serde_json::Result<Bytes>) -> Result<T, TaskError> {
     let active = ActiveStep::open(cx, "restart".into(), StepKind::Run)?;
     let work = async {
-        // The restart may be the first step, and must not discard the signals of stored waits.
+        // The restart may be the first step of this attempt. The stored waits must be known, so that the driver can
+        // keep the restart from discarding their signals.
         active.load_records().await;
         // This lets the later branches of a `join!` open their steps, so that the check for open steps sees them.
         active.wait_in_phase(StepPhase::Beginning).await;

@@ -1,11 +1,15 @@
 //! The requests that store the races which a handler has decided, and the pauses for races that it decides differently
 //! (see `handler::races`).
 //!
+//! Suppose that the step `quote` beats the sleep `limit` in a `select!`. The attempt stores a **win**: the name `limit`
+//! in the record of `quote`. Later attempts then keep that decision even if the code has changed, or pause the task if
+//! they cannot.
+//!
 //! # Invariants
 //!
 //! * A race is stored before any work that begins after its decision.
-//! * Races are stored in their order, and none after a refusal. A race that is missing in front of a stored one would
-//!   count as a change of the code.
+//! * Races are stored in their order, and none after a refusal. A later attempt would take a missing race in front of a
+//!   stored race for a change of the code.
 
 use futures_util::FutureExt as _;
 use protocol::client::CallWork;
@@ -32,6 +36,7 @@ pub(super) fn decide_race(journal: &StepJournal) {
 /// Waits until the cluster has all races that the handler has decided, unless it is too old to store them.
 pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
     let wins = cx.journal().open().races.take_unstored();
+    // The requests form one shared future, so they continue even if the handler drops the step that began them.
     let storing = {
         let mut storing = cx.journal().storing_wins.lock();
         if !wins.is_empty() {

@@ -2,7 +2,7 @@
 //!
 //! Suppose that a wait for the signal `item` loses a `select!`. The wait is still open in the cluster, and would take
 //! the next `item`, which a later wait expects. So the attempt **withdraws** it before any new work, and before it ends
-//! with a result, a restart or a sleep.
+//! with a result, a restart or a sleep. A signal that the wait has already taken returns to the queue.
 //!
 //! # Invariants
 //!
@@ -33,6 +33,7 @@ pub(super) async fn await_withdrawals(cx: &TaskCx) {
     }
 }
 
+/// Waits for a batch of withdrawals, and gives the resulting records to the journal.
 async fn finish(cx: &TaskCx, batch: Withdrawals) {
     let records = batch.clone().await;
     cx.journal().note_withdrawn(&batch, records);

@@ -1,4 +1,7 @@
 //! The probes by which each node finds out whether its store works.
+//!
+//! A probe writes a test object to the output store, and deletes it. After a fault, such as a missing mount, uploads
+//! fail immediately instead of waiting for a timeout. Only a successful probe ends that state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -21,7 +24,8 @@ impl Store {
         loop {
             self.probe(cluster, me).await;
             self.downloads.close_abandoned();
-            // The next probe follows after `PROBE_PAUSE`, or `RETRY_PAUSE` after a fault, whichever comes first.
+            // The two waits add up to `PROBE_PAUSE`. A fault ends the first one, so that a probe follows after
+            // `RETRY_PAUSE`.
             let _ = timeout(PROBE_PAUSE - RETRY_PAUSE, fault.wait_for(Option::is_some)).await;
             sleep(RETRY_PAUSE).await;
         }
@@ -29,6 +33,7 @@ impl Store {
 
     /// Writes and deletes an object, and notes the result.
     pub(super) async fn probe(&self, cluster: ClusterId, me: NodeId) {
+        // The credentials may have been rotated, so read them again.
         if self.fault() == Some(StoreFault::Denied) {
             let backend = Arc::clone(&self.backend);
             if let Ok(Err(why)) = spawn_blocking(move || backend.reload()).await {
@@ -53,7 +58,7 @@ impl Store {
 /// The name prefix of a probe object.
 pub(super) const PROBE: &str = "probe-";
 
-/// The length of a probe. A full file system may still keep a few bytes in an inode.
+/// The length of a probe. A tiny object could succeed on a full file system, which may keep a few bytes in the inode.
 const PROBE_BYTES: usize = 8 << 10;
 
 /// Pause between two probes of a store that works.

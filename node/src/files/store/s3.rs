@@ -2,7 +2,8 @@
 //!
 //! # Invariants
 //!
-//! * The credentials and the address come from the settings file. The environment can only name a role.
+//! * The credentials and the address come from the settings file. Environment variables can only name a cloud role,
+//!   from which the client gets temporary credentials (see `settings`).
 //! * An error contains only the status and the code of a response, because the body may repeat the credentials.
 //! * All uploads of a process share [`BUFFERS_MAX`] bytes of memory.
 
@@ -38,8 +39,10 @@ use super::{RATE_MIN, TIMEOUT};
 pub(super) struct Bucket {
     name: String,
     prefix: Location,
+    /// The path of the settings file.
     config: PathBuf,
     variables: RoleVariables,
+    /// The client, which `reload` replaces to use new credentials.
     client: Mutex<AmazonS3>,
 }
 
@@ -79,7 +82,7 @@ impl StoreBackend for Bucket {
         Box::pin(async move {
             match client.head(&location).await {
                 Ok(object) => Ok(object.size),
-                Err(error) => Err(read_failure(&client, &location, error).await),
+                Err(error) => Err(error_of_read(&client, &location, error).await),
             }
         })
     }
@@ -90,7 +93,7 @@ impl StoreBackend for Bucket {
             let options = GetOptions { range: Some(range.into()), ..GetOptions::default() };
             match client.get_opts(&location, options).await {
                 Ok(response) => Ok(response.into_stream().map_err(failure)),
-                Err(error) => Err(read_failure(&client, &location, error).await),
+                Err(error) => Err(error_of_read(&client, &location, error).await),
             }
         };
         response.try_flatten_stream().boxed()
@@ -128,19 +131,20 @@ impl StoreBackend for Bucket {
 
 /// Returns a client, and a warning about its settings.
 fn client_for(bucket: &str, config: &Path, variables: &RoleVariables) -> Result<(AmazonS3, Option<String>), String> {
-    let wrong = |why: String| format!("{}: {why}", config.display());
+    let with_path = |why: String| format!("{}: {why}", config.display());
     let text = File::open(config).and_then(|file| io::read_to_string(file.take(CONFIG_MAX)));
-    let text = text.map_err(|error| wrong(error.to_string()))?;
-    let settings = settings::parse(&text, variables).map_err(wrong)?;
+    let text = text.map_err(|error| with_path(error.to_string()))?;
+    let settings = settings::parse(&text, variables).map_err(with_path)?;
     let warning = settings::ignored_role(&settings);
     let mut builder = AmazonS3Builder::new().with_client_options(ClientOptions::new().with_timeout(REQUEST_TIMEOUT));
     for Setting { line, name, value } in settings {
         let key = format!("aws_{name}").parse::<AmazonS3ConfigKey>();
-        builder = builder.with_config(key.map_err(|_| wrong(format!("the name in line {line} is not known")))?, value);
+        builder =
+            builder.with_config(key.map_err(|_| with_path(format!("the name in line {line} is not known")))?, value);
     }
     let retry = RetryConfig { max_retries: RETRIES, retry_timeout: RETRY_TIMEOUT, ..RetryConfig::default() };
     let client = builder.with_bucket_name(bucket).with_retry(retry).build();
-    Ok((client.map_err(|error| wrong(failure(error).to_string()))?, warning))
+    Ok((client.map_err(|error| with_path(failure(error).to_string()))?, warning))
 }
 
 async fn upload(client: AmazonS3, location: Location, source: CheckedSource) -> io::Result<()> {
@@ -186,7 +190,7 @@ fn name_of(location: &Location) -> String {
 
 /// Converts the error of a read. A server may respond with 403 for a missing object if the credentials may list only a
 /// prefix of the bucket (ceph/ceph#68577), so a listing decides whether the object exists.
-async fn read_failure(client: &AmazonS3, location: &Location, error: object_store::Error) -> io::Error {
+async fn error_of_read(client: &AmazonS3, location: &Location, error: object_store::Error) -> io::Error {
     if matches!(error, object_store::Error::PermissionDenied { .. }) {
         let options = PaginatedListOptions { max_keys: Some(1), ..PaginatedListOptions::default() };
         let page = client.list_paginated(Some(location.as_ref()), options).await;
@@ -216,6 +220,7 @@ fn failure(error: object_store::Error) -> io::Error {
     }
     let text = cause.to_string();
     match code_of_refused_deletion(&text) {
+        // `DeleteObjects` responds with 200 even if it refuses a key.
         Some(code) => refusal(200, code),
         None => io::Error::other(text),
     }
@@ -226,6 +231,7 @@ fn code_of_refused_deletion(text: &str) -> Option<&str> {
     text.strip_prefix("DeleteObjects request failed for key ")?.rsplit_once("(code: ")?.1.strip_suffix(')')
 }
 
+/// Converts the HTTP status and the S3 error code of a response to an error of the matching kind.
 fn refusal(status: u16, code: &str) -> io::Error {
     let kind = match (status, code) {
         // Servers report an exceeded quota with several statuses, 403 among them.
@@ -248,7 +254,8 @@ const PARTS_MAX: u64 = 10_000;
 /// The memory for parts, in bytes. A part that is even longer is sent alone.
 const BUFFERS_MAX: u64 = 3 * PART;
 
-/// Number of retries of a request. It is low, because an outcome waits, and a voter can take the file instead.
+/// Number of retries of a request. It is low, because the outcome of an attempt waits for the upload, and a voter can
+/// take the file instead.
 const RETRIES: usize = 2;
 
 /// Time limit of one request with its body. It suffices for a part at the lowest rate.

@@ -1,5 +1,9 @@
 //! The settings file with the address and the credentials of a bucket. It has lines of the form `name = value`.
 //!
+//! The file either has fixed keys, or says `credentials = machine`. In the second case, the S3 client gets temporary
+//! credentials for a *role*, an identity that the cloud gives to the machine or the container. A *source* of a role is
+//! a group of settings that tell the client where to get these credentials.
+//!
 //! # Invariants
 //!
 //! * An error gives the number of a line, and never quotes its content.

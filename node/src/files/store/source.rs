@@ -1,4 +1,7 @@
-//! The content of an upload, which is checked while it is read.
+//! The content of a file on its way to the output store, which is checked while it is read.
+//!
+//! The name of an object in the output store contains its hash. If the local file is damaged, the read of its last part
+//! fails, so the object never appears under that name.
 
 use std::fs::File;
 use std::io::{self, ErrorKind, Read};

@@ -3,6 +3,9 @@
 //! After a leaving node has handed a file over, the file is on that node and on one other, its *partner*. Once the node
 //! has left, the partner would have the only copy. So a third node gets a copy, too, if one accepts it. The file then
 //! survives even if the partner is lost right after this node has left (O3 in `docs/internals/rules.md`).
+//!
+//! The hand-over runs `ExtraCopies` for each batch of files. That orders one `ExtraCopy` for each file that needs a
+//! copy.
 
 use std::collections::VecDeque;
 
@@ -18,7 +21,7 @@ pub(super) struct ExtraCopies {
     voters: VecDeque<PeerProcess>,
     /// The voter whose response is pending, and the files that the request names.
     asked: Option<(PeerProcess, Vec<FileRef>)>,
-    /// The voters that have responded.
+    /// The voters that have responded, and so are not leaving themselves.
     staying: Vec<PeerProcess>,
 }
 
@@ -92,6 +95,7 @@ impl Procedure for ExtraCopy {
                 let node = self.voters.remove(0).node;
                 Next::Ask(Request::Put { node, file: self.file, age: local.age, intent: Intent::Pair })
             }
+            // The voter has refused the file or has not responded, so try the remaining voters.
             Response::Failed(_) => self.begin(cx),
             _ => Next::DONE,
         }

@@ -4,10 +4,13 @@
 //! A *spare* file is in the directory from which any writer may evict files when the disk gets short. The *ledger* is
 //! the node's list of the files that it must keep, each with its *partner*, the place of its second copy.
 //!
+//! A sweep of the disk and a repair each call this check for a batch of files. It passes the stages of `CheckStage` in
+//! their order.
+//!
 //! # Invariants
 //!
 //! * A file is deleted only after a linearizable read or an erasure, so a node that is behind or cut off deletes
-//!   nothing (O5).
+//!   nothing (O5 in `docs/internals/rules.md`).
 //! * A file becomes spare only if the store has it, or if the record of its task allows its eviction (O6).
 
 use super::{Next, Procedure, StepContext};
@@ -36,19 +39,26 @@ pub(super) struct FileCheck {
     /// The files that are on the disk.
     files: Vec<DiskFile>,
     records: FileRecords,
+    /// The files to delete.
     needless: Vec<FileId>,
     /// The outputs of finished tasks whose results this node has not seen.
     unmatched: Vec<DiskFile>,
-    /// The files whose length on the disk differs from their record. The last write may have come after the listing.
+    /// The files whose length on the disk differs from their record. They may be intact all the same, if the last write
+    /// came after the listing.
     doubtful: Vec<FileRef>,
 }
 
 #[derive(Clone, Copy)]
 enum CheckStage {
+    /// Looks for the files on the disk.
     Finding,
+    /// Hashes the logs that are not in the ledger yet.
     HashingLogs,
+    /// Reads the records of the tasks and uploads, and then the results that name the `unmatched` files.
     ReadingRecords,
+    /// Hashes the `doubtful` files, to tell whether they are damaged.
     Verifying,
+    /// Moves and deletes files.
     Changing,
 }
 
@@ -170,6 +180,7 @@ impl FileCheck {
         }
     }
 
+    /// Returns the request that deletes the needless files, and moves files into or out of the spare directory.
     fn changes(&mut self, cx: &mut StepContext<'_>) -> Request {
         let mut deletions = std::mem::take(&mut self.needless);
         self.files.retain(|file| !deletions.contains(&file.id));
@@ -186,7 +197,7 @@ impl FileCheck {
     /// Returns the directory to which a file moves, if it becomes spare or ceases to be so.
     fn new_directory(&self, file: &DiskFile, cx: &StepContext<'_>) -> Option<OutputDir> {
         let was_spare = file.dir == OutputDir::Spare;
-        let (is_evictable, home) = match file.id.kind {
+        let (is_evictable, regular_dir) = match file.id.kind {
             FileKind::Log => return None,
             FileKind::Upload => (was_spare && cx.ledger.file(file.id).is_none(), OutputDir::Copies),
             _ => (self.records.tasks.get(&file.id.task())?.is_evictable, OutputDir::Own),
@@ -194,6 +205,6 @@ impl FileCheck {
         let is_spare = is_evictable
             || cx.ledger.is_stored(file.id)
             || (self.occasion == Occasion::Shortage && mutants::is_on(Bug::EvictsOnlyCopies));
-        (is_spare != was_spare).then_some(if is_spare { OutputDir::Spare } else { home })
+        (is_spare != was_spare).then_some(if is_spare { OutputDir::Spare } else { regular_dir })
     }
 }

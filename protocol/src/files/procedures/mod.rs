@@ -46,7 +46,8 @@ pub(super) use self::store_sweep::StoreSweep;
 use super::step_context::StepContext;
 use super::{MaintenancePass, Request, Response};
 
-/// A sequence of steps, each of which ends with the next thing to wait for.
+/// A sequence of steps, each of which ends with the next thing to wait for. It is like an `async` function whose state
+/// machine is written by hand. Its steps are unrelated to the steps of a workflow.
 pub(super) trait Procedure: Send + 'static {
     /// Takes the first step, or the first one after a sleep.
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next;
@@ -134,6 +135,6 @@ const NO_VOTER: &str = "no other voter is available";
 /// Number of files whose records are read together.
 const PAGE: usize = 500;
 
-/// The pause that a periodic sweep adds for each file that it checks and does not delete. So a job that is retained
-/// costs the master little, and the files of a removed job are deleted quickly.
+/// The pause that a periodic sweep adds for each file that it checks and does not delete. So the files of a retained
+/// job cause few reads at the master, while the files of a removed job are deleted quickly.
 const PAUSE_PER_KEPT: Duration = Duration::from_millis(10);

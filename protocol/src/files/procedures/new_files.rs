@@ -5,7 +5,7 @@
 //! # Invariants
 //!
 //! * The outcome of an attempt is reported after its files have a second place, or after the search for one has failed.
-//!   The outcome itself never depends on that (O1).
+//!   A failed search does not change the outcome (O1 in `docs/internals/rules.md`).
 
 use super::{Next, Procedure, StepContext, TransferOrder};
 use crate::Attempt;
@@ -15,7 +15,7 @@ use crate::mutants::{self, Bug};
 /// Gives each new file a partner.
 pub(in crate::files) struct NewFiles {
     files: Vec<FileRef>,
-    /// The attempt whose log is still to be written to a file.
+    /// The failed attempt whose log is still to be written to a file.
     failed_log: Option<Attempt>,
     is_transferring: bool,
 }

@@ -4,6 +4,9 @@ Suppose that a branch waits for the signal ``item``, and the function cancels th
 The wait stays open in the cluster, and would take a signal that a later wait expects. So the attempt *withdraws* it
 before any new work, and before it sleeps, restarts or returns. A signal that the wait has taken returns to its place in
 the queue. If the function reaches the wait after all, the wait begins again and takes the same signal.
+
+A wait is abandoned in one of two ways. This attempt has *cancelled* it, or it is *unreceived* and this attempt has not
+reached it. An unreceived wait is one of an earlier attempt that is still open, or whose signal no code has seen.
 """
 
 from __future__ import annotations
@@ -32,7 +35,8 @@ class AbandonedWaits:
         self._lock = threading.Lock()
 
     def __bool__(self) -> bool:
-        # A wait that begins again must not overtake its own withdrawal.
+        # The lock is held while a withdrawal is in flight. That counts, so that a wait which begins again does not
+        # overtake its own withdrawal.
         return bool(self._cancelled or self._records.unreceived - self._operations.names or self._lock.locked())
 
     @property
@@ -49,8 +53,10 @@ class AbandonedWaits:
             raise
 
     def note_cancelled(self, name: str) -> None:
+        """Record the wait with this name as cancelled, if it has begun and the cluster can take it back."""
         record = self._records.get(name)
-        # A cluster that does not number the ends of steps (before version 10) cannot withdraw a wait in any way.
+        # Cluster version 11 sets `can_withdraw`. In version 10, the first that numbers the ends of steps, `cluster.py`
+        # imitates the withdrawal of a wait that lists its sources in `of`. Older clusters allow neither.
         if record and (record.get("can_withdraw") or (record.get("of") and self._records.has_end_numbers)):
             self._cancelled.append(name)
 
@@ -64,7 +70,8 @@ class AbandonedWaits:
     def withdraw_cancelled(self) -> None:
         with self._lock:
             while self._cancelled:
-                # The end of an attempt also cancels waits whose signals an earlier attempt has received.
+                # An attempt that is ending or stopping cancels all its waits, even those whose signals an earlier
+                # attempt has received. Such waits must not be withdrawn, so these two calls raise.
                 self._operations.refuse_after_ending()
                 self._operations.refuse_after_stop()
                 if not self._was_received(self._cancelled[0]):
@@ -72,7 +79,10 @@ class AbandonedWaits:
                 del self._cancelled[0]
 
     def _was_received(self, name: str) -> bool:
-        """Return true if earlier code has used the signal of a wait that only the new code cancels."""
+        """Return true if earlier code has used the signal of a wait that only the new code cancels.
+
+        The evidence is a stored step that began after the end of the wait, and that this attempt has not reached.
+        """
         record = self._records.get(name)
         if record is None or not has_ended(record) or name in self._records.unreceived:
             return False
@@ -80,5 +90,6 @@ class AbandonedWaits:
 
     def _withdraw(self, name: str, *, is_cancelled: bool) -> None:
         with self._records.taking_out(name, unless_in=() if is_cancelled else self._operations.names) as record:
+            # A withdrawn wait counts as not reached. If it is still reached, it has kept its signal, and stays known.
             if record and (answer := self._store.withdraw(record, is_cancelled=is_cancelled))["is_reached"]:
                 self._records.note(answer)

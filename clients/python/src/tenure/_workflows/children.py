@@ -1,4 +1,11 @@
-"""The children of a step: the tasks that ``call`` and ``map`` submit, and their outcomes."""
+"""The children of a step: the tasks that ``call`` and ``map`` submit, and their outcomes.
+
+Suppose that a function maps ``pack`` over 1,000 items, and its attempt ends after it has submitted 600 children. The
+next attempt makes the same call. ``Children`` matches the stored children with the inputs (see ``inputs.py``), and
+submits only the other 400. If a stored child fits no input, the task pauses.
+
+A *call* is a task function with its arguments, and its *place* is its position in the list of this attempt's calls.
+"""
 
 from __future__ import annotations
 
@@ -42,7 +49,7 @@ class Children:
         if options.get("keep") is not None:
             warnings.warn("`keep` has no effect: a child stays as long as its parent", RuntimeWarning, stacklevel=2)
         if record and (total := record["children"]["total"]) != len(self._calls):
-            raise self._other_children(f"{total} children, and the code now gives {len(self._calls)}")
+            raise self._pause_for_difference(f"{total} children, and the code now gives {len(self._calls)}")
         if record and (has_ended(record) or record["children"]["submitted"] == len(self._calls)):
             return record
         # The idempotency key of a child includes its position, so a set needs the same order in each attempt.
@@ -68,7 +75,8 @@ class Children:
         the current time.
         """
         (child,), (call,) = self._store.children(record), self._calls
-        # Without the headers, the names of the stored arguments are unknown.
+        # Warn if the stored child has another input than the call. The names of its arguments are in its headers, so
+        # without those, a call with keyword arguments cannot be compared.
         if "input" in child and ("headers" in child or not call.kwargs) and places_of([child], [call]) == [None]:
             text = "the step `%s` returns the outcome of %s, although the code now gives another child"
             logging.getLogger("tenure").warning(text, self._name, _shown(child))
@@ -81,10 +89,11 @@ class Children:
         """Return the position of the call of each child. The task pauses if a child has none."""
         places = places_of(children, calls)
         if None in places:
-            raise self._other_children(f"a child that the code no longer gives: {_shown(children[places.index(None)])}")
+            unmatched = children[places.index(None)]
+            raise self._pause_for_difference(f"a child that the code no longer gives: {_shown(unmatched)}")
         return places
 
-    def _other_children(self, difference: str) -> Suspended:
+    def _pause_for_difference(self, difference: str) -> Suspended:
         remedy = "give it the same inputs in each attempt, and submit any further children in a step with another name"
         return Suspended(self._name, f"the step `{self._name}` has begun with {difference}; {remedy}")
 
@@ -113,7 +122,7 @@ def _child_outcome(name: str, view: Child, kind: object) -> Any:
     except TaskFailed as failure:
         return ChildFailed(failure, step=name)
     if function:
-        with suppress(ValueError):  # The comparison below names the cause.
+        with suppress(ValueError):  # `as_type` below reports a wrong type with its cause.
             value = typed_result(function, value)
     return as_type(name, subject, value, returned_by(kind), ANNOTATION)
 

@@ -2,6 +2,10 @@
 
 The function's thread sends each request itself, on a persistent connection. Any node can serve the request, so it needs
 neither the worker's supervisor nor its registration. Going through the supervisor would wake four more threads.
+
+``Store`` in ``records.py`` describes the public methods. A request that fails permanently ends the attempt, usually
+with a pause of the task, because a failure would undo the steps. Much of this file handles clusters of earlier
+releases, which lack some requests and fields.
 """
 
 from __future__ import annotations
@@ -45,11 +49,12 @@ class ClusterStore(TaskRequests):
         self._lists_inputs = True
 
     def read(self) -> Iterator[Record]:
+        """Return all steps. If the node confirms the cached ones (``cache.py``), it sends only the others."""
         known = self._snapshot
         try:
             first, *others = self._step_pages(None if self._cache.is_refused else known.cursor)
         except TenureError as error:
-            raise _pause("", "the steps cannot be read", error) from None
+            raise _pause_or_stop("", "the steps cannot be read", error) from None
         listed = {record["name"]: record for page in (first, *others) for record in page["steps"]}
         base = known if first.get("is_partial") else Snapshot()
         self._snapshot = base.updated(first["cursor"], listed.values()) if first.get("cursor") else Snapshot()
@@ -58,6 +63,7 @@ class ClusterStore(TaskRequests):
         yield from listed.values()
 
     def _step_pages(self, since: str | None) -> list[Any]:
+        """Read all pages of the steps. ``since`` is the cursor of the cache, which an older node refuses."""
         pages, after = [], ""
         try:
             while after is not None:
@@ -97,7 +103,7 @@ class ClusterStore(TaskRequests):
             self._send_until_answered("POST", f"{self._path}/win", body)
         except TenureError as error:
             if isinstance(error, (Lost, Stopped)) or error.code == "quota":
-                raise _pause("", f"the race that the step `{name}` has won cannot be stored", error) from None
+                raise _pause_or_stop("", f"the race that the step `{name}` has won cannot be stored", error) from None
             return False  # A cluster before version 11 stores no races.
         return True
 
@@ -118,6 +124,7 @@ class ClusterStore(TaskRequests):
         name = record["name"]
         if not has_ended(record) and [*record["of"]] != [NO_SOURCE]:
             record = self.wait(name, "signal", {"of": [NO_SOURCE]})
+        # The source that has ended the wait may also be a timer or a child. Only a signal is queued again.
         if record["state"] == "done" and not self._is_step(signal := record["winner"]):
             self._requeue(signal, decoded(record, "output"), id)
             text = f"the cancelled wait `{name}` has taken the signal `{signal}`, which goes to the end of the queue"
@@ -125,6 +132,7 @@ class ClusterStore(TaskRequests):
         return record
 
     def _is_step(self, name: str) -> bool:
+        """Return true if the source of a wait with this name is a timer or a child, and not a signal."""
         listed = self._get(with_query(self._path, {"name": name, "values": "false"}))["steps"]
         return any(step["kind"] in ("sleep", "children") for step in listed)
 
@@ -146,16 +154,21 @@ class ClusterStore(TaskRequests):
         try:
             yield from step.children if step and step.children is not None else self._load_children(record)
         except TenureError as error:
-            raise _pause(record["name"], "the children cannot be read", error) from None
+            raise _pause_or_stop(record["name"], "the children cannot be read", error) from None
 
     def _load_children(self, record: Record) -> list[Mapping[str, Any]]:
+        """Return the children of a step from the cheapest source.
+
+        The record may list them all (``tasks``), or summarise a single child (``only``). Otherwise they are read from
+        their job.
+        """
         listed, only = record["children"].get("tasks"), record["children"].get("only")
         is_summary = listed is None and bool(only)
         members = listed or ([_with_short_input(only)] if is_summary else self._members(record["children"]))
         if not has_ended(record):
             return list(members)
         children = list(with_whole_outputs(self._connect(), members))
-        # A summary may lack the input, which a `map` needs.
+        # Cache what has needed requests. A summary is not cached, because it may lack the input, which a `map` needs.
         if not is_summary and children != listed:
             self._cache.put_children(self._attempt.task, self._snapshot, record, children)
         return children
@@ -187,17 +200,19 @@ class ClusterStore(TaskRequests):
         try:
             return self._send_until_answered("GET", path, None)
         except TenureError as error:
-            raise _pause("", "the steps cannot be read", error) from None
+            raise _pause_or_stop("", "the steps cannot be read", error) from None
 
     def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
         """Send a change of one step, and return its record. Drop optional fields if an older node refuses them."""
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
-            held = name if verb == "store" else None
-            record: Record = self._send_until_answered("POST", f"{self._path}/{verb}", body, held=held)["step"]
+            outcome_of = name if verb == "store" else None
+            path = f"{self._path}/{verb}"
+            record: Record = self._send_until_answered("POST", path, body, outcome_of=outcome_of)["step"]
         except TenureError as error:
-            if not OPTIONAL.isdisjoint(fields) and (is_unknown_field(error) or needs_upgrade(error)):
-                return self._change(name, kind, verb, {key: it for key, it in fields.items() if key not in OPTIONAL})
+            if not OPTIONAL_FIELDS.isdisjoint(fields) and (is_unknown_field(error) or needs_upgrade(error)):
+                required = {key: it for key, it in fields.items() if key not in OPTIONAL_FIELDS}
+                return self._change(name, kind, verb, required)
             if _needs_version_9(fields) and (needs_upgrade(error) or is_unknown_field(error)):
                 why = f"the step `{name}` needs cluster version 9; the task resumes once all nodes are upgraded"
                 raise Suspended(blamed(name, kind), why) from None
@@ -205,18 +220,18 @@ class ClusterStore(TaskRequests):
             if isinstance(error, Conflict):
                 for known in self._get(with_query(self._path, {"name": name, "values": "false"}))["steps"]:
                     check_kind(known, kind)
-            raise _ending(name, kind, error) from None
+            raise _error_for_failed_change(name, kind, error) from None
         return record
 
     def _send_until_answered(
-        self, method: str, path: str, body: dict[str, Any] | None, *, held: str | None = None
+        self, method: str, path: str, body: dict[str, Any] | None, *, outcome_of: str | None = None
     ) -> Any:
         """Send a request until a node responds, or until the attempt must stop.
 
         Giving up could lose the outcome of code that has already run. So the request also waits for the upgrade of a
         cluster that is too old for steps: that cluster cannot pause a task, and the task's retries would run out first.
-        If the request stores the outcome of the step ``held``, it also waits while the cluster is full, because a pause
-        would run the step's code again.
+        If the request stores the outcome of the step ``outcome_of``, it also waits while the cluster is full, because a
+        pause would run the step's code again.
         """
         pause, refusals = 0.0, 0
         noted: set[str] = set()
@@ -225,11 +240,11 @@ class ClusterStore(TaskRequests):
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
-                if needs_upgrade(error) and not _needs_version_9(body or {}) and NEWER.isdisjoint(body or ()):
+                if needs_upgrade(error) and not _needs_version_9(body or {}) and NO_WAIT_FIELDS.isdisjoint(body or ()):
                     note = "the step waits for an upgrade"
-                elif held is not None and error.code == "quota":
+                elif outcome_of is not None and error.code == "quota":
                     note, shortest, longest = (
-                        f"the step `{held}` waits for free space",
+                        f"the step `{outcome_of}` waits for free space",
                         QUOTA_PAUSE_MIN,
                         QUOTA_PAUSE_MAX,
                     )
@@ -256,19 +271,20 @@ def _with_short_input(child: Mapping[str, Any]) -> Mapping[str, Any]:
 
 
 def _needs_version_9(fields: Mapping[str, Any]) -> bool:
+    """Return true if a request gives a wait its sources, or retries a step. Both came with cluster version 9."""
     return "of" in fields or "tries" in fields
 
 
-def _ending(name: str, kind: str, error: TenureError) -> BaseException:
+def _error_for_failed_change(name: str, kind: str, error: TenureError) -> BaseException:
     """Return the error that ends an attempt whose change has failed. Only a refusal of the step itself is a mistake."""
     if isinstance(error, (Lost, Stopped)) or is_transient(error) or error.code in ("quota", "unauthorized", "config"):
-        return _pause(blamed(name, kind), f"the step `{name}` cannot be stored", error)
+        return _pause_or_stop(blamed(name, kind), f"the step `{name}` cannot be stored", error)
     mistake = Mistake(f"the step `{name}` was refused: {error}")
     mistake.is_out_of_steps = is_out_of_steps(error)
     return mistake
 
 
-def _pause(name: str, trouble: str, error: TenureError) -> BaseException:
+def _pause_or_stop(name: str, trouble: str, error: TenureError) -> BaseException:
     """Return a pause for an error that is not the task's fault. A failure could undo the task's steps."""
     return Stopped() if isinstance(error, (Lost, Stopped)) else Suspended(name, f"{trouble}: {error}")
 
@@ -277,10 +293,10 @@ def _pause(name: str, trouble: str, error: TenureError) -> BaseException:
 NO_SOURCE = "(cancelled)"
 
 #: The fields that a step can do without. They were added in releases 0.9.0 and 0.10.0, and older nodes refuse them.
-OPTIONAL = frozenset({"error_detail", "is_patch"})
+OPTIONAL_FIELDS = frozenset({"error_detail", "is_patch"})
 
 #: The fields of the requests that do not wait for an upgrade, because a task can continue without them.
-NEWER = frozenset({"is_patch", "losers"})
+NO_WAIT_FIELDS = frozenset({"is_patch", "losers"})
 
 #: The first and the longest pause in seconds before a request is sent again.
 PAUSE_MIN = 0.02

@@ -1,13 +1,15 @@
 """The steps that a deployment has added in front of stored steps of an ``async`` function.
 
-Suppose that two branches append to a shared list, that the first came first with its step ``quote``, and that a
-deployment then adds a step ``check`` in front of ``quote``. In the next attempt, ``check`` has to run, while the stored
-outcome of the second branch is available immediately. So the second branch would overtake ``quote``, and the list would
-get another order.
+Suppose that two branches each run a step, and append its value to a shared list. The step ``quote`` of the first branch
+ends first. A deployment then adds a step ``check`` in front of ``quote``. In the next attempt, ``check`` has to run,
+while the stored outcome of the second branch is available immediately. So the second branch would overtake ``quote``,
+and the list would get another order.
 
-The sequencer therefore holds such outcomes back until the added step has returned. Later attempts must do the same,
-although they find the added step stored like any other. So the attempt first stores a *marker* step. The markers divide
-the steps of a task into *generations*: the generation of a step is the number of markers that were stored before it.
+The sequencer (``sequencer.py``), which passes outcomes to the function, therefore holds such outcomes back until the
+added step has returned. Later attempts must do the same, although they find the added step stored like any other. So
+the attempt first stores a *marker* step. The markers divide the steps of a task into *generations*: the generation of a
+step is the number of markers that were stored before it. So ``check`` has a later generation than ``quote``, which
+shows that it was added. A step that is not stored yet is later than all generations.
 
 None of this applies to an attempt that resumes from a checkpoint, because that skips stored steps without a deployment.
 """
@@ -38,7 +40,11 @@ class Deployments:
         self.needs_marker = False
 
     def skipped_by(self, name: str) -> Record | None:
-        """Return a stored step that this one would overtake: it ran concurrently, ended earlier, and is unreached."""
+        """Return a stored step that this finished step would overtake if it returned its outcome immediately.
+
+        Such a step ran concurrently with it and ended earlier, but the attempt has not reached it. Steps of older
+        generations do not count, because an added step is meant to come before them.
+        """
         if self._records.has_checkpoint:
             return None
         record, before = self._records[name], self._records.orders.get(name, inf)
@@ -48,7 +54,10 @@ class Deployments:
         return None
 
     def added_since(self, skipped: Record, operations: Collection[Operation]) -> list[Operation]:
-        """Return the operations that may lead to a skipped step. A wait does not count, since it may take a year."""
+        """Return the open operations that were added after the skipped step was stored, and so may lead to it.
+
+        Sleeps and waits for signals do not count, since they may take a year.
+        """
         generation = self._generation(skipped)
         records = ((it, self._records.get(it.name)) for it in operations)
         return [
@@ -59,7 +68,10 @@ class Deployments:
         ]
 
     def pass_over(self, name: str) -> None:
-        """Stop expecting the unreached steps that ended before this one."""
+        """Stop expecting the unreached steps that ended before this one, unless their generation is older.
+
+        The sequencer calls this when the step returns its outcome.
+        """
         generation, before = self._generation(self._records[name]), self._records.orders[name]
         unreached = self._records.unreached(self._reached, before=before)
         self._records.stop_expecting({it["name"] for it in unreached if self._generation(it) >= generation})
@@ -70,8 +82,10 @@ class Deployments:
             return False
         stored = (it.step for it in operations if it.step and self._records.get(it.step))
         last = self._records.last_before(None)
-        ahead = [*map(self.skipped_by, stored), last if last and last["name"] not in self._reached else None]
-        is_ahead = any(it and self._generation(it) == len(self._records.markers) for it in ahead)
+        # The stored steps that still lie ahead: those that an open step would overtake, and the last one to begin.
+        unreached = [*map(self.skipped_by, stored), last if last and last["name"] not in self._reached else None]
+        # If such a step is of the newest generation, no marker separates it from the new work yet.
+        is_ahead = any(it and self._generation(it) == len(self._records.markers) for it in unreached)
         # A cluster before version 10 does not number the ends of steps, so there is no order to keep.
         return is_ahead and self._records.has_end_numbers
 
@@ -94,5 +108,8 @@ def began_since(record: Record, ended: Record) -> bool:
 
 
 def _overlap(earlier: Record, later: Record) -> bool:
-    """Return true if a step had begun by the end of an earlier one. Steps before cluster version 10 never count."""
+    """Return true if the step ``later`` had begun before the step ``earlier`` ended.
+
+    A step that ended before cluster version 10 has no ``end_order``, and overlaps with nothing.
+    """
     return bool(earlier.get("end_order")) and (later["number"] < earlier["number"] or not began_since(later, earlier))

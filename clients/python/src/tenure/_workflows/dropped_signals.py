@@ -8,9 +8,14 @@ or renames the waits. A received signal does not return to the queue, so items w
 
 Waits form a *loop* if their names differ only in digits. A wait that is not reached yet may still follow, for example
 after an added step. So the task pauses at the first of three points at which the rule is evidently broken: a new wait
-opens in place of the old one, new work follows a loop that is cut short, or the round ends.
+opens in place of the old one, new work follows a loop that is cut short, or the round ends. A *round* is the life of a
+task up to its result, its final failure or its next ``restart``.
 
-The verdict depends only on the stored steps and on the code of this attempt, so other code ends the pause.
+The verdict depends only on the stored steps and on the code of this attempt, so deploying suitable code ends the pause.
+A *rollback* is such a deployment of the earlier code.
+
+A record has two positions: ``number`` counts the steps as they are created, and ``end_order`` as they end. An attempt
+with a checkpoint skips stored steps although its code is unchanged, so most checks do not apply to it.
 """
 
 from __future__ import annotations
@@ -28,18 +33,23 @@ from .records import Record, Records
 class Progress(NamedTuple):
     """A point in an attempt. Both fields are positions in the order in which steps ended."""
 
-    #: The last step whose outcome the function has received, and the last wait for a signal among these steps.
+    #: The last step whose outcome the function has received.
     after_step: int = 0
+    #: The last wait for a signal whose outcome the function has received.
     after_wait: int = 0
 
     def after(self, order: int, kind: str | None) -> Progress:
+        """Return the progress after the function has received the outcome of a step with this ``end_order``."""
         return Progress(order, max(order, self.after_wait) if kind == "signal" else self.after_wait)
 
 
 class _PassedWait(NamedTuple):
+    """A wait for signals that has returned to the function in this attempt."""
+
     record: Record
     #: The number of steps that the attempt had reached by then.
     place: int
+    #: The thread that has passed it.
     thread: int
 
 
@@ -54,7 +64,7 @@ class DroppedSignals:
         self._reached = reached
         #: The reached steps in their order.
         self._path: list[str] = []
-        #: The waits that the function has passed, by their loops.
+        #: The waits that the function has passed, by their names without digits.
         self._loops: dict[str, list[_PassedWait]] = {}
 
     def note_step(self, name: str) -> None:
@@ -70,21 +80,26 @@ class DroppedSignals:
         """Pause the task if a wait that has opened at this point takes the place of another."""
         if self._records.has_checkpoint or name in self._records.discarded_waits:
             return
-        # A rollback leaves out the `patched` in front of a wait, too.
+        # Find the stored step that the earlier code has received next at this point. Steps of `patched` are skipped,
+        # because a rollback leaves out the `patched` in front of a wait, too.
         ends = (it["end_order"] for it in self._records.ended_but_unreached(self._reached) if not it.get("is_patch"))
         next_end = min((it for it in ends if it > progress.after_step), default=None)
         # After a rollback, a loop continues at its withdrawn wait, whatever the other code has done there.
         resumes_loop = name in self._records.reopened and _loop_of(name) in self._loops
 
         def is_replaced(wait: Record) -> bool:
+            """Return true if the new wait accepts the signal of this old wait, or stands at its position."""
             is_same_signal = (wait.get("winner") or wait["name"]) in sources and wait["end_order"] > progress.after_wait
             return is_same_signal or (wait["end_order"] == next_end and not resumes_loop)
 
-        if old := self._last(filter(is_replaced, self._left_out())):
+        if old := self._last_unexplained(filter(is_replaced, self._left_out())):
             raise _pause(f"the new wait `{name}` takes the place of", old)
 
     def check_new_work(self, name: str, open_steps: Iterable[str]) -> None:
-        """Pause the task if this step follows a loop that is cut short. Its outcome would outlast a rollback."""
+        """Pause the task if this new step follows a loop that is cut short.
+
+        The step must not run, because its outcome would stay stored even after a rollback.
+        """
         # A branch that is at a finished step may still be on its way to the wait.
         if not self._loops or name in self._records.reopened or any(it in self._records.orders for it in open_steps):
             return
@@ -101,20 +116,25 @@ class DroppedSignals:
         """Return a wait whose signal would be lost if the round ended here."""
         if (wait := self._cut_off_wait()) or self._records.has_checkpoint:
             return wait
-        if (wait := self._last(self._left_out())) is None or self._continues_after(wait, self._reached):
+        if (wait := self._last_unexplained(self._left_out())) is None or self._continues_after(wait, self._reached):
             return None
-        # After a rollback, the function returns to an older wait.
+        # A passed wait that was created before the left-out wait, but ended after it, shows a rollback: the function
+        # has returned to a wait of the earlier code.
         passed = (it.record for loop in [*self._loops.values()] for it in loop)
         is_rolled_back = any(it["number"] < wait["number"] and it["end_order"] > wait["end_order"] for it in passed)
         return None if is_rolled_back else wait
 
     def _left_out(self) -> list[Record]:
         """Return the unreached waits that have delivered a signal, from the last to the first."""
+        # For a wait that has ended, `can_withdraw` means that it has taken a signal.
         waits = (it for it in self._records.ended_but_unreached(self._reached) if it.get("can_withdraw"))
         return sorted(waits, key=lambda it: it["end_order"], reverse=True)
 
-    def _last(self, waits: Iterable[Record]) -> Record | None:
-        """Return the last of some left-out waits, unless a replay explains why the function has not reached it."""
+    def _last_unexplained(self, waits: Iterable[Record]) -> Record | None:
+        """Return the wait that ended last, unless a replay explains why the function has not reached it.
+
+        ``waits`` has the order of ``_left_out``.
+        """
         wait = next(iter(waits), None)
         return None if wait is None or self._records.may_be_skipped_by_replay(wait) else wait
 
@@ -125,10 +145,11 @@ class DroppedSignals:
             passed, end = [it.record for it in self._loops.get(_loop_of(wait["name"]), ())], wait["end_order"]
             if not self._records.has_checkpoint:
                 return any(it["end_order"] < end for it in passed)
-            # A checkpoint may contain any signal, unless the function evidently repeats the iterations before it.
+            # A checkpoint may hold the signal of any wait, so the function may skip that wait. But if it has passed
+            # only earlier waits, and two of them with signals, it evidently runs the loop again.
             return all(it["end_order"] < end for it in passed) and sum(it["state"] == "done" for it in passed) > 1
 
-        return self._last(filter(is_cut_off, self._left_out()))
+        return self._last_unexplained(filter(is_cut_off, self._left_out()))
 
     def _has_left_loop(self, wait: Record) -> bool:
         """Return true if the function is evidently past the loop of this wait.
@@ -138,9 +159,10 @@ class DroppedSignals:
         loop = self._loops[_loop_of(wait["name"])]
         if loop[-1].thread != threading.get_ident():
             return False
-        older = {it["name"] for it in self._records.earlier if not _follows(it, wait)}
-        is_unchanged = len(loop) > 1 and older.issuperset(self._path[loop[0].place : loop[-1].place])
-        return is_unchanged or self._continues_after(wait, self._path[loop[-1].place :])
+        not_after_wait = {it["name"] for it in self._records.earlier if not _follows(it, wait)}
+        steps_in_loop = self._path[loop[0].place : loop[-1].place]
+        is_iteration_unchanged = len(loop) > 1 and not_after_wait.issuperset(steps_in_loop)
+        return is_iteration_unchanged or self._continues_after(wait, self._path[loop[-1].place :])
 
     def _continues_after(self, wait: Record, reached: Container[str]) -> bool:
         """Return true if the function has reached a stored step after this wait, up to the next wait or child.
@@ -157,6 +179,7 @@ class DroppedSignals:
 
 
 def _loop_of(wait: str) -> str:
+    """Return the name of the loop of a wait, such as ``item-`` for ``item-12``."""
     return re.sub("[0-9]", "", wait)
 
 
@@ -164,6 +187,7 @@ def _follows(step: Record, wait: Record) -> bool:
     """Return true if an earlier attempt has reached a step after the end of a wait."""
     # A signal that was sent early has a lower number than the steps before its wait.
     is_later = step["number"] > wait["number"] or began_since(step, wait)
+    # A step that has ended before the wait does not follow it.
     return is_later and not 0 < (step.get("end_order") or 0) <= wait["end_order"]
 
 

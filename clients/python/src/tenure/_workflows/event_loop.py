@@ -1,8 +1,16 @@
 """Inspection of ``asyncio``, which has no public way to tell what is ready to run, or what a task awaits.
 
-The engine of workflows uses this to decide whether an attempt's function can still make progress. Here, a *task* or
-*branch* is an asyncio task of that function. The ``resting`` tasks are the ones that wait in an operation such as a
-step. A task is *busy* if it runs or awaits something other than tasks, and *foreign* work is work outside of steps.
+Suppose that one branch of a function waits for a signal, while another awaits an HTTP request outside of any step.
+Suspending the attempt would cut that request off. So the engine of workflows reads private attributes of the event loop
+to decide whether the function can still make progress.
+
+Here, a *task* or *branch* is an asyncio task of that function. The ``resting`` tasks are the ones that wait in an
+operation such as a step. A task is *busy* if it runs or awaits something other than tasks, and *foreign* work is work
+outside of steps. A *join* is a wait for other tasks, as in ``gather``. A *sleep* is an ``asyncio.sleep``, and every
+other timer counts as a *timeout*.
+
+Attempts can share an event loop. The context variable ``CURRENT`` tells to which attempt a callback belongs, and
+``STEP`` is set if it belongs to the code of a step.
 """
 
 from __future__ import annotations
@@ -38,7 +46,8 @@ class Activity(enum.IntEnum):
 def activity_of(attempt: Attempt, turn: int) -> Activity:
     """Return the kind of work that is ready in the event loop.
 
-    If the loop does not expose its queue, the function is assumed to be working for the first few turns.
+    If the loop does not expose its queue, the function is assumed to be working for the first few turns. ``turn``
+    counts the iterations of the loop for which the caller has waited.
     """
     ready = getattr(asyncio.get_running_loop(), "_ready", None)
     if ready is None:
@@ -68,6 +77,7 @@ def has_busy_branch(attempt: Attempt, resting: Collection[asyncio.Task[Any]]) ->
     state = state_of(attempt)
     others = {task for task in (state.steps.root, *state.host.asyncio_tasks(attempt)) if task and task not in resting}
     busy = set(filter(_is_busy, others))
+    # A task that only queues behind a resting one, for example at a semaphore, cannot continue (see `stacks.py`).
     return bool(busy and without_queued(busy, resting, others - busy))
 
 
@@ -79,6 +89,8 @@ def timeouts_of(attempt: Attempt) -> list[asyncio.TimerHandle]:
 def limits_foreign_future(attempt: Attempt, timer: Any) -> bool:
     """Return true if a timeout may belong to a future that is not a task, such as one from ``run_in_executor``."""
     callback, state = timer._callback, state_of(attempt)
+    # Collect the futures that the timer limits. `as_completed` keeps them in an attribute of its iterator or in a
+    # closure, depending on the Python version. `wait` and `wait_for` keep them in local variables.
     futures = [*getattr(getattr(callback, "__self__", None), "_todo", ())]
     if getattr(callback, "__qualname__", "").startswith("as_completed."):
         futures += inspect.getclosurevars(callback).nonlocals.get("todo", ())
@@ -97,18 +109,19 @@ def is_cancelled_at_rest(task: Any) -> bool:
 
 def is_racing(task: object) -> bool:
     """Return true if ``as_completed`` or ``wait(FIRST_COMPLETED)`` awaits this task."""
-    return any(_is_of_race(callback) for callback, _ in callbacks_of(task))
+    return any(_is_race_callback(callback) for callback, _ in callbacks_of(task))
 
 
 def rivals_of(winner: Operation, operations: Iterable[Operation]) -> list[Operation]:
     """Return the operations whose tasks race with the winner's task in an ``as_completed`` or a ``wait``."""
-    if not (races := [callback for callback, _ in callbacks_of(winner.task) if _is_of_race(callback)]):
+    if not (races := [callback for callback, _ in callbacks_of(winner.task) if _is_race_callback(callback)]):
         return []
     others = (it for it in operations if it is not winner)
     return [it for it in others if any(callback in races for callback, _ in callbacks_of(it.task))]
 
 
-def _is_of_race(callback: Any) -> bool:
+def _is_race_callback(callback: Any) -> bool:
+    """Return true if ``as_completed`` or ``wait(FIRST_COMPLETED)`` has added this callback to a task."""
     owner = getattr(callback, "__qualname__", "").partition(".")[0]
     if owner == "_wait":
         return inspect.getclosurevars(callback).nonlocals.get("return_when") == "FIRST_COMPLETED"
@@ -124,6 +137,7 @@ def _timers_of(attempt: Attempt) -> Iterator[asyncio.TimerHandle]:
 
 
 def _ends_sleep(timer: Any) -> bool:
+    """Return true if a timer belongs to ``asyncio.sleep``, which is recognised by the name of its callback."""
     return getattr(timer._callback, "__name__", "") == "_set_result_unless_cancelled"
 
 

@@ -22,28 +22,31 @@ from ..tasks import Call, TaskFunction, task_of
 
 def in_fixed_order(calls: Iterable[Call[Any]]) -> list[Call[Any]]:
     """Return the calls in an order that is the same in every process."""
-    return sorted(calls, key=lambda call: _sent(call)[0])
+    return sorted(calls, key=lambda call: _as_submitted(call)[0])
 
 
 def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]]) -> list[int | None]:
     """Return the position of the call of each stored child, or ``None``."""
     stored = [(child["kind"], decoded(child, "input")) for child in children]
-    sent = [*map(_sent, calls)]
-    given, named_kinds = [it for it, _ in sent], {kind for (kind, _), names in sent if names}
+    sent = [*map(_as_submitted, calls)]
+    given = [it for it, _ in sent]
+    # The task types of the calls that have a header, which carries the names of their arguments.
+    named_kinds = {kind for (kind, _), header in sent if header}
     # Most inputs have the same bytes in each attempt, and need no decoding. But after a change in the order of the
-    # parameters, a call with named arguments may have the bytes of another one.
+    # parameters, a call with named arguments may have the bytes of another call. With such calls, equal bytes count
+    # only at equal positions.
     if (not named_kinds or stored == given[: len(stored)]) and None not in (places := _places(stored, given)):
         return places
     functions = {kind: task_of(call.kind) for (kind, _), call in zip(given, calls)}
     stored_headers = (_stored_header(it, has_named_calls=it["kind"] in named_kinds) for it in children)
 
-    def meanings(inputs: Iterable[tuple[tuple[str, bytes], Header | None]]) -> list[Hashable]:
+    def canonical(inputs: Iterable[tuple[tuple[str, bytes], Header | None]]) -> list[Hashable]:
         return [(kind, _canonical_input(payload, header, functions.get(kind))) for (kind, payload), header in inputs]
 
-    return _places(meanings(zip(stored, stored_headers)), meanings(sent))
+    return _places(canonical(zip(stored, stored_headers)), canonical(sent))
 
 
-def _sent(call: Call[Any]) -> tuple[tuple[str, bytes], Header | None]:
+def _as_submitted(call: Call[Any]) -> tuple[tuple[str, bytes], Header | None]:
     """Return the task type and the input of the child for a call, and the names of its arguments."""
     new, _ = resolve(call, ())
     return (new["kind"], with_sorted_sets(new["payload_text"]).encode()), header_in(new.get("headers", {}), new["kind"])
@@ -62,6 +65,7 @@ def _stored_header(child: Mapping[str, Any], *, has_named_calls: bool) -> Header
 
 
 def _places(stored: Iterable[Hashable], given: Sequence[Hashable]) -> list[int | None]:
+    """Return for each stored key the position of an equal given key, or ``None``. Each position is used once."""
     free: dict[Hashable, list[int]] = {}
     for place in reversed(range(len(given))):
         free.setdefault(given[place], []).append(place)
@@ -77,12 +81,12 @@ def _canonical_input(payload: bytes, header: Header | None, function: TaskFuncti
             args, kwargs = function._arguments(payload, header)
             text = json_text(to_json(function._parameters._signature.bind_partial(*args, **kwargs).arguments))
     try:
-        return json.dumps(json.loads(text, object_hook=_sorted))
+        return json.dumps(json.loads(text, object_hook=_with_sorted_members))
     except ValueError:
         return payload
 
 
-def _sorted(data: dict[str, Any]) -> dict[str, Any]:
+def _with_sorted_members(data: dict[str, Any]) -> dict[str, Any]:
     if data.get(TAG) in ("set", "frozenset", "dict"):
         data["value"].sort(key=json.dumps)
     # Release 0.9.0 has stored some models as if all their fields were set.

@@ -2,7 +2,8 @@
 
 Suppose that a function gathers ``step_async("mail", …)`` and a sleep of one day. Each call is an :class:`Operation`.
 The sleep is *parked*, because its stored step is not ready. The mail is *active*, like every operation that is not
-parked.
+parked. ``Operations`` is the state that all operations of the attempt share. ``workflow.py`` opens an ``Operation``
+around each call, and ``sequencer.py`` decides which one continues.
 
 An operation returns a stored outcome, or raises a stored failure. Any other exception that leaves it, such as a
 suspension, becomes the *ending* of the attempt. These rules apply:
@@ -12,11 +13,15 @@ suspension, becomes the *ending* of the attempt. These rules apply:
   ``TaskGroup`` cancels its other branches when one of them fails.
 * An ``async`` operation raises an ending only when no sibling is active, because a ``TaskGroup`` would cancel that
   sibling.
-* The function may cancel an operation in reaction to an outcome, because the sequencer repeats that in each attempt. It
-  must not continue after any other cancellation, or if the cluster has not numbered that outcome.
+* The function may cancel an operation in reaction to an outcome, because the sequencer repeats that in each attempt.
+  After any other cancellation, such as a timeout of asyncio, the function must not continue, because the next attempt
+  could take another path. The same applies if the cluster has not numbered that outcome.
 
 The cluster *numbers* the outcomes of steps in the order in which they end. To repeat that order, an ``async`` operation
 waits at a *gate* before it begins new work, and for its *turn* before it returns (see ``sequencer.py``).
+
+A *branch* is an asyncio task of the function. It is *left behind* if the function ends before it. The methods whose
+names begin with ``refuse`` raise an exception if the operation must not continue, and otherwise do nothing.
 """
 
 from __future__ import annotations
@@ -69,6 +74,7 @@ class Operations:
         self.changes = 0
         #: The value of ``changes`` when an operation last returned its outcome.
         self.last_return = 0
+        #: The last outcomes that the function has received, for the checks in ``dropped_signals.py``.
         self.progress = Progress()
         #: False if the last outcome that the function has seen has no number.
         self.is_ordered = True
@@ -93,6 +99,7 @@ class Operations:
         self._lock = threading.RLock()
 
     def claim(self, name: str) -> None:
+        """Reserve the name of a step for this attempt. Raises ``Mistake`` if it is invalid or already used."""
         check_name(name)
         with self._lock:
             if name in self.names:
@@ -131,6 +138,7 @@ class Operations:
                 self.state.ending.stop_within(self.grace)
 
     def wake(self, *operations: Operation) -> None:
+        """Make each of these operations active if it is parked."""
         with self._lock:
             for operation in filter(self.parked.__contains__, operations):
                 self.move(operation, is_active=True)
@@ -160,9 +168,10 @@ class Operations:
         return Suspended(first, also=others)
 
     def refuse_after_ending(self) -> None:
+        """Raise if the attempt has an ending: a copy of a suspension, or else ``StepAborted``."""
         ending = self.state.ending.error
         if isinstance(ending, Suspended):
-            raise Suspended(**{name: getattr(ending, name) for name in _SUSPENSION})
+            raise Suspended(**{name: getattr(ending, name) for name in _SUSPENSION_FIELDS})
         if ending is not None:
             raise StepAborted(message_of(ending)) from ending
 
@@ -171,8 +180,9 @@ class Operations:
             raise Stopped
 
     def refuse_after_race(self) -> None:
+        """Raise if the function has continued after a race that the next attempt may decide differently."""
         if self.loser is not None:
-            raise Mistake(f"the function continued after it cancelled the step `{self.loser}`; {_RACES}")
+            raise Mistake(f"the function continued after it cancelled the step `{self.loser}`; {_RACE_ADVICE}")
 
     def refuse_after_timeout(self, name: str) -> None:
         """Pause the task before a new step that follows an expired timeout, which a later attempt would not see."""
@@ -181,7 +191,11 @@ class Operations:
             raise Suspended("", f"{why}, which the next attempt cannot repeat; {TIMEOUT_ADVICE}")
 
     def yields_to(self, error: BaseException | None) -> bool:
-        """Return true if an error of the function replaces the ending. A timeout that caused the ending does not."""
+        """Return true if this error of the function is reported in place of the ending.
+
+        That requires an ending that a cancellation has caused. A ``TimeoutError`` does not replace it, because that
+        error is only the other side of the same cancellation.
+        """
         if self.cancellation is None or self.cancellation is not self.state.ending.error:
             return False
         return isinstance(error, Exception) and not any(
@@ -223,7 +237,12 @@ class Operations:
 
 
 class Operation:
-    """The context manager around one operation. Unless it ``is_async``, its coroutines block and never yield."""
+    """The context manager around one operation. Unless it ``is_async``, its coroutines block and never yield.
+
+    ``is_new`` is false if it claims no name, for example because it awaits a child that was started earlier.
+    ``has_code`` is true if it produces its own outcome, as ``step`` does, instead of waiting for the cluster.
+    ``returns_handle`` is true if it only starts a child or a timer.
+    """
 
     def __init__(
         self,
@@ -240,6 +259,7 @@ class Operation:
         self._state = operations.state
         self.is_new = is_new
         self._has_code = has_code
+        #: The step in whose code this operation was called. Such nesting is a mistake.
         self._outer = step if (step := STEP.get(None)) in self._state.steps.running else None
         self._sequencer = operations.sequencer() if is_async else None
         self.name = name
@@ -260,18 +280,23 @@ class Operation:
         self.raised: Exception | None = None
         #: True if it returns a timeout or failed children.
         self.has_setback = False
+        #: Three flags: it waits at a gate, it waits for its turn, and a change of its step is in flight.
         self.is_at_gate = self.awaits_turn = self.is_sending = False
         #: True if the code of its step was cancelled.
         self.is_cut_off = False
         #: True if the function has cancelled it as a reaction to an outcome.
         self.is_cancelled_in_order = False
+        #: Two flags: it was cancelled during a change and still awaits the response, and ``look_for_cancellation`` has
+        #: seen a cancellation.
         self._is_finishing_request = self._was_cancelled = False
-        self._earlier_cancels = _cancels_of(self.task)
+        #: The number of cancellation requests that its asyncio task had when it began.
+        self._cancellations_before = _cancellation_count(self.task)
 
     @property
     def is_cancelling(self) -> bool:
         """True between a cancellation and the end of its code or request."""
-        return self._is_finishing_request or self._was_cancelled or _cancels_of(self.task) > self._earlier_cancels
+        has_new_request = _cancellation_count(self.task) > self._cancellations_before
+        return self._is_finishing_request or self._was_cancelled or has_new_request
 
     def look_for_cancellation(self) -> None:
         """Note a cancellation. Before Python 3.11, a task shows it only until the task runs again."""
@@ -294,6 +319,7 @@ class Operation:
         return self
 
     async def __aexit__(self, _: object, error: BaseException | None, __: object) -> None:
+        # A `StepFailed` is a stored outcome, so it waits for its turn like a value.
         if error is not None and not isinstance(error, StepFailed):
             await self._leave(error)
             return
@@ -324,13 +350,14 @@ class Operation:
         if not self.is_async:
             return self._operations.records.note(function(*args))
         # A wait is stored before the code beside it, so that later attempts can tell that the two were concurrent.
-        answered, earlier = threading.Event(), self._operations.beginning.copy() if self._has_code else ()
+        answered = threading.Event()
+        earlier_waits = self._operations.beginning.copy() if self._has_code else ()
         if self.kind in ("sleep", "signal"):
             self._operations.beginning.add(answered)
 
         def send() -> Record:
             try:
-                for request in earlier:
+                for request in earlier_waits:
                     request.wait()
                 return self._operations.records.note(function(*args))
             finally:
@@ -341,8 +368,9 @@ class Operation:
         try:
             await asyncio.wait([answer])
         except asyncio.CancelledError:
-            self._judge_cancellation()
+            self._note_if_cancelled_in_order()
             self._is_finishing_request = True
+            # Retrieve a possible exception, so that asyncio does not log it.
             answer.add_done_callback(lambda it: it.cancelled() or it.exception())
             if not self._attempt.stopped.is_set():
                 await asyncio.wait([answer])
@@ -386,6 +414,7 @@ class Operation:
             self._outer.mistake = Mistake(f"{what} began inside the step `{self._outer.name}`; steps cannot be nested")
             self._outer.mistake.unstored = self._outer.name
             raise self._outer.mistake
+        # The function tries another step although the attempt is ending, so it gets less time.
         if self._state.ending.stop_at is not None:
             self._operations.grace = min(self._operations.grace, SHORT_GRACE)
         self.refuse_if_late()
@@ -403,8 +432,9 @@ class Operation:
         if self.is_async:
             self.awaits_turn = True
             await self._until_released()
+            # The number 0 means that the cluster has not stored the order in which this step ended.
             if order == 0 and is_racing(self.task):
-                warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACES}")
+                warn(self._attempt, f"the step `{self.name}` is in a race of asyncio; {_RACE_ADVICE}")
         if order is not None:
             self._operations.is_ordered = order > 0
             self._operations.progress = self._operations.progress.after(order, self.kind)
@@ -419,7 +449,7 @@ class Operation:
         """End an operation that has no outcome."""
         try:
             if isinstance(error, asyncio.CancelledError):
-                self._judge_cancellation()
+                self._note_if_cancelled_in_order()
             if self.is_cut_off and not (self.is_cancelled_in_order and self._operations.is_ordered):
                 self._operations.cut_off = self.name
             # If the function has failed, its error is reported, whatever happens to the branches that it has left
@@ -441,40 +471,45 @@ class Operation:
         self._operations.move(self)
 
     def _end(self, error: BaseException) -> None:
+        """Record the error that has left this operation as the ending, unless it is an acceptable cancellation."""
         attempt, state = self._attempt, self._state
         if isinstance(error, asyncio.CancelledError) and state.ending.error is None and not attempt.stopped.is_set():
             self._note_cancellation()
         elif error is not self.raised and isinstance(error, _WRONG_ARGUMENTS) and state.pauses_at_mistakes:
+            # The error is not from the step's code, so the function has called the operation with wrong arguments.
             mistake = Mistake(message_of(error))
             mistake.__cause__ = error
             self._operations.end(mistake)
         else:
             self._operations.end(error)
 
-    def _judge_cancellation(self) -> None:
+    def _note_if_cancelled_in_order(self) -> None:
         if self._sequencer and not self._is_finishing_request:
             self.is_cancelled_in_order |= self._sequencer.is_reacting
 
     def _note_cancellation(self) -> None:
         """Accept this cancellation if every attempt repeats it. Otherwise the attempt fails or pauses."""
         # The operation may have lost a race if another one has returned since it began.
-        has_lost, self._operations.has_cut_short = self._operations.last_return >= self.began, True
-        if has_lost and not self._operations.is_ordered:
+        may_have_lost = self._operations.last_return >= self.began
+        self._operations.has_cut_short = True
+        if may_have_lost and not self._operations.is_ordered:
+            # The order of the winner is not stored. The function may still fail, but must not continue.
             self._operations.loser = self.name
         elif self.is_cancelled_in_order or self._operations.is_closed:
+            # Every attempt repeats this cancellation, so it is accepted.
             if self._sequencer:
                 self._sequencer.note_loser(self)
                 self._sequencer.is_reacting = True  # A `TaskGroup` raises its error only now.
         elif not self._has_code:
             why = f"a timeout or other work outside of steps has cancelled the wait `{self.name}`"
-            self._end_for(Suspended("", f"{why}, which the next attempt cannot repeat; {TIMEOUT_ADVICE}"))
-        elif has_lost:
+            self._end_by_cancellation(Suspended("", f"{why}, which the next attempt cannot repeat; {TIMEOUT_ADVICE}"))
+        elif may_have_lost:
             self._operations.loser = self.name
         else:
             remedy = "for a time limit, use `with_options(timeout=…)`, or the `timeout` of a wait"
-            self._end_for(asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}"))
+            self._end_by_cancellation(asyncio.CancelledError(f"the step `{self.name}` was cancelled; {remedy}"))
 
-    def _end_for(self, cancellation: BaseException) -> None:
+    def _end_by_cancellation(self, cancellation: BaseException) -> None:
         self._operations.cancellation = cancellation
         self._operations.end(cancellation)
 
@@ -483,7 +518,7 @@ class _LeftBehind(asyncio.CancelledError):
     """Ends a branch whose function has ended."""
 
 
-def _cancels_of(task: Any) -> int:
+def _cancellation_count(task: Any) -> int:
     return int(task.cancelling()) if hasattr(task, "cancelling") else 0
 
 
@@ -495,6 +530,8 @@ TIMEOUT_ADVICE = "give the wait its own `timeout`, use `first`, or put the work 
 GRACE = 30.0
 SHORT_GRACE = 2.0
 
-_SUSPENSION = ("step", "pause", "also", "needs_resume", "restart")
+_SUSPENSION_FIELDS = ("step", "pause", "also", "needs_resume", "restart")
 _WRONG_ARGUMENTS = (TypeError, ValueError, OverflowError, *SLIPS)
-_RACES = "the next attempt may see another order, so decide a race with `first`, and await all steps with `gather`"
+_RACE_ADVICE = (
+    "the next attempt may see another order, so decide a race with `first`, and await all steps with `gather`"
+)

@@ -12,6 +12,9 @@ A later attempt *repeats* a stored race when the same step wins again, or when a
 
 * The losers neither return nor run. If only waits are left beside them, the task pauses.
 * No other race may be decided in its place. If one is, the task pauses.
+
+The sequencer (``sequencer.py``) collects the losers of each outcome in a ``Reaction``, and passes that to
+``Races.decide``. A stored race that the attempt has not repeated yet is *pending*.
 """
 
 from __future__ import annotations
@@ -37,8 +40,9 @@ class Reaction:
     """The part of an attempt between the outcome of the step ``winner`` and the next outcome."""
 
     winner: str
+    #: The branch that has received the outcome.
     task: asyncio.Task[Any] | None
-    #: The logical time (``Operations.changes``) at which it began.
+    #: The logical time (``Operations.changes``) at which the reaction began.
     began: int
     #: The operations in the other branches of a ``wait`` or ``as_completed``. They lose if the winner's branch ends.
     rivals: list[Operation]
@@ -62,9 +66,11 @@ class Races:
         self._reached = reached
         #: The steps whose outcomes the function has received, each with the logical time of its first return.
         self.received: dict[str, int] = {}
-        #: The reactions with losers that the cluster lacks, by the steps that are to keep them.
+        #: The reactions whose losers are not stored yet, by the name of the step in which they will be stored.
         self.unstored: dict[str, Reaction] = {}
+        #: The winners of the stored races that this attempt has repeated or waived.
         self._repeated: set[str] = set()
+        #: True once the store has refused a race, for example because the cluster is too old.
         self._is_refused = False
         self._lock = threading.Lock()
 
@@ -87,7 +93,9 @@ class Races:
         if reaction.decided == len(reaction.losers):
             return None
         reaction.decided = len(reaction.losers)
-        race = reaction.race = reaction.race or self._by_winner.get(reaction.winner) or self._with_losers(reaction)
+        # Find the stored race that the reaction repeats: one with the same winner, or else with the same losers.
+        race = reaction.race or self._by_winner.get(reaction.winner) or self._race_with_same_losers(reaction)
+        reaction.race = race
         if (race is None or race["name"] != reaction.winner) and (pause := self._contradiction(reaction)):
             return pause
         if race is None:
@@ -104,18 +112,23 @@ class Races:
         with self._lock:
             for winner, reaction in self.unstored.copy().items():
                 losers = reaction.losers.copy()
-                # A race that is missing in front of a stored one would count as a change of the code.
+                # Nothing is stored after a refusal. A later attempt would take a missing race in front of a stored race
+                # for a change of the code.
                 if not self._is_refused:
                     is_open = any(losers.values())
                     self._is_refused = not self._store.win(winner, [*losers][:LOSERS_MAX], is_open=is_open)
                 del self.unstored[winner]
 
-    def _with_losers(self, reaction: Reaction) -> Record | None:
+    def _race_with_same_losers(self, reaction: Reaction) -> Record | None:
         """Return the first pending race whose losers have all lost in this reaction."""
         return next((it for it in self._pending() if reaction.losers.keys() >= {*it["losers"]}), None)
 
     def _contradiction(self, reaction: Reaction) -> Suspended | None:
-        """Return a pause if a step that has won no stored race decides one differently."""
+        """Return a pause if this reaction, whose winner has won no stored race, contradicts an earlier attempt.
+
+        Either one of its losers has returned its outcome to an earlier attempt, or it takes the place of a pending
+        race.
+        """
         wins = f"`{reaction.winner}` wins a race against"
         known = reaction.race["losers"] if reaction.race else ()
         if loser := next((it for it in reaction.losers if it not in known and self._was_received(it)), None):
@@ -128,17 +141,26 @@ class Races:
         return None
 
     def _was_received(self, name: str) -> bool:
-        """Return true if an earlier attempt has passed the outcome of this step on its way to a stored race."""
+        """Return true if the function has received the outcome of this step in an earlier attempt.
+
+        Outcomes return in the order of their ends. So that is certain if the step ended no later than the winner of the
+        last stored race, unless the step is a loser of a pending race.
+        """
         last = next(reversed(self._by_winner.values()), None)
         has_ended_by_then = last is not None and 0 < self._records.orders.get(name, 0) <= last["end_order"]
         return has_ended_by_then and not any(map(self._is_pending, self._by_loser.get(name, ())))
 
     def _is_replaced(self, race: Record, reaction: Reaction) -> bool:
-        """Return true if the function has neither passed a stored race, nor is still on its way there."""
+        """Return true if the race of this reaction takes the place of a pending race.
+
+        It does not if the function is still on its way to the pending race, or has already passed it.
+        """
         winner = self._records.get(reaction.winner)
-        # A checkpoint skips races. A replay resets `attempt` to 0, and may repeat any race in front of this one.
+        # A checkpoint skips races. A replay resets `attempt` to 0, and may repeat any race in front of this one. If the
+        # stored race began after the end of the new winner, it still lies ahead.
         if self._records.has_checkpoint or not race.get("attempt") or winner is None or began_since(race, winner):
             return False
+        # The function has passed the stored race if it received the step after that race before this reaction.
         following = (it["name"] for it in self._records.earlier if it is not race and began_since(it, race))
         return self.received.get(next(following, ""), inf) >= reaction.began
 

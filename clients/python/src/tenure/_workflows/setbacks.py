@@ -14,12 +14,12 @@ class Setbacks:
     """The failed steps of an attempt. Times are values of the logical clock of its operations."""
 
     def __init__(self) -> None:
-        #: The times between which each step with an error was open.
+        #: For each step with an error, the times at which its operation began and ended.
         self._failures: dict[str, tuple[int, int]] = {}
         #: The setbacks after which the function has begun no new step.
-        self._last: list[str] = []
-        #: True if no step has run its code since the last setback. The next one is announced to the cluster first, to
-        #: show that the task has continued.
+        self._last_setbacks: list[str] = []
+        #: True if no step has run its code since the last setback. The next step is announced to the cluster before its
+        #: code runs, to show that the function has handled the setback and continued.
         self.needs_announcement = False
 
     def note_failure(self, name: str, began: int, ended: int) -> None:
@@ -27,16 +27,18 @@ class Setbacks:
 
     def note_seen(self, name: str) -> None:
         """Note that the function gets an error, a timeout or failed children from this step."""
-        self._last.append(name)
+        self._last_setbacks.append(name)
         self.needs_announcement = True
 
     def note_new_step(self) -> None:
-        self._last = []
+        self._last_setbacks = []
 
     def to_blame(self, raised: Set[str]) -> set[str]:
         """Return the steps for a replay to repeat if the function fails with the errors of the ``raised`` steps."""
-        return {*raised, *self._last, *(other for name in raised for other in self._failed_beside(name))}
+        concurrent = (other for name in raised for other in self._failed_concurrently(name))
+        return {*raised, *self._last_setbacks, *concurrent}
 
-    def _failed_beside(self, name: str) -> list[str]:
+    def _failed_concurrently(self, name: str) -> list[str]:
+        """Return the failed steps that were open at the same time as this one."""
         began, ended = self._failures.get(name, (0, 0))
         return [other for other, (start, end) in self._failures.copy().items() if start <= ended and began <= end]

@@ -56,6 +56,7 @@ def winner_of(record: Record, sources: Collection[str]) -> str | None:
 
 
 def signal_value(record: Record, wanted: Any) -> Any:
+    """Return the value of the signal that has ended a wait, as the ``wanted`` type, or pause the task."""
     name = record["name"]
     signal = record.get("winner") or name
     subject, remedy = f"the signal `{signal}`", f"replace it with `tenure task signal TASK {signal} VALUE`"
@@ -64,4 +65,5 @@ def signal_value(record: Record, wanted: Any) -> Any:
     return as_type(name, subject, retyped(value, wanted), wanted, "its `type`", remedy)
 
 
+#: The maximum number of sources of a wait.
 SOURCES_MAX = 64

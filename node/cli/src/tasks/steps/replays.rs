@@ -2,6 +2,8 @@
 //!
 //! Suppose that a dead workflow has finished the step `charge`, which was not undone. If the replay would run that step
 //! again, the customer could be charged twice, so the operator is told and asked first.
+//!
+//! `announce` runs before the replay, and can stop it. `comment` runs afterwards, for a task that was replayed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -97,6 +99,7 @@ struct CombinedPreview {
     /// The tasks that would repeat each step. The key is the step's name, and true if the step belongs to a child task
     /// or a further descendant.
     repeated: BTreeMap<(String, bool), Vec<String>>,
+    /// The steps of failed child tasks whose values the replay keeps.
     kept_in_children: BTreeSet<String>,
     failed_undos: Vec<FailedUndoTask>,
 }
@@ -137,12 +140,12 @@ async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Comb
 /// Tells the user of the failures that a new replay keeps, and of work that it repeats although that work was not
 /// undone.
 pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: &ReplayedTask, output: &Output) {
-    let before = timeline::read_without_values(cluster, id).await.unwrap_or_default();
-    if let Some(step) = before.iter().find(|step| step.has_failed_undo) {
+    let dead_steps = timeline::read_without_values(cluster, id).await.unwrap_or_default();
+    if let Some(step) = dead_steps.iter().find(|step| step.has_failed_undo) {
         let name = step.name.escape_debug();
         output.warning(&format!("`{name}` of {id} was not undone, and {replay} repeats it with a new key"));
     }
-    if last_setback(&Vec::from_iter(before.iter().map(|step| &**step))).is_none() {
+    if last_setback(&Vec::from_iter(dead_steps.iter().map(|step| &**step))).is_none() {
         return;
     }
     let steps = timeline::read_without_values(cluster, replay).await.unwrap_or_default();

@@ -1,4 +1,8 @@
 //! `tenure task resume`: lets a paused workflow continue.
+//!
+//! A workflow pauses if its code cannot continue, for example because it cannot read the stored value of a step. The
+//! operator can resume it unchanged, replace or discard the outcome of a step, replace its input, or end it with a
+//! result.
 
 use std::ffi::OsString;
 
@@ -48,11 +52,11 @@ impl Args {
     fn request(&self) -> Result<ResumeTask, Diagnostic> {
         let mut request = ResumeTask::default();
         (request.step, request.rerun, request.restart) = (self.step.clone(), self.rerun, self.restart);
-        for (word, text) in
+        for (argument, field) in
             [(&self.value, &mut request.value), (&self.input, &mut request.input), (&self.result, &mut request.result)]
         {
-            if word.is_some() {
-                (*text, request.encoding) = read_value(word.as_deref(), ShortForms::StdinAndFile, MAX_VALUE)?;
+            if argument.is_some() {
+                (*field, request.encoding) = read_value(argument.as_deref(), ShortForms::StdinAndFile, MAX_VALUE)?;
             }
         }
         Ok(request)

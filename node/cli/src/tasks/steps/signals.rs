@@ -1,4 +1,8 @@
 //! `tenure task signal` and `tenure task skip`: the subcommands that end the wait of a step.
+//!
+//! A signal is sent in one of three ways. A plain signal is stored as the step of the same name, even before the task
+//! reaches that step. With `--queue`, it joins a queue from which waits take one signal each. With `--start`, it is
+//! queued, too, and a task is started if none is unfinished.
 
 use std::ffi::{OsStr, OsString};
 
@@ -89,8 +93,9 @@ impl NamedTask {
 }
 
 pub(crate) async fn signal(args: &SignalArgs, frame: &CommandFrame) -> Result<(), Diagnostic> {
-    let short = if frame.is_last_literal { ShortForms::None } else { ShortForms::StdinAndFile };
-    let (text, encoding) = read_value(args.value.as_deref(), short, MAX_STEP_VALUE)?;
+    // After `--`, the values `-` and `@FILE` are meant literally.
+    let short_forms = if frame.is_last_literal { ShortForms::None } else { ShortForms::StdinAndFile };
+    let (text, encoding) = read_value(args.value.as_deref(), short_forms, MAX_STEP_VALUE)?;
     let (text, cluster, name) = (text.unwrap_or_default(), frame.cluster()?, &args.name);
     if let Some(kind) = &args.start {
         let mut signal = SignalWithStart::default();
@@ -160,8 +165,8 @@ pub(crate) async fn skip(args: &SkipArgs, frame: &CommandFrame) -> Result<(), Di
     skip.name.clone_from(&args.name);
     let id = args.task.id(&cluster).await?;
     let changed = cluster.call(steps::SKIP.document(), &id, &skip).await?;
-    let is_late = changed.step.kind == StepKind::Signal && changed.step.state != StepState::Elapsed;
-    let fact = if is_late { "already has the signal" } else { "does not wait at" };
+    let has_signal_already = changed.step.kind == StepKind::Signal && changed.step.state != StepState::Elapsed;
+    let fact = if has_signal_already { "already has the signal" } else { "does not wait at" };
     confirm_step(&id, &changed, &format!("{fact} `{}`", args.name), &frame.output);
     Ok(())
 }
@@ -176,7 +181,7 @@ fn confirm_step(id: &str, changed: &Document<ChangedStep>, fact: &str, output: &
     confirm(id, changed, &format!("{fact}{note}"), output);
 }
 
-/// Confirms the change of the task with this id.
+/// Confirms the change of the task with this id. `fact` completes a sentence that begins with the id.
 pub(super) fn confirm(id: &str, response: &impl Serialize, fact: &str, output: &Output) {
     match output.format() {
         Format::Json | Format::Jsonl => output.json(response),

@@ -111,7 +111,8 @@ async fn read_pages(cluster: &Cluster, task: &str, values: Option<bool>) -> Resu
 /// Returns the sort key of a step on the timeline: the time at which its task has passed it.
 ///
 /// The step's number is unsuitable, because an early signal has a lower number than the steps before its wait. The
-/// start time alone is also unsuitable, because it is computed from the end time and is too early after a failover.
+/// start time alone is also unsuitable, because it is computed from the end time and is too early after a failover. So
+/// the key has the later of the two times. Steps that are not reached come last.
 fn sort_key(step: &Step) -> (bool, Option<Timestamp>, u32) {
     let dates = step.began_at.iter().chain(&step.ended_at).filter_map(|date| date.parse::<Timestamp>().ok());
     (!step.is_reached, dates.max(), step.number)

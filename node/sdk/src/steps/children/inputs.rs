@@ -21,6 +21,8 @@ use super::fingerprint::Fingerprint;
 /// The inputs of a step, in the order of this attempt.
 pub(super) struct ChildInputs {
     given: Vec<Input>,
+    /// Returns a value by which inputs are compared, and which ignores the order in maps and hash sets. Returns `None`
+    /// for an input that cannot be decoded.
     fingerprint: fn(&[u8]) -> Option<Fingerprint>,
 }
 
@@ -48,6 +50,7 @@ impl ChildInputs {
         self.places_by(stored, |input| input).or_else(|_| self.places_by(stored, value))
     }
 
+    /// Like `places_of`, but two inputs count as equal if they have the same `key`.
     fn places_by<'a, K: Hash + Eq>(
         &'a self,
         stored: &'a [Input],

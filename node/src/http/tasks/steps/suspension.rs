@@ -1,4 +1,4 @@
-//! The report with which a worker suspends an attempt, as the node reads it.
+//! The report with which an external worker suspends an attempt, as the node reads it.
 //!
 //! The report asks for one of three things: to wait for steps (`name` and `also`), to pause the task (`pause`), or to
 //! restart the task with a new input, which begins its next *round* (`restart`).
@@ -21,12 +21,15 @@ use crate::http::server::body::first_effects;
 pub(crate) struct SuspensionReport {
     pub(crate) attempt: String,
     pub(crate) fence: u64,
+    /// The step for which the task waits, or at which it pauses. Empty for a restart.
     name: String,
+    /// Further steps. The task continues when any of the awaited steps is ready.
     #[serde(default)]
     also: Vec<String>,
+    /// The reason for a pause.
     pause: Option<String>,
-    #[serde(default)]
     /// True if the pause lasts until a client resumes the task with a remedy.
+    #[serde(default)]
     needs_resume: bool,
     pub(crate) progress: Option<LastProgress>,
     restart: Option<NextRound>,

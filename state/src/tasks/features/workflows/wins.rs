@@ -2,12 +2,13 @@
 //!
 //! Suppose that the step `quote` beats the sleep `limit`, and the handler drops that sleep. Only the worker sees this
 //! decision. It stores the names of the **losers** in the step of the winner, so that a later attempt can keep the
-//! decision even if its code has changed. The cluster does not interpret these names, and a loser need not be stored.
+//! decision even if its code has changed. The cluster does not interpret these names, and a loser need not be a stored
+//! step.
 //!
 //! # Invariants
 //!
 //! * Only a step with an [end number](super::order) has losers, and the list only grows.
-//! * A win does not make a worker read its cached steps again, except for the winner.
+//! * A win does not invalidate a worker's cache of steps. The worker only reads the step of the winner again.
 
 use super::bounds::MAX_LOSERS;
 use super::records::StoredStep;
@@ -18,7 +19,8 @@ use crate::tasks::Tasks;
 use crate::types::Fence;
 
 impl Tasks {
-    /// Adds losers to the race that a step has won. Does nothing if the step has no end number.
+    /// Adds losers to the race that a step has won. Does nothing if the step has no end number. `is_open` is true if
+    /// one of the losers may still return to the handler.
     pub(super) fn record_win(
         &mut self,
         target: TargetStep<'_>,
@@ -39,6 +41,7 @@ impl Tasks {
             return Ok(());
         }
         record.is_open_race |= is_open;
+        // A worker whose cache ends at or before this end number may lack the new losers, and gets the step again.
         record.won_after = self.workflows.last_end(target.task);
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);
@@ -47,7 +50,8 @@ impl Tasks {
 }
 
 impl StoredStep {
-    /// Returns its hash for a cursor, which leaves out the race that it has won.
+    /// Returns the hash of the step for a cursor, with which a worker shows which steps it has cached (see `order`).
+    /// The hash leaves out the step's race, so that a win keeps cursors valid.
     pub(super) fn hash_without_race(&self) -> u64 {
         if self.record.losers.is_empty() {
             return fingerprint(Tag::Step, self);

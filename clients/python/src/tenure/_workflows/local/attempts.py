@@ -1,4 +1,9 @@
-"""Tasks that run without a cluster, but in several attempts as they would on a cluster, and without any delay."""
+"""Tasks that run without a cluster, but in several attempts as they would on a cluster, and without any delay.
+
+Suppose that a test runs a workflow that sleeps for a week. The sleep suspends the attempt, as on a cluster. The store
+in memory then moves its clock forward, and the function runs again from the top with its stored steps. So the test also
+shows whether the function survives being run again.
+"""
 
 from __future__ import annotations
 
@@ -58,6 +63,7 @@ class ResumingTask(LocalTask, Host):
         return waiting_tasks(attempt)
 
     def _result(self) -> Any:
+        """Run attempts until one returns a result, and return that. Raises the error that fails the task."""
         for number in range(1, self.attempts + 1):
             attempt = self._next_attempt(number)
             self._undos, self._steps = self._store.round.undos, self._store.round.steps
@@ -91,6 +97,7 @@ class ResumingTask(LocalTask, Host):
     def _next_attempt(self, number: int) -> Attempt:
         attempt = self._attempt(number, previous=self._previous, checkpoint=self._checkpoint)
         has_steps = bool(self._store.round.steps or self._restarts)
+        # Each restart begins a new round, whose steps get new idempotency keys.
         steps_key = f"{self._once_key}/round-{self._restarts}" if self._restarts else None
         is_in_workflow = has_steps or self.is_of_step
         assignment = Assignment(self._function, self._input(), is_in_workflow, steps_key, undoes=self._undoes())
@@ -102,6 +109,7 @@ class ResumingTask(LocalTask, Host):
         """Count a failed attempt, and return true if another one follows."""
         is_final = attempt.is_final(error)
         self._store.failures += 1
+        # `skipped` counts the earlier attempts that were suspended instead of failing.
         skipped = number - 1 - begun_attempts(self._previous)
         self._previous = {"number": number, "skipped": skipped, "end": "failed", "message": message_of(error)}
         return not is_final

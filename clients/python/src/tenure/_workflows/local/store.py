@@ -1,8 +1,11 @@
 """The steps of a task in memory, for tests.
 
-Events happen only while the task waits: first the signals of the test arrive, then children end, and then the clock
-jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead. Of several awaited
-steps, the one that the function began first gets its event first.
+There are two implementations of ``Store`` (``records.py``). ``LocalStore`` imitates a cluster over several attempts,
+and ``EagerStore`` ends each step immediately, for a function that is called directly.
+
+In a ``LocalStore``, events happen only while the task waits: first the signals of the test arrive, then children end,
+and then the clock jumps to the next timer. If the function is busy meanwhile, the clock follows the real time instead.
+Of several awaited steps, the one that the function began first gets its event first.
 
 A *round* is the life of a task from one ``restart`` to the next. A wait for a signal is *withdrawn* when the function
 has stopped awaiting it, and its signal then returns to the queue (see ``abandoned.py``).
@@ -110,7 +113,7 @@ class LocalStore:
                 self._begin_wait(name, kind, end)
             elif (step := self.round.steps[name])["state"] == "pending" and step["of"] and "of" in end:
                 step["of"] = end["of"]
-                self._take_step(name)
+                self._end_by_finished_step(name)
             return dict(self.round.steps[name])
 
     def add_children(
@@ -127,6 +130,7 @@ class LocalStore:
             return dict(self.round.steps[name])
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
+        # `ends` is a field of the local stores only. It has the final status of each child.
         ends: list[Mapping[str, Any]] = record["ends"]
         return ends
 
@@ -174,6 +178,7 @@ class LocalStore:
             self.round.unreceived = {it for it in self.round.unreceived if steps[it]["state"] == "pending"}
 
     def _open(self, name: str, kind: str) -> dict[str, Any]:
+        """Return the record of a step. Creates it if the step is new, or is a withdrawn wait that begins again."""
         steps = self.round.steps
         if name not in steps or self.round.withdrawn.pop(name, None) is not None:
             number = steps[name]["number"] if name in steps else len(steps) + 1
@@ -194,7 +199,7 @@ class LocalStore:
         self._open(name, kind).update(of=end.get("of", ()), due=due, can_withdraw=kind == "signal")
         if kind == "signal":
             self.round.unreceived.add(name)
-        if not self._take_step(name) and due <= self._now and not self._take_signal(name):
+        if not self._end_by_finished_step(name) and due <= self._now and not self._end_by_signal(name):
             self._end(name, "elapsed")
 
     # ---- between attempts ----
@@ -213,16 +218,17 @@ class LocalStore:
                 if any(is_ready(self.round.steps[name]) for name in names):
                     return True
                 waits = _in_order(timers, names)
-                if any(map(self._take_step, waits)) or any(map(self._take_signal, waits)):
+                if any(map(self._end_by_finished_step, waits)) or any(map(self._end_by_signal, waits)):
                     continue
+                # No wait can end immediately. Run children if there are any, and otherwise jump to the next timer.
                 if (children := next(iter(_in_order(unstarted, names)), None)) is None:
                     if not waits or timers[(name := min(waits, key=timers.__getitem__))] > end:
                         return False
-                    self._elapse(name)
+                    self._fire_timer(name)
                     continue
-            self._join(children)
+            self._run_children(children)
 
-    def _take_step(self, name: str) -> bool:
+    def _end_by_finished_step(self, name: str) -> bool:
         """End a wait with the first of its sleeps and children that has ended. Returns true if there is one."""
         sources = self.round.steps[name].get("of", ())
         ended = (it for it in self.round.ended if it in sources) if sources else ()
@@ -231,7 +237,7 @@ class LocalStore:
             self._end(name, "done", winner=winner)
         return winner is not None
 
-    def _take_signal(self, name: str) -> bool:
+    def _end_by_signal(self, name: str) -> bool:
         """End a wait with a signal of the test. Returns true if there is one."""
         step = self.round.steps[name]
         signal = self._inbox.take(name, step["of"]) if step["kind"] == "signal" else None
@@ -239,13 +245,14 @@ class LocalStore:
             self._end(name, "done", **signal)
         return signal is not None
 
-    def _join(self, name: str) -> None:
+    def _run_children(self, name: str) -> None:
         ends = [self._run_child(*child) for child in self.round.unstarted[name]]
         with self._lock:
             del self.round.unstarted[name]
             self._end(name, "done", ends=ends)
 
-    def _elapse(self, name: str) -> None:
+    def _fire_timer(self, name: str) -> None:
+        """Move the clock to the timer of a step. That ends a wait, or the delay before the next try of its code."""
         self._now = max(self._now, self.round.timers.pop(name))
         if not self.round.steps[name].pop("is_resting", False):
             self._end(name, "elapsed")
@@ -276,13 +283,13 @@ class EagerStore:
         #: The steps that have ended and have an undo task.
         self.steps: dict[str, Record] = {}
         self._undone = undone
-        self._ends, self._ids = itertools.count(1), itertools.count(1)
+        self._end_numbers, self._ids = itertools.count(1), itertools.count(1)
         self._inbox = Inbox()
         self._run_child = run_child
         self._effects = effects
         self._waits: set[str] = set()
         #: The time in seconds that each sleep would take. Children take none.
-        self._spans: dict[str, float] = {}
+        self._durations: dict[str, float] = {}
 
     def read(self) -> Iterable[Record]:
         return ()
@@ -302,17 +309,17 @@ class EagerStore:
         """Do nothing, because these steps have no replay."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        if name in self._waits:  # Another call has begun.
+        if name in self._waits:  # A repeated name shows that another call has begun.
             self._waits.clear()
             self._inbox.restart()
         self._waits.add(name)
         seconds, sources = _seconds_until(end, time.time()), end.get("of", ())
         if kind == "sleep":
-            self._spans[name] = seconds
+            self._durations[name] = seconds
         elif signal := self._inbox.take(name, sources):
             return self._end(name, kind, "done", of=sources, can_withdraw=True, **signal)
-        elif ended := [it for it in sources if it in self._spans and self._spans[it] <= seconds]:
-            return self._end(name, kind, "done", of=sources, winner=min(ended, key=self._spans.__getitem__))
+        elif ended := [it for it in sources if it in self._durations and self._durations[it] <= seconds]:
+            return self._end(name, kind, "done", of=sources, winner=min(ended, key=self._durations.__getitem__))
         return self._end(name, kind, "elapsed", of=sources)
 
     def add_children(
@@ -320,7 +327,7 @@ class EagerStore:
     ) -> Record:
         if undo is not None:
             self.add_undo(name, undo)
-        self._spans[name] = 0.0
+        self._durations[name] = 0.0
         ends = [self._run_child(call, describe_member(call, (), options)) for call in calls]
         return self._end(name, "children", "done", children={"total": len(ends), "submitted": len(ends)}, ends=ends)
 
@@ -343,7 +350,7 @@ class EagerStore:
         return self._undone
 
     def _end(self, name: str, kind: str, state: str, **fields: Any) -> Record:
-        number = next(self._ends)
+        number = next(self._end_numbers)
         record = _record(name, kind, state, number=number, end_order=number, **fields)
         if name in self.undos:
             self.steps[name] = record
@@ -358,7 +365,10 @@ def check_limit(count: float, most: float, things: str, *, are_steps: bool = Fal
 
 
 def _in_order(opened: Collection[str], awaited: Sequence[str]) -> list[str]:
-    """Return the open steps with the awaited ones in their given order, because threads open those in any order."""
+    """Return the ``opened`` steps, with the ``awaited`` ones among them rearranged into their given order.
+
+    Threads open the awaited steps in any order, and a test must be deterministic. The others keep their positions.
+    """
     ordered = dict.fromkeys(name for name in awaited if name in opened)
     following = iter(ordered)
     return [next(following) if name in ordered else name for name in opened]

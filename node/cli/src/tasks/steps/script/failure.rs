@@ -1,4 +1,7 @@
 //! The failure that `--keep-failure` stores, as the detail of a step's error.
+//!
+//! Suppose that a script runs `if tenure step check --keep-failure -- CMD`, and the command fails. Later attempts must
+//! take the same branch without running the command, so they need its exit code and its stdout.
 
 use api::types::{Encoding, Step, decoded};
 use protocol::state::bounds::MAX_ERROR_DETAIL;

@@ -7,8 +7,8 @@
 //!
 //! * The command does not run if its step is stored, or if its undo command could not be recorded.
 //! * A command that was told to stop stores nothing. Neither does one that fails, except with `--keep-failure`.
-//! * After a failure that `--keep-failure` has stored, the cluster is told of each step before its command runs. So a
-//!   replay takes the same branch.
+//! * After a failure that `--keep-failure` has stored, the cluster is told of each step before its command runs. That
+//!   shows that the script has handled the failure, so a replay keeps it and takes the same branch.
 //! * A command that has succeeded is stored, even if the reader of stdout has closed it. If the cluster cannot keep its
 //!   stdout or its effects, the step is stored as failed. So it does not run again, and no attempt continues with a
 //!   part of its value.
@@ -68,14 +68,15 @@ pub struct Args {
 }
 
 pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
-    // The name is not checked by clap, because the last line of clap's error, which becomes the task's error, names no
-    // cause.
+    // The name is checked here and not by clap. The last line of stderr becomes the error of the task, and the last
+    // line of a clap error does not say what is wrong.
     super::parse_name(&args.name).map_err(|why| Diagnostic::new(Code::Usage, why))?;
     let (scope, output) = (AttemptScope::read(|name| std::env::var(name).ok())?, &frame.output);
     // The claim returns `None` if this attempt has already used the name.
     let claimed = StepFiles::claim(&args.name)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot create the files of the step: {error}")))?;
     let files = claimed.ok_or_else(|| script_step::used_twice(&args.name))?;
+    // `record` sends the requests about the step's record in the cluster.
     let record = ScriptStep::new(&scope, &args.name, frame)?;
     if let Some(stored) = record.finished().await? {
         files.finish();
@@ -85,7 +86,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     }
     let key = scope.key(&args.name);
     // After a stored failure, the script may be in a branch that it takes only because of that failure. So the cluster
-    // must learn that this step was reached: from its undo command, or else from `blame`.
+    // must learn that this step was reached: from its undo command, or else from `blame`, which names the step that a
+    // replay must run again if the attempt fails.
     if let Some(undo) = args.undo_task(&key, &record).await? {
         record.add_undo(undo).await?;
     } else if record.follows_failure().await? {
@@ -112,6 +114,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         }
         ChildEnd::Failed(exit, _) | ChildEnd::Stopped(exit) => return Ok(exit),
     };
+    // The outer error is the exit code of a signal that arrived while the step was being stored.
     let stored = match stored {
         Ok(stored) => stored?,
         Err(exit) => return Ok(exit),

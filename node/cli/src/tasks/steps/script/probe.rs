@@ -17,11 +17,14 @@ use nix::unistd::{Pid, getpgid, getpgrp, getsid};
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
 
-/// A probe in the group of this process, one in its own group, and one in its own session. A probe that could not start
+/// The three probes, each named after the narrowest target of a signal that reaches it. A probe that could not start
 /// shows no signal.
 pub(super) struct SignalProbes {
+    /// A probe in the process group of this process.
     group: Option<SignalProbe>,
+    /// A probe in a group of its own, but in the session of this process.
     session: Option<SignalProbe>,
+    /// A probe in a session of its own.
     descendants: Option<SignalProbe>,
 }
 

@@ -24,14 +24,14 @@ impl Declared {
     pub(super) fn undo_task(self, script: &str, key: &str, current: PathBuf) -> NewTask {
         let ExecPayload { mut env, folder, home, .. } = self.order;
         env.insert(STEP_KEY.to_owned(), Word(key.into()));
-        // The directory is only required if the task itself named it. Any other may be a temporary directory of the
-        // script.
+        // The undo task requires the step's directory only if the task itself named it. Any other directory is only
+        // preferred, because it may be a temporary directory of the script.
         let folder = folder.filter(|folder| current == folder.0);
         let preferred_folder = folder.is_none().then_some(Word(current.into()));
         // Without `-u`, a variable that only the script had would turn `rm -rf /srv/$DB` into `rm -rf /srv/`.
         let command = ["sh", "-uc", script].map(|word| Word(word.into())).into();
-        let order = ExecPayload { command, folder, env, preferred_folder, home, ..ExecPayload::default() };
-        command_task(&order, &NewTask { needs: self.needs, ..NewTask::default() })
+        let payload = ExecPayload { command, folder, env, preferred_folder, home, ..ExecPayload::default() };
+        command_task(&payload, &NewTask { needs: self.needs, ..NewTask::default() })
     }
 }
 
