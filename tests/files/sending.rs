@@ -501,3 +501,21 @@ fn a_file_behind_a_linked_directory_is_saved_and_the_link_is_named() {
     assert!(said.contains("written through 1 symbolic link") && !said.contains("touched"), "{said}");
     assert_eq!(laptop.read(".tenure-replaced/1/current/f"), "old");
 }
+
+#[test]
+fn a_new_result_of_another_command_is_a_changed_source() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("out/a", "")]));
+    let submit = |words: &str| laptop.ok(&cluster, &format!("submit exec {words}"), &[]);
+    let fetch = |tasks: &[&str]| laptop.ok(&cluster, "task wait --fetch", tasks);
+    laptop.ok(&cluster, "schedule add s --every 24h --send . --return . -- touch nightly", &[]);
+    let [apart, together] = ["apart", "together"].map(|name| submit(&format!("--send . --return . -- touch {name}")));
+    let [b, c] = ["out/b", "out/c"].map(|name| submit(&format!("--send out --return out -- touch {name}")));
+
+    fetch(&[&b]);
+    fetch(&[&apart]);
+    assert!(laptop.time_of("apart") < laptop.time_of("out/b"));
+    fetch(&[&c, &together]);
+    assert!(laptop.time_of("together") < laptop.time_of("out/c"));
+    fetch(&[&laptop.ok(&cluster, "schedule run s", &[])]);
+    assert!(laptop.time_of("nightly") < laptop.time_of("out/c"));
+}

@@ -36,7 +36,7 @@ use sdk::handler::word::Word;
 use super::NAMES_MAX;
 use super::dating::Dating;
 use super::known_results::KnownResults;
-use super::receipts::{Receipt, Receipts, ReceivedFile};
+use super::receipts::{Receipt, Receipts, ReceivedFile, Series};
 use crate::shell::output::Output;
 use crate::tasks::sending::shown;
 
@@ -47,6 +47,8 @@ pub(super) struct Destination {
     /// The job whose receipts are opened when its first files arrive.
     job: Option<String>,
     receipts: Option<Receipts>,
+    /// The schedule or job whose files have arrived last.
+    series: Option<Series>,
     is_prepared: bool,
     /// The line that each file came from, by the hash of its name.
     writers: HashMap<u64, DestinationWriter>,
@@ -89,9 +91,11 @@ enum FileAction {
 /// The line and the archive from which returned files come.
 #[derive(Clone)]
 pub(super) struct FileOrigin {
+    /// The input line, counted from 1, or 0 for a task that is fetched by itself.
     pub(super) line: u64,
     /// A text that tells the archive from all others of its job.
     pub(super) archive: String,
+    pub(super) series: Option<Series>,
 }
 
 /// The line that has written a file, and the content that it wrote.
@@ -117,6 +121,7 @@ impl Destination {
             output: output.clone(),
             job: None,
             receipts: None,
+            series: None,
             is_prepared: false,
             writers: HashMap::new(),
             hasher: RandomState::new(),
@@ -160,6 +165,7 @@ impl Destination {
 
     /// Moves the wanted files of an archive to their places.
     pub(super) fn commit(&mut self, staging: &Staging, origin: &FileOrigin) -> io::Result<()> {
+        self.switch_to(origin);
         let is_received = self.receipts.as_ref().is_some_and(|all| all.contains(&origin.archive));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
@@ -179,7 +185,8 @@ impl Destination {
             });
         }
         self.write(staging, &wanted)?;
-        let receipt = Receipt { archive: origin.archive.clone(), line: origin.line, files };
+        let receipt =
+            Receipt { archive: origin.archive.clone(), line: origin.line, files, series: origin.series.clone() };
         self.note_leftovers(&receipt);
         self.note_written(&receipt);
         self.store(&receipt);
@@ -190,6 +197,17 @@ impl Destination {
             self.touch_changed_sources();
         }
         Ok(())
+    }
+
+    /// Prepares for the files of an archive. `task wait --fetch` may name unrelated tasks, and the results of one may be
+    /// sources of the next, so they must not count as its own results.
+    fn switch_to(&mut self, origin: &FileOrigin) {
+        if origin.line == 0 && (origin.series.is_none() || origin.series != self.series) {
+            self.touch_changed_sources();
+            self.dating = Dating::default();
+            self.writers.clear();
+        }
+        self.series.clone_from(&origin.series);
     }
 
     /// Writes files, and notes what they replace. The flag beside each file is true if it clashes with another line's.
@@ -250,13 +268,15 @@ impl Destination {
         }
     }
 
-    /// Returns true if this job has written a changed file, or if any command has created an added file.
+    /// Returns true if this job has written a changed file, or if an earlier command of the same schedule or job
+    /// has created an added file. The result of any other command may be a source.
     fn is_unedited_result(&self, file: &ChangedFile) -> bool {
         let writer = self.writers.get(&self.hasher.hash_one(&file.path));
-        (writer.is_some() || file.is_added)
+        let series = self.series.as_ref().filter(|_| file.is_added);
+        (writer.is_some() || series.is_some())
             && self.content_of(&file.path).is_some_and(|content| {
                 writer.is_some_and(|writer| writer.content == content)
-                    || (file.is_added && self.results.contains(&file.path, content, SentVersion::NotSent))
+                    || series.is_some_and(|series| self.results.is_from(series, &file.path, content))
             })
     }
 
@@ -445,7 +465,8 @@ mod tests {
 
     /// Delivers one file of a line, unless the directory has it.
     fn deliver(destination: &mut Destination, line: u64, content: &str) {
-        let (origin, source) = (FileOrigin { line, archive: content.to_owned() }, tempfile::tempdir().unwrap());
+        let (origin, source) =
+            (FileOrigin { line, archive: content.to_owned(), series: None }, tempfile::tempdir().unwrap());
         if destination.has(&origin) {
             return;
         }

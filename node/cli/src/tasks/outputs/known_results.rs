@@ -16,9 +16,10 @@ use std::path::{Path, PathBuf};
 use sdk::handler::tarball::SentVersion;
 
 use super::NAMES_MAX;
-use super::receipts::{Receipt, Receipts};
+use super::receipts::{Receipt, Receipts, Series};
 
-/// The hashes of the name, the content and the sent version of each result.
+/// The hashes of the name, the content and the sent version of each result. A result of a schedule or a job has a
+/// second hash, with the series in place of the sent version.
 #[derive(Default)]
 pub(super) struct KnownResults {
     /// The path of one of the directory's receipt files (see `receipts.rs`). The others are found from it.
@@ -47,6 +48,12 @@ impl KnownResults {
         self.own.contains(&hash) || (sent != SentVersion::Unknown && self.stored().contains(&hash))
     }
 
+    /// Returns true if a command of this schedule or job has returned this content.
+    pub(super) fn is_from(&self, series: &Series, name: &Path, content: u64) -> bool {
+        let hash = self.hasher.hash_one((series, name, content));
+        self.own.contains(&hash) || self.stored().contains(&hash)
+    }
+
     fn stored(&self) -> &HashSet<u64> {
         self.stored.get_or_init(|| {
             let mut stored = HashSet::new();
@@ -59,6 +66,10 @@ impl KnownResults {
 }
 
 fn hashes(receipt: &Receipt, hasher: &RandomState) -> Vec<u64> {
-    let written = receipt.files.iter().filter(|file| file.is_written);
-    written.map(|file| hasher.hash_one((file.name(), file.content, file.sent))).collect()
+    let mut all = Vec::new();
+    for file in receipt.files.iter().filter(|file| file.is_written) {
+        all.push(hasher.hash_one((file.name(), file.content, file.sent)));
+        all.extend(receipt.series.as_ref().map(|series| hasher.hash_one((series, file.name(), file.content))));
+    }
+    all
 }

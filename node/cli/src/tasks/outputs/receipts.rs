@@ -41,6 +41,16 @@ pub(super) struct Receipt {
     /// The number of the job's input line from which the command was made. It is not a line of the receipt file.
     pub(super) line: u64,
     pub(super) files: Vec<ReceivedFile>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) series: Option<Series>,
+}
+
+/// The named schedule or job to which a command belongs.
+#[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Series {
+    Schedule(String),
+    Job(String),
 }
 
 #[derive(Serialize, Deserialize)]

@@ -49,7 +49,7 @@ impl OutputFetcher {
     /// Writes the files that a command has returned into the current directory. Of two commands that return the same
     /// name, the one with the greater `line` wins.
     pub(crate) async fn fetch_returned(&self, command: &CommandOutput, line: u64) -> Result<(), OutputError> {
-        let Some(file) = &command.files.returned_file else { return Ok(()) };
+        let Some(origin) = origin_of(command, line) else { return Ok(()) };
         let failed = |error: io::Error| {
             let task = &command.task;
             let why = format!("cannot write the files that {task} has returned: {error}");
@@ -58,7 +58,6 @@ impl OutputFetcher {
                  fetches them into the current directory"
             ))
         };
-        let origin = FileOrigin { line, archive: format!("{}/{:.16}", command.task, file.sha256) };
         // Skip the download if this archive has already been written, for example by an earlier run for the same job.
         let (destination, origin_copy) = (self.destination.clone(), origin.clone());
         if spawn_blocking(move || destination.lock().has(&origin_copy)).await.unwrap_or(false) {
@@ -97,6 +96,12 @@ impl Read for Stoppable<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         check_running(self.1).and_then(|()| self.0.read(buffer))
     }
+}
+
+/// Identifies the archive of a command. Returns `None` if the command has returned no files.
+fn origin_of(command: &CommandOutput, line: u64) -> Option<FileOrigin> {
+    let file = command.files.returned_file.as_ref()?;
+    Some(FileOrigin { line, archive: format!("{}/{:.16}", command.task, file.sha256), series: command.series.clone() })
 }
 
 fn check_running(is_stopped: &AtomicBool) -> io::Result<()> {
