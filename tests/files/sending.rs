@@ -471,7 +471,7 @@ fn each_run_of_a_schedule_is_newer_than_the_last_and_older_than_an_edit() {
         laptop.await_later_time();
         let task = laptop.ok(&cluster, "schedule run s", &[]);
         let said = err(&laptop.run(&cluster, "task wait --fetch", &[&task]));
-        assert!(said.contains("touched 1 file") && !said.contains(".tenure-replaced"), "{said}");
+        assert!(said.contains("touched 1 path") && !said.contains(".tenure-replaced"), "{said}");
         let times = [before, laptop.time_of("status"), laptop.time_of("source")];
         assert!(times.is_sorted_by(|a, b| a < b), "{times:?}");
     }
@@ -518,4 +518,18 @@ fn a_new_result_of_another_command_is_a_changed_source() {
     assert!(laptop.time_of("together") < laptop.time_of("out/c"));
     fetch(&[&laptop.ok(&cluster, "schedule run s", &[])]);
     assert!(laptop.time_of("nightly") < laptop.time_of("out/c"));
+}
+
+#[test]
+fn a_directory_that_has_gained_or_lost_an_entry_is_newer_than_the_results() {
+    let directories = ["added", "deep", "removed", "renamed", "edited", "filled"];
+    let (cluster, laptop) = (one_node(), Laptop::with(&[]));
+    directories.iter().for_each(|name| laptop.write(&format!("{name}/a"), ""));
+    let task = laptop.ok(&cluster, "submit exec --send . --return . -- touch filled/result index", &[]);
+    ["added/b", "deep/new/b", "edited/a"].iter().for_each(|name| laptop.write(name, "new"));
+    fs::remove_file(laptop.path("removed/a")).unwrap();
+    fs::rename(laptop.path("renamed/a"), laptop.path("renamed/z")).unwrap();
+    laptop.ok(&cluster, "task wait --fetch", &[&task]);
+    let are_newer = directories.map(|name| laptop.time_of(name) > laptop.time_of("index"));
+    assert_eq!(are_newer, [true, true, true, true, false, false]);
 }

@@ -4,7 +4,8 @@
 //! result gets the time of its arrival, so it is newer than anything that was made from its previous version. That also
 //! makes it newer than a source that was edited while the command ran. `make` would then consider the result up to
 //! date, although it was built from the old source. So such sources are touched after the results have arrived. They
-//! keep their order among themselves.
+//! keep their order among themselves. A rule may also depend on a directory, so a directory that has gained or lost an
+//! entry is touched too.
 //!
 //! # Invariants
 //!
@@ -26,7 +27,8 @@ pub(super) struct Dating {
     trees: HashSet<SentTree>,
     /// The time of the newest result, in nanoseconds since 1970.
     newest_ns: u64,
-    /// The files that this process has written. They are recognized under any name, and without being read.
+    /// The files that this process has written, and their directories. They are recognized under any name, and without
+    /// being read.
     written: HashSet<FileVersion>,
     /// The time before which no further search begins. Many input lines of `tenure map` may share a large directory
     /// tree, and searching it after each result would take too long.
@@ -44,7 +46,8 @@ impl Dating {
         if self.written.len() >= NAMES_MAX {
             self.written.clear();
         }
-        self.written.extend(files.filter_map(|file| version_of(&root.join(&file.name))));
+        let names = HashSet::<&Path>::from_iter(files.flat_map(|file| file.name.ancestors()));
+        self.written.extend(names.into_iter().filter_map(|name| version_of(&root.join(name))));
     }
 
     /// Returns true if the pause after the last search for changed files has ended.
@@ -52,8 +55,8 @@ impl Dating {
         self.paused_until.is_none_or(|time| time <= Instant::now())
     }
 
-    /// Makes the changed files newer than the results, except for those that are results themselves. Returns the
-    /// outcome for each file, and for each tree that cannot be listed. A file outside `root` gets an error.
+    /// Makes the changed files and directories newer than the results, except for the results themselves. Returns the
+    /// outcome for each path, and for each tree that cannot be listed. A path outside `root` gets an error.
     pub(super) fn touch_changed(
         &mut self,
         root: &Path,
@@ -66,16 +69,33 @@ impl Dating {
                 Err(error) => outcomes.push((tree.path().join("."), Err(error))),
             }
         }
-        let mut time_ns = self.newest_ns;
-        for file in changed.into_iter().filter(|file| file.modified_ns <= self.newest_ns) {
+        let mut sources = BTreeSet::<(u64, PathBuf)>::new();
+        for file in changed.iter().filter(|file| file.modified_ns <= self.newest_ns) {
             let path = root.join(&file.path);
-            if version_of(&path).is_some_and(|version| !self.written.contains(&version)) && !is_result(&file) {
-                let touched = resolve_inside(root, &path).and_then(|path| touch_after(&path, time_ns));
-                outcomes.push((file.path, touched.map(|new_ns| time_ns = new_ns)));
+            let is_written = || version_of(&path).is_none_or(|version| self.written.contains(&version));
+            if path.is_dir() || !(is_written() || is_result(file)) {
+                // The time of `root` needs no change, because every fetch writes to that directory.
+                let directory = file.added_to.as_ref().filter(|name| !name.as_os_str().is_empty());
+                for name in [&file.path].into_iter().chain(directory) {
+                    sources.extend(self.rank_of(&root.join(name)).map(|rank| (rank, name.clone())));
+                }
             }
+        }
+        let mut time_ns = self.newest_ns;
+        for (_, name) in sources {
+            let touched = resolve_inside(root, &root.join(&name)).and_then(|path| touch_after(&path, time_ns));
+            outcomes.push((name, touched.map(|new_ns| time_ns = new_ns)));
         }
         self.paused_until = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
         outcomes
+    }
+
+    /// Returns the number by which a source is sorted for touching, which is usually its modification time. A directory
+    /// that has received results has lost its own time, and may be a target, so it comes first. Returns `None` if the
+    /// source is missing, or is already newer than the results.
+    fn rank_of(&self, path: &Path) -> Option<u64> {
+        let version @ (_, _, time_ns) = version_of(path)?;
+        (time_ns <= self.newest_ns).then(|| if self.written.contains(&version) { 0 } else { time_ns })
     }
 }
 

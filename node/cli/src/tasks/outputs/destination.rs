@@ -69,8 +69,8 @@ pub(super) struct Destination {
     followed_links: ListedNames,
     /// The sent files that were missing locally, and have come back.
     restored: ListedNames,
-    /// The sent files (*sources*) that were edited after the sending, and were made newer than the results, so that
-    /// `make` notices the edit (see `dating.rs`).
+    /// The sent files and directories (*sources*) that changed after the sending, and were made newer than the results,
+    /// so that `make` notices the change (see `dating.rs`).
     touched: ListedNames,
     /// The sources that may have changed, and could not be made newer or are outside the directory.
     untouched: ListedNames,
@@ -272,7 +272,7 @@ impl Destination {
     /// has created an added file. The result of any other command may be a source.
     fn is_unedited_result(&self, file: &ChangedFile) -> bool {
         let writer = self.writers.get(&self.hasher.hash_one(&file.path));
-        let series = self.series.as_ref().filter(|_| file.is_added);
+        let series = self.series.as_ref().filter(|_| file.added_to.is_some());
         (writer.is_some() || series.is_some())
             && self.content_of(&file.path).is_some_and(|content| {
                 writer.is_some_and(|writer| writer.content == content)
@@ -409,7 +409,7 @@ impl Drop for Destination {
                 "a retry has not returned {count} that an earlier run wrote, so the earlier run's version stays: {names}"
             ));
         }
-        if let Some((count, names)) = self.touched.summary("file") {
+        if let Some((count, names)) = self.touched.summary("path") {
             self.output.note(format!(
                 "touched {count} that changed after the sending, so that make takes the results for outdated: {names}"
             ));

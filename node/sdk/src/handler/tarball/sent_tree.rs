@@ -6,6 +6,7 @@
 //!
 //! The list is JSON after the end of the archive, where tar and the clients of release 0.10.0 do not read.
 
+use std::collections::HashMap;
 use std::io::{self, ErrorKind, Read};
 use std::os::unix::ffi::OsStrExt as _;
 use std::path::{Path, PathBuf};
@@ -21,11 +22,11 @@ use crate::handler::word::Word;
 pub struct SentTree {
     /// Its path on the client. The path of `.` is empty.
     path: Word,
-    /// The sorted stamps of its files.
+    /// The sorted stamps of its files and directories.
     stamps: Vec<Stamp>,
 }
 
-/// A local file that was edited or added after its tree was sent.
+/// A local file that was edited or added after its tree was sent, or a directory that has lost an entry since then.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[non_exhaustive]
 pub struct ChangedFile {
@@ -33,20 +34,30 @@ pub struct ChangedFile {
     pub modified_ns: u64,
     /// Its path on the client.
     pub path: PathBuf,
-    /// True if the tree was sent without a file of this name.
-    pub is_added: bool,
+    /// The closest directory above it that was sent, if the tree was sent without a file of this name.
+    pub added_to: Option<PathBuf>,
 }
 
 /// The state of a file. The upper 32 bits are a hash of its path. The lower 32 bits are a hash of its path, its length
-/// and its modification time.
+/// and its modification time. For a directory, they are a hash of its path and the number of its entries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 struct Stamp(u64);
 
 impl SentTree {
-    /// Describes a tree by the name within it, the length and the modification time of each file.
-    pub(super) fn new<'a>(path: Word, files: impl Iterator<Item = (&'a Path, u64, u64)>) -> Self {
-        let top = Path::new(&path.0);
-        let mut stamps = Vec::from_iter(files.map(|(name, bytes, time)| Stamp::new(&top.join(name), bytes, time)));
+    /// Describes a tree by the name within it, the length and the modification time of each file, and by the name of
+    /// each directory.
+    pub(super) fn new<'a>(
+        path: Word,
+        files: impl Iterator<Item = (&'a Path, u64, u64)>,
+        directories: impl Iterator<Item = &'a Path>,
+    ) -> Self {
+        let (top, files, directories) = (Path::new(&path.0), Vec::from_iter(files), Vec::from_iter(directories));
+        let counts = count_by_parent(files.iter().map(|file| file.0).chain(directories.iter().copied()));
+        let mut stamps =
+            Vec::from_iter(files.into_iter().map(|(name, bytes, time)| Stamp::new(&top.join(name), bytes, time)));
+        for name in directories {
+            stamps.push(Stamp::of_directory(&top.join(name), counts.get(name).copied().unwrap_or_default()));
+        }
         stamps.sort_unstable();
         Self { path, stamps }
     }
@@ -57,10 +68,11 @@ impl SentTree {
         Path::new(&self.path.0)
     }
 
-    /// Returns its files that have been edited or added since it was sent. `root` is the client's directory.
+    /// Returns its files that have been edited or added since it was sent, and its directories that have lost an entry.
+    /// `root` is the client's directory.
     ///
-    /// Added files count only if another file is unchanged. Otherwise this may be an unrelated directory, as when the
-    /// results of `--send .` are fetched somewhere else.
+    /// Additions and removals count only if another file is unchanged. Otherwise this may be an unrelated directory, as
+    /// when the results of `--send .` are fetched somewhere else.
     ///
     /// # Errors
     ///
@@ -71,18 +83,31 @@ impl SentTree {
             Err(error) if matches!(error.kind(), ErrorKind::NotFound | ErrorKind::NotADirectory) => {}
             listed => listed?,
         }
-        let (mut changed, mut is_same_tree) = (Vec::new(), false);
-        for (path, bytes, modified_ns) in listing.into_files() {
-            let stamp = Stamp::new(&path, bytes, modified_ns);
+        let entries = Vec::from_iter(listing.into_entries());
+        let counts = count_by_parent(entries.iter().map(|entry| entry.0.as_path()).filter(|path| self.has_name(path)));
+        let (mut edited, mut added_or_shrunk, mut is_same_tree) = (Vec::new(), Vec::new(), false);
+        for (path, bytes, modified_ns) in &entries {
+            let stamp = match bytes {
+                Some(bytes) => Stamp::new(path, *bytes, *modified_ns),
+                None => Stamp::of_directory(path, counts.get(path.as_path()).copied().unwrap_or_default()),
+            };
+            let changed = |added_to| ChangedFile { modified_ns: *modified_ns, path: path.clone(), added_to };
             if self.stamps.binary_search(&stamp).is_ok() {
-                is_same_tree = true;
-            } else {
-                let is_added = self.stamps.binary_search_by_key(&stamp.path_hash(), |sent| sent.path_hash()).is_err();
-                changed.push(ChangedFile { modified_ns, path, is_added });
+                is_same_tree |= bytes.is_some();
+            } else if self.has_name(path) {
+                let list = if bytes.is_some() { &mut edited } else { &mut added_or_shrunk };
+                list.push(changed(None));
+            } else if bytes.is_some() {
+                let directory = path.ancestors().find(|above| self.has_name(above)).unwrap_or(self.path());
+                added_or_shrunk.push(changed(Some(directory.to_owned())));
             }
         }
-        changed.retain(|file| is_same_tree || !file.is_added);
-        Ok(changed)
+        Ok(if is_same_tree { [added_or_shrunk, edited].concat() } else { edited })
+    }
+
+    /// Returns true if it was sent with a file or a directory that has this path on the client.
+    fn has_name(&self, path: &Path) -> bool {
+        self.stamps.binary_search_by_key(&Stamp::new(path, 0, 0).path_hash(), |sent| sent.path_hash()).is_ok()
     }
 }
 
@@ -93,9 +118,22 @@ impl Stamp {
         Self((short_hash(name.finalize().into()) << 32) | (short_hash(state.finalize().into()) >> 32))
     }
 
+    fn of_directory(path: &Path, entries: u64) -> Self {
+        Self::new(path, entries, u64::MAX)
+    }
+
     fn path_hash(self) -> u64 {
         self.0 >> 32
     }
+}
+
+/// Returns the number of these paths that each directory contains directly.
+fn count_by_parent<'a>(paths: impl Iterator<Item = &'a Path>) -> HashMap<&'a Path, u64> {
+    let mut counts = HashMap::<&Path, u64>::new();
+    for parent in paths.filter_map(Path::parent) {
+        *counts.entry(parent).or_default() += 1;
+    }
+    counts
 }
 
 /// Returns the blocks that follow the end of an archive.

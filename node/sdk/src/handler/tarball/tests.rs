@@ -359,7 +359,7 @@ fn a_returned_archive_tells_which_files_have_changed_since_they_were_sent() {
     let staging = Staging::fill(&archive[..], client.path()).unwrap();
     let changed = || {
         let files = staging.sent_trees()[0].changed_files(client.path()).unwrap();
-        Vec::from_iter(files.into_iter().map(|file| (file.path, file.is_added)))
+        Vec::from_iter(files.into_iter().map(|file| (file.path, file.added_to.is_some())))
     };
     assert_eq!(changed(), [(PathBuf::from("added/file"), true), (PathBuf::from("edited"), false)]);
 
