@@ -533,3 +533,21 @@ fn a_directory_that_has_gained_or_lost_an_entry_is_newer_than_the_results() {
     let are_newer = directories.map(|name| laptop.time_of(name) > laptop.time_of("index"));
     assert_eq!(are_newer, [true, true, true, true, false, false]);
 }
+
+#[test]
+fn a_retry_recreates_the_returned_files_that_are_neither_here_nor_in_the_cluster() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("lines", "a\nb\n")]));
+    laptop.ok(&cluster, "map --job j --input lines --results results --return {} -- touch {}", &[]);
+    // The node moves files from the first directory to the second one.
+    for name in ["outputs", "spare-outputs"] {
+        for entry in fs::read_dir(cluster.processes.data_directory(0).join(name)).into_iter().flatten().flatten() {
+            let _ = fs::remove_file(entry.path()).or_else(|_| fs::remove_dir_all(entry.path()));
+        }
+    }
+    fs::remove_file(laptop.path("b")).unwrap();
+    let said = err(&laptop.run(&cluster, "job attach j --results results", &[]));
+    assert!(said.contains("job retry --missing") && !said.contains("another job"), "{said}");
+    assert_eq!(laptop.ok(&cluster, "job retry --missing j --results results", &[]), "j: 1 task will run again");
+    laptop.ok(&cluster, "job attach j --results results", &[]);
+    assert!(laptop.path("b").exists());
+}

@@ -63,10 +63,15 @@ impl LinePrinter {
     /// small output into memory.
     pub(super) async fn fetch(&self, ended: &mut EndedLine) -> Result<(), OutputError> {
         let _turn = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
-        self.outputs.fetch_returned(&ended.output, ended.task.line.number).await?;
+        let (line, is_done) = (ended.task.line.number, ended.failure.is_none());
+        if let Err(error) = self.outputs.fetch_returned(&ended.output, line).await {
+            if let Some(folder) = &self.folder {
+                folder.recognize(line, is_done, &ended.output).await;
+            }
+            return Err(error);
+        }
         ended.output.forget_returned_files();
         if let Some(folder) = &self.folder {
-            let (line, is_done) = (ended.task.line.number, ended.failure.is_none());
             folder.save(&self.outputs, (line, &ended.task.line.text), is_done, &ended.output).await?;
             if self.output.is_json() {
                 folder.load(line, is_done, &mut ended.output);

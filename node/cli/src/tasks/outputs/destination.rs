@@ -144,23 +144,33 @@ impl Destination {
         self.job = Some(job);
     }
 
-    /// Returns true if the directory has received an archive before, and needs none of its files again.
+    /// Returns true if the directory has received an archive before, and needs none of its files again. If so, notes
+    /// the edits and clashes of these files.
     pub(super) fn has(&mut self, origin: &FileOrigin) -> bool {
-        self.prepare();
-        let Some(receipt) = self.receipts.as_ref().and_then(|all| all.find(&origin.archive)) else {
-            return false;
-        };
-        let writer = |file: &ReceivedFile| DestinationWriter { line: origin.line, content: file.content };
-        let action = |file: &ReceivedFile| self.action_for(file.name(), writer(file), file.sent, true);
-        let actions = Vec::from_iter(receipt.files.iter().map(action));
-        if actions.contains(&FileAction::Write) {
-            return false;
-        }
-        for (file, action) in receipt.files.iter().zip(actions) {
-            self.note_clash(file.name(), writer(file));
+        let Some(files) = self.present_files(origin) else { return false };
+        for (file, action) in files {
+            self.note_clash(file.name(), DestinationWriter { line: origin.line, content: file.content });
             self.note_edit(file.name(), action);
         }
         true
+    }
+
+    /// Returns the same as `has`, but notes nothing.
+    pub(super) fn is_complete(&mut self, origin: &FileOrigin) -> bool {
+        self.present_files(origin).is_some()
+    }
+
+    /// Returns the files of an archive, each with the reason why it need not be written. Returns `None` if the archive
+    /// has no receipt, or if one of its files is needed.
+    fn present_files(&mut self, origin: &FileOrigin) -> Option<Vec<(ReceivedFile, FileAction)>> {
+        self.prepare();
+        let receipt = self.receipts.as_ref()?.find(&origin.archive)?;
+        let decide = |file: ReceivedFile| {
+            let writer = DestinationWriter { line: origin.line, content: file.content };
+            let action = self.action_for(file.name(), writer, file.sent, true);
+            (action != FileAction::Write).then_some((file, action))
+        };
+        receipt.files.into_iter().map(decide).collect()
     }
 
     /// Moves the wanted files of an archive to their places.

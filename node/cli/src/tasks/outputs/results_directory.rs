@@ -82,6 +82,15 @@ impl ResultsDirectory {
         command.check_whole()
     }
 
+    /// Notes the files that an earlier run has saved for this command, so that no warning takes them for another job's.
+    pub(crate) async fn recognize(&self, line: u64, is_done: bool, command: &CommandOutput) {
+        for name in names_of(line, is_done, command) {
+            if self.is_up_to_date(name, command).await.unwrap_or(false) {
+                self.earlier.borrow_mut().forget(name);
+            }
+        }
+    }
+
     /// Returns the existing files of a line.
     pub(crate) fn files_of(&self, line: u64) -> Vec<PathBuf> {
         let paths =

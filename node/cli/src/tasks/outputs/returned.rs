@@ -46,6 +46,13 @@ impl OutputFetcher {
         self.destination.lock().keep_receipts(job);
     }
 
+    /// Returns true if [`OutputFetcher::fetch_returned`] would have to download the files of a command.
+    pub(crate) async fn lacks_returned(&self, command: &CommandOutput, line: u64) -> bool {
+        let Some(origin) = origin_of(command, line) else { return false };
+        let destination = self.destination.clone();
+        spawn_blocking(move || !destination.lock().is_complete(&origin)).await.unwrap_or(true)
+    }
+
     /// Writes the files that a command has returned into the current directory. Of two commands that return the same
     /// name, the one with the greater `line` wins.
     pub(crate) async fn fetch_returned(&self, command: &CommandOutput, line: u64) -> Result<(), OutputError> {

@@ -130,6 +130,7 @@ async fn retry_missing(
     total: &mut RetriedJob,
 ) -> Result<u64, Diagnostic> {
     let outputs = OutputFetcher::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
+    outputs.keep_receipts(job.identity());
     let (mut next, mut left_out) = (Some(1), 0);
     while let Some(from) = next {
         let (page, mut tasks) = (job.tasks(from, PAGE).await?, Vec::new());
@@ -164,10 +165,11 @@ pub(super) async fn missing<'a>(
     directory: Option<&ResultsDirectory>,
 ) -> Result<Vec<&'a Task>, Diagnostic> {
     let check = |task: &'a Task| async move {
-        let output = CommandOutput::of(task);
-        // A saved result is enough, unless the task has returned files that no client has saved yet.
-        if let Some(directory) = directory.filter(|_| !output.has_returned_files() || task.is_delivered)
-            && directory.has_result(numbering::line_of(task).number, &output).await
+        let (output, line) = (CommandOutput::of(task), numbering::line_of(task).number);
+        // A saved result is enough, unless `job attach` would have to fetch the returned files.
+        if let Some(directory) = directory
+            && directory.has_result(line, &output).await
+            && !outputs.lacks_returned(&output, line).await
         {
             return (task, Ok(()));
         }
