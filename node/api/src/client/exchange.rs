@@ -54,7 +54,8 @@ pub(super) struct Unreached {
     pub(super) is_far: bool,
     /// The remedy, if only the user can help: with a certificate, the address of a proxy, or a timeout.
     pub(super) remedy: Option<&'static str>,
-    /// The time during which the transfer made progress. The caller may extend the request's timeout by this time.
+    /// The time during which the transfer made progress, or this process was stopped. The caller may extend the
+    /// request's timeout by this time.
     pub(super) gained: Duration,
 }
 
@@ -173,12 +174,16 @@ impl Cluster {
                 Unreached { why, remedy: Some("on a slow connection, raise --timeout or leave it out"), ..late(left) }
             }),
         };
+        // An exchange outlasts its limit by much only if this process was stopped, as by Ctrl-Z. No node is to blame.
+        let limit = if awaits_commit { left } else { timeout };
+        let overrun = begin.elapsed().saturating_sub(limit.saturating_add(progress.gained()));
+        let gained = progress.gained() + if overrun > TIMER_DELAY_MAX { overrun } else { Duration::ZERO };
         let (head, body) = answer.map_err(|why| match outage {
             // The node has said why it cannot serve requests, which is more useful than a missing response.
             Some(outage) if why.is_late && progress.gained().is_zero() => {
                 NodeFailure::Later(outage.maybe_applied(why.sent))
             }
-            _ => NodeFailure::Unreached(Unreached { gained: progress.gained(), ..why }),
+            _ => NodeFailure::Unreached(Unreached { gained, ..why }),
         })?;
         if !proxies::is_from_node(request, &head, &body) {
             return Err(proxies::failure(node, &head, &body));
@@ -283,6 +288,9 @@ pub(super) const SHARE_MAX: Duration = Duration::from_secs(3);
 
 /// Maximum time that a node may take beyond the time that it was given.
 pub(super) const MARGIN_MAX: Duration = Duration::from_secs(1);
+
+/// The longest delay of a timer that is attributed to a busy machine, and not to a stop of this process.
+const TIMER_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Maximum size of a response in bytes. A batch of task views can be long.
 pub(super) const BODY_MAX: usize = 64 * 1024 * 1024;

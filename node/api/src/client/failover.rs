@@ -102,9 +102,9 @@ impl Cluster {
                         last_node_error = Some(diagnostic);
                     }
                     Err(NodeFailure::Unreached(why)) => {
-                        // The time in which the transfer made progress does not count against the timeout, so the start
-                        // time moves forward. This applies only in the first round, so that a connection that breaks
-                        // again and again ends the request.
+                        // The time in which the transfer made progress, or in which this process was stopped, does not
+                        // count against the timeout, so the start time moves forward. This applies only in the first
+                        // round, so that a connection that breaks again and again ends the request.
                         if round == 0 && !self.is_strict {
                             begin += why.gained;
                         }
@@ -288,6 +288,19 @@ mod tests {
             error.causes,
             "the last round is a whole one"
         );
+    }
+
+    #[tokio::test]
+    async fn a_stop_of_this_process_does_not_use_up_the_timeout() {
+        let timeout = Duration::from_secs(6);
+        // The test has one thread, so blocking it stops the client too.
+        let stopping = serve(axum::Router::new().fallback(move || async move {
+            std::thread::sleep(timeout);
+            std::future::pending::<&'static str>().await
+        }))
+        .await;
+        let well = serve(axum::Router::new().fallback(async || DOCUMENT)).await;
+        Cluster::new([stopping, well]).timeout(timeout).get::<Value>("/v1/status").await.unwrap();
     }
 
     #[tokio::test]
