@@ -181,8 +181,10 @@ impl Uploader {
                 return Ok(progress);
             }
         }
-        Err(Diagnostic::new(Code::Usage, format!("`{source}` has changed while it was being sent"))
-            .hint("repeat the command when nothing writes to it"))
+        Err(Diagnostic::new(Code::Usage, format!("`{source}` has changed while it was being sent")).hint(
+            "repeat the command when nothing writes to it; if `map` returns files into it, add `--job NAME`, which \
+             sends all files first",
+        ))
     }
 
     fn cluster(&self) -> Cluster {
