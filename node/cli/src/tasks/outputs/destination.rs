@@ -209,8 +209,8 @@ impl Destination {
         Ok(())
     }
 
-    /// Prepares for the files of an archive. `task wait --fetch` may name unrelated tasks, and the results of one may be
-    /// sources of the next, so they must not count as its own results.
+    /// Prepares for the files of an archive. `task wait --fetch` may name unrelated tasks, and the results of one may
+    /// be sources of the next, so they must not count as its own results.
     fn switch_to(&mut self, origin: &FileOrigin) {
         if origin.line == 0 && (origin.series.is_none() || origin.series != self.series) {
             self.touch_changed_sources();
