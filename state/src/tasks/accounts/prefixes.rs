@@ -62,5 +62,6 @@ impl Charged for Tasks {
             + attachments_and_uploads
             + limits
             + archived
+            + self.charge_for_acknowledged(index)
     }
 }

@@ -151,7 +151,14 @@ impl Tasks {
 
     /// Returns true if a sweep will archive this record when memory is short, so that it need not be deleted.
     pub(in crate::tasks) fn awaits_archive(&self, task: TaskId) -> bool {
-        self.archive.catalog.is_on() && self.may_archive(task) && self.records[&task].record().spec().keep > MIN_KEEP
+        if !self.archive.catalog.is_on() || !self.is_archivable(task) {
+            return false;
+        }
+        let record = self.records[&task].record();
+        match self.records.by_prefix().index_of(&record.spec().kind) {
+            Some(team) => self.archives_team(team) && record.is_worth_archiving(),
+            None => record.spec().keep > MIN_KEEP,
+        }
     }
 
     fn may_archive(&self, task: TaskId) -> bool {
@@ -207,7 +214,8 @@ impl Tasks {
         if term.keep_until <= pressure.now && !is_retained {
             return true;
         }
-        let may_free_key_early = is_acknowledged && self.is_half_full(pressure);
+        let may_free_key_early =
+            is_acknowledged && record.taken_key().is_some_and(|key| self.lacks_room_for_key(key, pressure));
         self.keep_archived_key(&record, term.keep_until, may_free_key_early, pressure.now);
         let entries = stored.into_entries().chain(rows.into_iter().map(ImageEntry::Item));
         self.archive.leaving.push(Entrant {

@@ -58,7 +58,7 @@ impl Tasks {
     /// Keeps the idempotency key of a record that has just been removed, until `until`. In two cases, the key lasts
     /// only as long as a duplicate submission may be in flight (`SPENT_KEEP`): a client library has generated it at
     /// random, or the task runs at least once and `may_free_early` is true. The caller sets that for an acknowledged
-    /// task in a cluster that is half full.
+    /// task if memory is short (`lacks_room_for_key`).
     pub(super) fn keep_archived_key(
         &mut self,
         record: &Record,
@@ -117,7 +117,7 @@ impl Tasks {
         });
         // If memory is short, the key of an at-least-once task expires early, as in `keep_archived_key`.
         let row = self.archive.keys.rows.get(&task).filter(|row| row.delivery == Delivery::AtLeastOnce);
-        if let Some(row) = row.filter(|_| self.is_half_full(pressure)).cloned() {
+        if let Some(row) = row.filter(|row| self.lacks_room_for_key(&row.key, pressure)).cloned() {
             self.free_archived_key(task);
             self.add_archived_key(task, ArchivedKey { until: row.until.min(pressure.now + SPENT_KEEP), ..row });
         }

@@ -5,7 +5,8 @@
 //! cluster's sweep: when the team's results take an eighth of its quota, or its data takes half of it.
 //!
 //! The disk space for a team's results within their retention period is limited. At that limit, further results stay in
-//! memory, where they fill the team's quota, and the team's new tasks are refused. Other teams are not affected.
+//! memory, where they fill the team's quota, and the team's new tasks are refused. Acknowledged results are the
+//! exception: they count against the quota only while the archive takes them, and can be evicted otherwise.
 //!
 //! A team is identified by the `index` of its prefix among the quotas. A *result* is the record of a done or cancelled
 //! task that is still in memory. `Pressure` carries the cluster's quota, the size of its other data and the current
@@ -24,7 +25,7 @@ use super::{ArchiveMode, Pressure};
 use crate::State;
 use crate::bounds::MAX_EXPIRED_AT_ONCE;
 use crate::digest::Tag;
-use crate::prefix_quotas::Ceiling;
+use crate::prefix_quotas::{Ceiling, Charged as _};
 use crate::table::Row;
 use crate::tasks::{Submission, Tasks};
 use crate::types::ClusterTime;
@@ -69,6 +70,30 @@ impl State {
 }
 
 impl Tasks {
+    /// Returns true if the archive takes further results of this team.
+    pub(super) fn archives_team(&self, index: usize) -> bool {
+        let catalog = &self.archive.catalog;
+        let has_room = catalog.disk_by_prefix.at(index) < self.prefix_quotas.at(index).saturating_mul(DISK_QUOTAS);
+        self.version >= Version::V11 && catalog.is_on() && has_room
+    }
+
+    /// Returns the bytes that a team is charged for its acknowledged results that wait for the archive. They cannot be
+    /// evicted, so they would fill the cluster if the archive stalled and they did not count.
+    ///
+    /// The charge is at most the quota. Results accumulate while a team is at its limit on disk, and when there is room
+    /// again, they must not take the team so far beyond its quota that its running tasks fail.
+    pub(in crate::tasks) fn charge_for_acknowledged(&self, index: usize) -> u64 {
+        let bytes = self.records.acknowledged_results_by_prefix().at(index);
+        if self.archives_team(index) { bytes.min(self.prefix_quotas.at(index)) } else { 0 }
+    }
+
+    /// Returns true if memory is so short that this idempotency key of an acknowledged task expires early: the cluster
+    /// is half full, or tasks take half of the quota of the key's team.
+    pub(super) fn lacks_room_for_key(&self, key: &str, pressure: Pressure) -> bool {
+        let team = self.prefix_quotas.index_of(key).filter(|_| self.version >= Version::V11);
+        self.is_half_full(pressure) || team.is_some_and(|index| self.taken_by(index) > self.prefix_quotas.at(index) / 2)
+    }
+
     /// Returns the time at which the results of this team should be archived.
     fn sweep_time(&self, index: usize, team: Ceiling<'_>, pressure: Pressure) -> Option<ClusterTime> {
         let (catalog, bytes) = (&self.archive.catalog, self.records.results_by_prefix().bytes_of(index));
@@ -76,8 +101,7 @@ impl Tasks {
             || team.taken > team.quota / 2
             || self.is_half_full(pressure)
             || catalog.settings().mode == ArchiveMode::Eager;
-        let has_room = catalog.disk_by_prefix.at(index) < team.quota.saturating_mul(DISK_QUOTAS);
-        let is_wanted = self.version >= Version::V11 && catalog.is_on() && bytes > 0 && is_short_of_memory && has_room;
+        let is_wanted = self.archives_team(index) && bytes > 0 && is_short_of_memory;
         // If the results have hardly grown since a sweep that left some behind, wait until its pause has ended.
         let leftover =
             self.archive.leftovers.get(team.prefix).filter(|it| bytes <= it.bytes.saturating_add(it.bytes / 8));

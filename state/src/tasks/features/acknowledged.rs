@@ -12,7 +12,7 @@
 //! # Invariants
 //!
 //! * Only acknowledged records are evicted during their retention period: the oldest first, and dead tasks last (D22 in
-//!   `docs/internals/rules.md`).
+//!   `docs/internals/rules.md`). If prefixes have quotas, `life::expiry` chooses the prefix first.
 //! * The idempotency key of an at-most-once task lasts for the whole retention period.
 
 use std::sync::Arc;
@@ -140,7 +140,8 @@ impl Tasks {
         }
     }
 
-    /// Records whether an acknowledged task can be evicted. If so, it does not count against the quota of its prefix.
+    /// Records whether an acknowledged task can be evicted. If so, it counts against the quota of its prefix only
+    /// while it waits for the archive.
     fn set_evictable(&mut self, id: TaskId, is_evictable: bool) {
         self.records.set_evictable(id, is_evictable);
         if is_evictable {

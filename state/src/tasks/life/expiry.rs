@@ -10,6 +10,7 @@
 
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
+use crate::tasks::records::prefixes::RecordsByPrefix;
 use crate::tasks::{Record, Removal, Tasks};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
@@ -40,21 +41,25 @@ impl Tasks {
         // Acknowledged results are evicted once half of the quota is in use, but retained records only at three
         // quarters. So a flood of results does not displace last night's failures.
         let is_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
-        let retained =
-            self.queues.first_retained().filter(|_| is_short()).and_then(|oldest| self.retained_to_evict(oldest));
-        self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Room))
+        if self.version < Version::V11 || self.prefix_quotas.is_empty() {
+            let retained = self.queues.first_retained().filter(|_| is_short());
+            return self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Room));
+        }
+        let settled = Some(self.records.evictable_settled_by_prefix()).filter(|_| self.bytes() + others > quota.0 / 2);
+        let dead = Some(self.records.evictable_dead_by_prefix()).filter(|_| is_short());
+        let result = settled.and_then(|records| self.choose_by_team(records)).filter(|id| !self.awaits_archive(*id));
+        result.or_else(|| self.choose_by_team(dead?))
     }
 
-    /// Chooses the retained record to evict. Without quotas of prefixes, this is `oldest`. Otherwise it is the oldest
-    /// record of the prefix whose retained records exceed half of its quota the most, so that one team's many failures
-    /// cannot displace another team's few. All names without a quota count as one prefix with a quota of zero.
-    fn retained_to_evict(&self, oldest: TaskId) -> Option<TaskId> {
-        if self.version < Version::V11 || self.prefix_quotas.is_empty() {
-            return Some(oldest);
-        }
-        let retained = self.records.retained_by_prefix();
-        let excess = |&(index, bytes): &(usize, u64)| i128::from(bytes) - i128::from(self.prefix_quotas.at(index) / 2);
-        retained.tasks_of(retained.sums().max_by_key(excess)?.0).next()
+    /// Chooses one of these records for eviction, from the prefix whose records exceed half of its quota the most. So
+    /// one team's many records cannot displace another team's few. All names without a quota count as one prefix with a
+    /// quota of zero. Within the prefix, the record that expires first is chosen, unless it is still needed.
+    fn choose_by_team(&self, records: &RecordsByPrefix) -> Option<TaskId> {
+        let candidates = records.sums().filter_map(|(index, bytes)| {
+            let task = records.tasks_of(index).take(CANDIDATES_MAX).find(|id| self.may_remove(*id, Removal::Room))?;
+            Some((i128::from(bytes) - i128::from(self.prefix_quotas.at(index) / 2), task))
+        });
+        candidates.max_by_key(|(excess, _)| *excess).map(|(_, task)| task)
     }
 
     /// Returns the size of the records that are retained for replay, in bytes. They count for no quota.
@@ -115,3 +120,7 @@ impl Tasks {
         }
     }
 }
+
+/// The number of a prefix's records among which one is sought for eviction. The search runs after every command while
+/// memory is short, so it must be brief.
+const CANDIDATES_MAX: usize = 64;

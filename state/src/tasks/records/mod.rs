@@ -18,7 +18,7 @@
 
 pub(super) mod counts;
 pub(super) mod failure_history;
-mod prefixes;
+pub(super) mod prefixes;
 mod recent;
 pub(super) mod record;
 pub(super) mod stored_task;

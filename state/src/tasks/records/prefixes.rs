@@ -6,7 +6,8 @@
 //!
 //! A record that can be evicted, because a client has acknowledged its outcome or it is only retained for replay, does
 //! not count against its prefix. It is evicted only when the whole cluster is short of memory, and would otherwise use
-//! up its team's quota until then.
+//! up its team's quota until then. Acknowledged results that could move to the archive have a separate sum, because
+//! they cannot be evicted while they wait for that.
 
 use std::sync::Arc;
 
@@ -23,12 +24,17 @@ use crate::types::{ClusterTime, TaskId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct PrefixSizes {
     sums: PrefixBytes,
-    /// The tasks of these prefixes whose records can be evicted, because they are acknowledged.
+    /// The sums of the acknowledged records among `results`. They are not part of `sums`.
+    acknowledged_sums: PrefixBytes,
+    /// The tasks whose records can be evicted, because they are acknowledged.
     evictable: OrdSet<TaskId>,
-    /// The records that count against a prefix, and could move to the archive.
+    /// The records of these prefixes that could move to the archive.
     results: RecordsByPrefix,
-    /// The records that are retained for replay. Those without a prefix have the index after the last prefix.
-    retained: RecordsByPrefix,
+    /// The done and cancelled tasks among `evictable`. Here and in `dead`, the records without a prefix have the index
+    /// after the last prefix.
+    settled: RecordsByPrefix,
+    /// The dead tasks among `evictable`, and all records that are retained for replay.
+    dead: RecordsByPrefix,
 }
 
 /// Some finished records with their sizes (weights), by the index of their prefix in the list of quotas, and in the
@@ -69,6 +75,17 @@ impl RecordsByPrefix {
     }
 }
 
+impl Record {
+    /// Returns true if the sweep of a team visits this record once its task has finished. A record that expires soon is
+    /// not worth archiving, and the member of a job stays as long as its job.
+    pub(in crate::tasks) fn is_worth_archiving(&self) -> bool {
+        !self.state().stage().is_dead()
+            && !self.options.is_retained_for_replay()
+            && self.spec().keep > MIN_KEEP
+            && self.options.job().is_none()
+    }
+}
+
 impl PrefixSizes {
     /// Returns the sums in which a record counts.
     pub(super) fn sum_of(&mut self, record: &Record) -> PrefixSum<'_> {
@@ -78,16 +95,18 @@ impl PrefixSizes {
         let (kind, prefixes) = (&record.spec().kind, self.sums.len());
         let index = self.sums.index_of(kind);
         let position = record.end().map(|end| (index.unwrap_or(prefixes), end, record.id()));
-        if record.options.is_retained_for_replay() {
-            return PrefixSum { sum: None, list: Some(&mut self.retained).zip(position) };
+        let (is_dead, is_acknowledged) = (record.state().stage().is_dead(), self.evictable.contains(&record.id()));
+        if record.options.is_retained_for_replay() || (is_dead && is_acknowledged) {
+            return PrefixSum { sum: None, lists: [Some(&mut self.dead), None], position };
         }
-        if index.is_none() || self.evictable.contains(&record.id()) {
-            return PrefixSum::default();
-        }
-        // A record that expires soon is not worth archiving, and the member of a job stays as long as its job.
-        let is_archivable =
-            !record.state().stage().is_dead() && record.spec().keep > MIN_KEEP && record.options.job().is_none();
-        PrefixSum { sum: self.sums.get_mut(kind), list: is_archivable.then_some(&mut self.results).zip(position) }
+        let is_result = index.is_some() && record.is_worth_archiving();
+        let sum = match (is_acknowledged, is_result) {
+            (false, _) if index.is_some() => self.sums.get_mut(kind),
+            (true, true) => self.acknowledged_sums.get_mut(kind),
+            _ => None,
+        };
+        let lists = [is_result.then_some(&mut self.results), is_acknowledged.then_some(&mut self.settled)];
+        PrefixSum { sum, lists, position }
     }
 
     /// Notes that the record of a task was removed.
@@ -97,19 +116,21 @@ impl PrefixSizes {
 
     /// Adds a record that does not count yet.
     fn add(&mut self, record: &Record, weight: u64, is_evictable: bool) {
-        if is_evictable && self.sums.get(&record.spec().kind).is_some() {
+        if is_evictable {
             self.evictable.insert(record.id());
         }
         self.sum_of(record).resize(0, weight);
     }
 }
 
-/// The sum and the list in which one record counts. They are looked up before the record is packed, while its fields
+/// The sum and the lists in which one record counts. They are looked up before the record is packed, while its fields
 /// are readable, and updated afterwards, when its packed size is known.
 #[derive(Default)]
 pub(super) struct PrefixSum<'a> {
     sum: Option<&'a mut u64>,
-    list: Option<(&'a mut RecordsByPrefix, PrefixPosition)>,
+    lists: [Option<&'a mut RecordsByPrefix>; 2],
+    /// `None` if the task has not finished.
+    position: Option<PrefixPosition>,
 }
 
 impl PrefixSum<'_> {
@@ -118,8 +139,8 @@ impl PrefixSum<'_> {
         if let Some(sum) = self.sum {
             *sum = *sum - before + after;
         }
-        if let Some((list, position)) = self.list {
-            list.set(position, after);
+        if let Some(position) = self.position {
+            self.lists.into_iter().flatten().for_each(|list| list.set(position, after));
         }
     }
 }
@@ -129,14 +150,24 @@ impl Records {
         &self.prefixes.sums
     }
 
-    /// Returns the done and cancelled tasks that count for a prefix, and may be worth archiving.
+    /// Returns the done and cancelled tasks of the prefixes with a quota that may be worth archiving.
     pub(in crate::tasks) fn results_by_prefix(&self) -> &RecordsByPrefix {
         &self.prefixes.results
     }
 
-    /// Returns the records that are retained for replay, if any prefix has a quota.
-    pub(in crate::tasks) fn retained_by_prefix(&self) -> &RecordsByPrefix {
-        &self.prefixes.retained
+    /// Returns the sizes of the acknowledged records among [`Self::results_by_prefix`].
+    pub(in crate::tasks) fn acknowledged_results_by_prefix(&self) -> &PrefixBytes {
+        &self.prefixes.acknowledged_sums
+    }
+
+    /// Returns the acknowledged tasks that are done or cancelled, if any prefix has a quota.
+    pub(in crate::tasks) fn evictable_settled_by_prefix(&self) -> &RecordsByPrefix {
+        &self.prefixes.settled
+    }
+
+    /// Returns the acknowledged dead tasks and the records that are retained for replay, if any prefix has a quota.
+    pub(in crate::tasks) fn evictable_dead_by_prefix(&self) -> &RecordsByPrefix {
+        &self.prefixes.dead
     }
 
     /// Returns the kind of a task, if its record counts for a prefix.
@@ -153,7 +184,8 @@ impl Records {
         prefixes: &PrefixBytes,
         is_evictable: impl Fn(TaskId, TaskStage) -> bool,
     ) {
-        self.prefixes = PrefixSizes { sums: prefixes.zeroed(), ..PrefixSizes::default() };
+        self.prefixes =
+            PrefixSizes { sums: prefixes.zeroed(), acknowledged_sums: prefixes.zeroed(), ..PrefixSizes::default() };
         for (id, stored) in self.all.iter().take_while(|_| !prefixes.is_empty()) {
             self.prefixes.add(&stored.record(), stored.weight(self.sizes.weights), is_evictable(*id, stored.stage()));
         }

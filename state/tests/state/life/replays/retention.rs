@@ -99,6 +99,38 @@ fn the_failures_of_one_team_do_not_evict_the_dead_tasks_of_another() {
 }
 
 #[test]
+fn the_acknowledged_tasks_of_one_team_do_not_evict_the_records_of_another() {
+    for (is_dead, is_other_retained, others) in [(true, false, 500_000), (true, true, 500_000), (false, false, 250_000)]
+    {
+        let mut world = newest();
+        for prefix in ["a", "b"] {
+            world.client(Operation::SetPrefixQuota { prefix: prefix.into(), bytes: Some(400_000) });
+        }
+        let tasks = ["b", "a", "a", "a"].map(|kind| {
+            let spec = TaskSpec::new(kind, vec![0; 100_000]);
+            let id = if is_dead { world.submit_dead(spec) } else { world.submit(spec) };
+            if !is_dead {
+                world.cancel(id);
+            }
+            if kind == "b" && is_other_retained {
+                world.idle(STANDARD_KEEP);
+            } else {
+                world.client(Operation::Acknowledge(vec![id]));
+            }
+            id
+        });
+        world.reload();
+        world.state.parts_mut().tasks.give_way(Quota(1_000_000), others, world.now);
+        world.state.parts().tasks.assert_coherent();
+        assert_eq!(
+            tasks.map(|task| world.has_record(task)),
+            [true, false, false, true],
+            "{is_dead} {is_other_retained}"
+        );
+    }
+}
+
+#[test]
 fn a_follower_is_replayed_in_the_morning_after_the_tasks_that_it_needs() {
     let mut world = newest();
     let (dead, slow) = (world.submit_dead(task()), world.submit(task()));

@@ -397,6 +397,49 @@ fn an_acknowledged_result_is_archived_and_not_deleted_when_memory_is_short() {
 }
 
 #[test]
+fn the_acknowledged_results_of_teams_are_archived_and_not_deleted_when_memory_is_short() {
+    let mut it = Archived::new(ArchiveMode::On);
+    it.world.client(Operation::SetQuota(Quota(64 << 20)));
+    for prefix in ["a", "b"] {
+        it.world.client(Operation::SetPrefixQuota { prefix: prefix.into(), bytes: Some(48 << 20) });
+    }
+    let mut tasks = vec![it.run(TaskSpec::new("b", ""), "small")];
+    tasks.extend([(); 40].map(|()| it.run(task(), vec![7; 1 << 20])));
+    it.world.client(Operation::Acknowledge(tasks.clone()));
+    (0..12).for_each(|_| it.pass(SECOND));
+    assert!(tasks.into_iter().all(|task| it.has(task)) && it.world.state.bytes() < 9 << 20);
+}
+
+#[test]
+fn an_acknowledged_result_counts_for_its_team_only_while_it_waits_for_the_archive() {
+    let mut it = Archived::new(ArchiveMode::On);
+    let taken =
+        |it: &Archived| Vec::<PrefixQuota>::try_from(it.world.state.query(&Query::PrefixQuotas)).unwrap()[0].taken;
+    it.world.client(Operation::SetPrefixQuota { prefix: "a".into(), bytes: Some(100_000) });
+    let result = it.run(task(), vec![0; 20_000]);
+    it.world.client(Operation::Acknowledge(vec![result]));
+    assert!(taken(&it) > 20_000);
+    it.configure(ArchiveMode::Off, 0);
+    assert_eq!(taken(&it), 0);
+    it.configure(ArchiveMode::On, 1 << 30);
+    it.pass(SECOND);
+    assert!(it.world.state.task_stage(result).is_none() && it.has(result), "it has started the team's sweep");
+}
+
+#[test]
+fn the_keys_of_acknowledged_results_do_not_fill_the_quota_of_their_team() {
+    let mut it = Archived::new(ArchiveMode::Eager);
+    it.world.client(Operation::SetPrefixQuota { prefix: "a".into(), bytes: Some(1 << 20) });
+    let [early, late] = ["a-early", "a-late"].map(|key| it.run(with_key(key), ""));
+    it.pass(SECOND);
+    it.world.client(Operation::Acknowledge(vec![early]));
+    it.world.submit(TaskSpec::new("a-large", vec![0; 600_000]));
+    it.world.client(Operation::Acknowledge(vec![late]));
+    it.pass(3 * MINUTE);
+    assert_eq!(["a-early", "a-late"].map(|key| it.world.submit_all(vec![with_key(key)])[0].fresh), [false, true]);
+}
+
+#[test]
 fn old_results_give_way_before_their_index_fills_the_quota() {
     let mut it = Archived::new(ArchiveMode::Eager);
     let tasks = it.world.submit_all(vec![task(); 200]);
