@@ -48,6 +48,8 @@ pub(super) struct Archiving {
     /// This node's report, and the reports that it has received as the leader of `epoch`.
     reports: BTreeMap<NodeId, Report>,
     epoch: Epoch,
+    /// The time at which each of the reports arrived.
+    reported_at: BTreeMap<NodeId, Nanos>,
     /// The time at which this node repeats its report or, as the leader, evaluates all reports.
     due_at: Nanos,
     /// The greatest serial number that this node has proposed as stored.
@@ -113,6 +115,7 @@ impl Replica {
             Message::Report(report) => {
                 self.forget_old_reports();
                 self.archiving.reports.insert(from, report);
+                self.archiving.reported_at.insert(from, self.now);
                 self.archiving.due_at = Nanos(0);
             }
             Message::Losses(losses) if from == self.node => self.archiving.losses = losses,
@@ -151,6 +154,7 @@ impl Replica {
         let epoch = self.consensus.epoch();
         if std::mem::replace(&mut self.archiving.epoch, epoch) != epoch {
             self.archiving.reports.retain(|node, _| *node == self.node);
+            self.archiving.reported_at.retain(|node, _| *node == self.node);
             self.archiving.due_at = Nanos(0);
         }
     }
@@ -192,6 +196,7 @@ impl Replica {
             .reports
             .retain(|node, _| *node == self.node || !self.known_nodes.is_displaced(*node, &old_voters));
         let heard = self.consensus.heard(now);
+        self.archiving.forget_voters_that_are_down(now, old, |node| *node == self.node || heard.contains(node));
         let is_allowed = self.archiving.keeps_files(stored, old, voters, |node| heard.contains(node));
         // Log the wait only when it begins.
         if !std::mem::replace(&mut self.archiving.holds_change, !is_allowed) && !is_allowed {
@@ -205,6 +210,18 @@ impl Replica {
 }
 
 impl Archiving {
+    /// Forgets the reports of the voters that have been down for a while. No node can copy their files, so a change
+    /// that waited for them would leave the cluster without its spare voter for ever. A voter that is only slow for a
+    /// moment keeps its report, because it may have the only copy of a file.
+    fn forget_voters_that_are_down(&mut self, now: Nanos, voters: &[NodeId], is_working: impl Fn(&NodeId) -> bool) {
+        for node in voters.iter().filter(|node| !is_working(node)) {
+            if self.reported_at.get(node).is_some_and(|at| now.since(*at) > 2 * REPORT_EVERY) {
+                self.reports.remove(node);
+                self.reported_at.remove(node);
+            }
+        }
+    }
+
     /// Returns true if the `new` voters have the bundles up to `stored` as safely as the `old` ones.
     fn keeps_files(
         &self,
@@ -294,6 +311,23 @@ mod tests {
         assert!(!may_shrink([(18, 18), (19, 15)], true), "an old report has overtaken a newer one");
         assert!(!may_shrink([(18, 18), (19, 18)], true));
         assert!(may_shrink([(19, 6), (19, 19)], true));
+    }
+
+    #[test]
+    fn a_dead_voter_is_replaced_although_no_other_node_has_one_of_its_files() {
+        let nodes = [1, 2, 3, 4].map(NodeId);
+        let reports = [6, 6, 19, 6].map(|complete| Report { written: 19, complete, ..Report::default() });
+        let mut archiving = Archiving {
+            reports: nodes.into_iter().zip(reports).collect(),
+            reported_at: nodes.map(|node| (node, Nanos(0))).into(),
+            ..Archiving::default()
+        };
+        let (old, new) = (&nodes[..3], BTreeSet::from([nodes[0], nodes[1], nodes[3]]));
+        let is_working = |node: &NodeId| nodes[..2].contains(node);
+        for (waited, is_allowed) in [(REPORT_EVERY, false), (3 * REPORT_EVERY, true)] {
+            archiving.forget_voters_that_are_down(Nanos(0) + waited, old, is_working);
+            assert_eq!(archiving.keeps_files(19, old, &new, is_working), is_allowed);
+        }
     }
 
     #[test]
