@@ -86,6 +86,12 @@ impl Fetcher {
         self.failures.get(&file.bundle).map_or(Nanos(0), |failure| failure.retry_at)
     }
 
+    /// Returns the file to fetch next, and the time for that. It is the one that has been due the longest, so files
+    /// that no node can supply do not block the rest.
+    pub(super) fn next_of(&self, files: impl Iterator<Item = FileName>) -> Option<(Nanos, FileName)> {
+        files.map(|file| (self.retry_at(file), file)).min()
+    }
+
     pub(super) fn next_deadline(&self) -> Nanos {
         self.running.as_ref().map_or(Nanos::NEVER, |fetch| fetch.deadline)
     }
@@ -207,3 +213,22 @@ const PAUSE_MAX: Duration = Duration::from_secs(120);
 
 /// The number of silent nodes that are remembered.
 const SILENT_MAX: usize = 16;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn files_that_only_a_silent_voter_may_have_do_not_block_the_others() {
+        let files = [1, 2, 3].map(|bundle| FileName { bundle, digest: 0, tasks: 1 });
+        let holders = ArchiveHolders { voters: [NodeId(1), NodeId(2)].into(), ..ArchiveHolders::default() };
+        let (mut fetcher, mut effects, mut now) = (Fetcher::default(), Effects::default(), Nanos(0));
+        for expected in files.into_iter().cycle().take(6) {
+            let (due, file) = fetcher.next_of(files.into_iter()).unwrap();
+            assert_eq!((due <= now, file), (true, expected));
+            fetcher.start(now, (file, None), NodeId(1), &holders, &mut effects);
+            now = fetcher.next_deadline();
+            fetcher.tick(now, &mut effects);
+        }
+    }
+}

@@ -17,18 +17,17 @@ use crate::effects::Effects;
 use crate::types::{Nanos, NodeId};
 
 impl<S: ArchiveDisk> Archiver<S> {
-    /// Begins to fetch the first file that the disk lacks.
+    /// Begins to fetch the next file that the disk lacks.
     pub(super) fn repair(&mut self, view: &ReplicaView, effects: &mut Effects) {
         let now = self.now;
         if !self.fetcher.is_idle() || self.has_fetch_ended || !self.may_write() {
             self.review_at = self.review_at.min(if self.health.missing > 0 { now + RETRY } else { Nanos::NEVER });
             return;
         }
-        // The file whose retry is due first is fetched next, so a file that no node can supply does not block the rest.
-        let retry_at = |name: &FileName| self.fetcher.retry_at(*name).max(now);
-        match self.lacking(&view.catalog).min_by_key(retry_at) {
-            Some(name) if retry_at(&name) == now => self.fetch(name, None, view, effects),
-            Some(name) => self.review_at = self.review_at.min(retry_at(&name)),
+        let next = self.fetcher.next_of(self.lacking(&view.catalog));
+        match next {
+            Some((due, name)) if due <= now => self.fetch(name, None, view, effects),
+            Some((due, _)) => self.review_at = self.review_at.min(due),
             None => {}
         }
     }
