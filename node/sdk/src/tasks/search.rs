@@ -1,8 +1,8 @@
 //! Search for tasks by conditions, and the removal of waiting tasks.
 //!
 //! The cluster checks a limited number of tasks for each query or command, and says where to continue (`next`). The
-//! functions here repeat their request until they have enough, or until their time is up. Applications use the methods
-//! of `Client`. The free functions also serve the HTTP server.
+//! functions here repeat their request until they have enough, until their time is up, or until a page is full.
+//! Applications use the methods of `Client`. The free functions also serve the HTTP server.
 //!
 //! A *purge* cancels waiting tasks, or removes the records of done and cancelled tasks (`Removed`). `purge` chooses
 //! between two ways: `purge_range` has the cluster work through a range of ids, and `purge_by_search` searches first.
@@ -11,7 +11,9 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use protocol::state::bounds::MAX_KIND;
-use protocol::state::{self, Answer, Operation, Query, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskView};
+use protocol::state::{
+    self, Answer, Operation, Query, TaskFilter, TaskRange, TaskSearch, TaskStage, TaskState, TaskView,
+};
 use protocol::{ClusterTime, TaskId};
 
 use super::archived;
@@ -117,7 +119,7 @@ impl Client {
 }
 
 /// Returns the first tasks of a range that meet the conditions, at most `limit`. Stops early when `timeout` has
-/// expired.
+/// expired, or when the tasks fill a page. With `Duration::MAX`, it does neither.
 pub async fn find(
     client: &Client,
     filter: TaskFilter,
@@ -160,7 +162,8 @@ pub async fn find_by_key(client: &Client, key: &str) -> Result<SearchResult, Err
     }
 }
 
-/// Repeats a query for the rest of a range, until `limit` tasks are found or `timeout` has expired.
+/// Repeats a query for the rest of a range, until `limit` tasks are found or `timeout` has expired. A caller that sets
+/// a timeout continues at `next`, so its search also ends when the tasks fill a page.
 pub(super) async fn collect_pages(
     client: &Client,
     query: impl Fn(TaskRange, u32) -> Query,
@@ -177,10 +180,22 @@ pub(super) async fn collect_pages(
         found.tenants.extend(tenants);
         found.tasks.extend(tasks);
         found.next = next;
-        let is_done = found.tasks.len() >= limit as usize || begin.elapsed() >= timeout;
+        let is_full = timeout != Duration::MAX && fill_page(found.tasks.iter());
+        let is_done = is_full || found.tasks.len() >= limit as usize || begin.elapsed() >= timeout;
         let Some(last) = next.filter(|_| !is_done) else { return Ok(found) };
         range = beyond(range, last);
     }
+}
+
+/// Returns true if the outcomes of these tasks are so large that a page of a list takes no further tasks.
+pub fn fill_page<'a>(tasks: impl Iterator<Item = &'a TaskView>) -> bool {
+    let bytes = tasks.map(|task| match &task.state {
+        TaskState::Done { output, .. } => output.len(),
+        TaskState::Failed { message, output, .. } => message.len() + output.len(),
+        TaskState::Cancelled { reason, .. } => reason.len(),
+        TaskState::Pending { .. } | TaskState::Assigned { .. } | TaskState::Lost { .. } => 0,
+    });
+    bytes.sum::<usize>() >= PAGE_BYTES
 }
 
 /// The tasks that [`purge`] removes.
@@ -320,3 +335,6 @@ pub fn beyond(range: TaskRange, last: TaskId) -> TaskRange {
 
 /// The largest page that a node returns.
 pub(crate) const PAGE: u32 = 1_000;
+
+/// The size of the outcomes at which a page ends, in bytes. The archive can hold far more results than a node's memory.
+const PAGE_BYTES: usize = 4 << 20;

@@ -39,3 +39,25 @@ async fn an_archived_task_is_read_once_and_shown_as_in_an_older_cluster() {
     toy.apply(&Command::Raise { version: Version::V11 });
     assert_eq!(read_all().await, (older, vec![1; 4]));
 }
+
+#[tokio::test]
+async fn a_page_of_tasks_ends_when_its_results_are_large() {
+    let fixture = fixture();
+    let toy = &fixture.toy;
+    let worker = toy.add_worker("tenure.echo");
+    for version in 2..=Version::V11.0 {
+        toy.apply(&Command::Raise { version: Version(version) });
+    }
+    for _ in 0..8 {
+        let task = api::parse::task(&fixture.echo().await).unwrap();
+        toy.grant_first(worker, task);
+        toy.finish(worker, task, Outcome::done(vec![b'x'; 700_000]));
+    }
+    let (mut after, mut lengths) = (Some("t0".to_owned()), Vec::new());
+    while let Some(last) = after {
+        let page = fixture.get(&format!("/v1/tasks?limit=1000&after={last}")).await;
+        lengths.push(page["tasks"].as_array().unwrap().len());
+        after = page["next"].as_str().map(str::to_owned);
+    }
+    assert!(lengths.iter().sum::<usize>() == 8 && lengths.iter().all(|length| *length <= 6), "{lengths:?}");
+}

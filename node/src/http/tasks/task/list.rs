@@ -151,7 +151,8 @@ impl ListRequest {
                 let last = rows.last().map(|row| row.view.id);
                 return Ok((rows, last));
             }
-            let continues = rows.len() < limit && begin.elapsed() < search_time(&self.client);
+            let is_full = rows.len() == limit || search::fill_page(rows.iter().map(|row| &row.view));
+            let continues = !is_full && begin.elapsed() < search_time(&self.client);
             let Some(last) = next.filter(|_| continues) else { return Ok((rows, next)) };
             range = search::beyond(range, last);
         }
