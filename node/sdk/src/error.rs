@@ -418,7 +418,8 @@ impl From<Error> for Diagnostic {
             Error::OutputUnavailable(_) => diagnostic.hint("try again when the node is back, or run the task again"),
             Error::OutputLost(_) => diagnostic.hint("run the task again"),
             Error::ResultLost(_) => diagnostic.hint(
-                "the task has finished, so submit it again only if it may run twice; `tenure status` names the files",
+                "the task has finished, so submit it again, with another idempotency key, only if it may run twice; \
+                 `tenure status` names the files",
             ),
             Error::NoSession(_) => diagnostic.hint("its ephemeral keys and locks ended with it; open a new session"),
             Error::NoHost(_) => {
