@@ -131,7 +131,7 @@ numbered! {
         39, V11 => pub losers: Vec<String>,
         /// True if one of these losers may still return to the handler.
         40, V11 => pub is_open_race: bool,
-        /// The greatest [`Self::end_order`] of the task when the step last got a loser.
+        /// The greatest [`Self::end_order`] of the task when the step last got a loser, or its race became open.
         41, V11 => pub won_after: u32,
         /// Up to 16 steps of its children and their descendants whose undo has failed, each with its
         /// [`Self::failed_undo`]. Only in the response to a query about a task that has ended without a result.

@@ -8,6 +8,7 @@
 //! # Invariants
 //!
 //! * Only a step with an [end number](super::order) has losers, and the list only grows.
+//! * Only a race with losers is open, and it then stays open.
 //! * A win does not invalidate a worker's cache of steps. The worker only reads the step of the winner again.
 
 use super::bounds::MAX_LOSERS;
@@ -37,11 +38,12 @@ impl Tasks {
                 has_grown = true;
             }
         }
-        if !has_grown || record.end_order == 0 {
+        let becomes_open = is_open && !record.is_open_race && !record.losers.is_empty();
+        if !(has_grown || becomes_open) || record.end_order == 0 {
             return Ok(());
         }
         record.is_open_race |= is_open;
-        // A worker whose cache ends at or before this end number may lack the new losers, and gets the step again.
+        // A worker whose cache ends at or before this end number may lack this change, and gets the step again.
         record.won_after = self.workflows.last_end(target.task);
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);

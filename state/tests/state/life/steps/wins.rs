@@ -41,3 +41,19 @@ fn a_win_makes_a_worker_read_only_the_winner_again() {
     assert_eq!(Vec::from_iter(new.page.steps.iter().map(|step| step.name.as_str())), ["quote", "record"]);
     assert!(read(&world, id, new.cursor).page.steps.is_empty());
 }
+
+#[test]
+fn a_race_becomes_open_without_a_new_loser() {
+    let mut world = limited();
+    let live @ (id, fence) = world.start();
+    world.store(live, "quote");
+    let opening = |losers| StepAction::Win { fence, losers, is_open: true };
+    assert!(!world.step(id, "quote", opening(Vec::new())).is_open_race);
+    assert!(!world.step(id, "quote", winning(fence, &["limit"])).is_open_race);
+    world.store(live, "record");
+    let cursor = read(&world, id, StepCursor::default()).cursor;
+
+    assert!(world.step(id, "quote", opening(vec!["limit".into()])).is_open_race);
+    assert!(read(&world, id, cursor).page.steps.iter().any(|step| step.is_open_race));
+    assert!(world.step(id, "quote", winning(fence, &["other"])).is_open_race);
+}
