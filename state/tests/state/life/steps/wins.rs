@@ -13,6 +13,24 @@ fn read(world: &World, id: TaskId, known: StepCursor) -> NewSteps {
     NewSteps::try_from(world.state.query(&Query::NewSteps(StepQuery::new(id), known))).unwrap()
 }
 
+/// Starts a task whose steps `quote` and `offer` have each won an open race against `limit`.
+fn with_two_races(world: &mut World) -> Live {
+    let live @ (id, fence) = world.start();
+    for name in ["quote", "offer"] {
+        world.store(live, name);
+        world.step(id, name, StepAction::Win { fence, losers: vec!["limit".into()], is_open: true });
+    }
+    live
+}
+
+/// Returns the names of the steps that have won such a race, and checks that no other step has a part of one.
+fn winners(world: &World, id: TaskId) -> Vec<String> {
+    let (won, others): (Vec<_>, Vec<_>) = world.steps(id).into_iter().partition(|step| step.losers == ["limit"]);
+    assert!(won.iter().all(|step| step.is_open_race));
+    assert!(others.iter().all(|step| step.losers.is_empty() && !step.is_open_race && step.won_after == 0));
+    won.into_iter().map(|step| step.name).collect()
+}
+
 #[test]
 fn a_finished_step_collects_a_bounded_number_of_losers() {
     let mut world = limited();
@@ -56,4 +74,32 @@ fn a_race_becomes_open_without_a_new_loser() {
     assert!(world.step(id, "quote", opening(vec!["limit".into()])).is_open_race);
     assert!(read(&world, id, cursor).page.steps.iter().any(|step| step.is_open_race));
     assert!(world.step(id, "quote", winning(fence, &["other"])).is_open_race);
+}
+
+#[test]
+fn a_replay_inherits_the_losers_only_with_their_winner() {
+    let mut world = limited();
+    let (id, fence) = with_two_races(&mut world);
+    world.finish(id, fence, failed("no", false));
+    let first = world.replay(id);
+    assert_eq!(winners(&world, first), ["quote", "offer"]);
+
+    let (_, fence) = world.grant_next(first);
+    world.finish(first, fence, failed("no", false));
+    let second = world.replay_from(first, "offer");
+    let live = world.grant_next(second);
+    world.store(live, "offer");
+    assert_eq!(winners(&world, second), ["quote"]);
+}
+
+#[test]
+fn a_winner_that_an_operator_runs_again_has_no_losers() {
+    let mut world = limited();
+    let (id, fence) = with_two_races(&mut world);
+    world.finish(id, fence, Outcome::Suspended(Suspension::hold("quote", "why")));
+    let rerun = Operation::Remedy { task: id, remedy: Remedy::Rerun { step: "quote".into() } };
+    assert_eq!(world.client(rerun), Answer::Ok);
+    let live = world.grant_next(id);
+    world.store(live, "quote");
+    assert_eq!(winners(&world, id), ["offer"]);
 }
