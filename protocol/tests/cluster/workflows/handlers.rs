@@ -11,6 +11,7 @@ use protocol::state::{
     Answer, JobTask, NewChildren, Operation, Outcome, Query, RefusalCode, Refused, StepAction, StepKind, StepOutcome,
     StepQuery, StepRecord, Suspension, TaskDefinition, When,
 };
+use protocol::version::Version;
 use protocol::worker::RunOrder;
 use protocol::{Fence, TaskId};
 
@@ -112,6 +113,9 @@ impl World {
         match answer {
             Answer::Step(record) => {
                 self.learn_step(fence, record);
+                if self.check.oracle.state.version() >= Version::V11 && self.is_unlucky(150) {
+                    self.report_win(fence, &record.name);
+                }
                 self.go_on(fence, Some(&record.name));
             }
             Answer::Steps(page) => {
@@ -181,6 +185,16 @@ impl World {
             Some(fence),
             CallWork::Write(Operation::Step { task, name: name.to_owned(), action }),
         );
+    }
+
+    /// Reports that a step has beaten the parked steps and a step that is not stored. The handler does not wait for the
+    /// answer, so the request may arrive after its attempt has ended.
+    fn report_win(&mut self, fence: Fence, name: &str) {
+        let handler = &self.workflows.handlers[&fence];
+        let (at, task, mut losers) = (handler.at, handler.task, handler.parked.clone());
+        losers.push(self.dice.pick(&["limit", "rival"]).to_owned());
+        let action = StepAction::Win { fence, losers, is_open: self.dice.happens(300) };
+        self.call_for_workflow(at, None, CallWork::Write(Operation::Step { task, name: name.to_owned(), action }));
     }
 
     /// Takes the next action of a handler. `answered` is the name of the step about which it has just got an answer.

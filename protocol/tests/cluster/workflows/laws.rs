@@ -1,4 +1,4 @@
-//! The laws of workflows (W1 to W27). They follow the log, and compare the state with `model` after each command.
+//! The laws of workflows (W1 to W28). They follow the log, and compare the state with `model` after each command.
 //!
 //! The work of a task is **over** when it has ended and stopped, its steps are undone, and the work of its children is
 //! over.
@@ -358,6 +358,7 @@ impl Laws {
         let rule = match action {
             StepAction::Signal(_) | StepAction::Skip => "W5",
             StepAction::Send { .. } => "W18",
+            StepAction::Win { .. } => "W28",
             _ => "W1",
         };
         let is_right = effects.is_some() == matches!(answer, Answer::Step(_) | Answer::Ok);
@@ -504,6 +505,7 @@ impl Laws {
             // The state drops the timers of a task that has ended.
             let is_same = step.agrees_with(record) && (task.end.is_some() || record.until == step.until);
             require(is_same, || format!("{} {id} has {record:?}, not {step:?}", step.rule()))?;
+            require(step.has_losers_of(record), || format!("W28 {id} has {record:?}, not {step:?}"))?;
         }
         Ok(())
     }

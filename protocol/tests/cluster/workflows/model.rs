@@ -4,6 +4,7 @@ mod races;
 mod replays;
 mod starters;
 mod suspensions;
+mod wins;
 mod withdrawals;
 
 use std::collections::BTreeMap;
@@ -108,6 +109,9 @@ pub struct Step {
     followers: Vec<String>,
     /// True if an attempt that could see its outcome has ended, and was not suspended at it.
     may_be_seen: bool,
+    /// The steps of other branches that have lost to its outcome.
+    losers: Vec<String>,
+    is_open_race: bool,
 }
 
 impl Task {
@@ -143,6 +147,7 @@ impl Task {
             StepAction::Signal(value) => self.signal(name, StepOutcome::Value(value.clone()), now)?,
             StepAction::Skip => self.skip(name, now)?,
             &StepAction::Withdraw { fence, is_cancelled, .. } => self.withdraw(name, fence, is_cancelled)?,
+            StepAction::Win { fence, losers, is_open } => self.win(name, *fence, losers, *is_open)?,
             StepAction::Blame { fence } => self.blame(name, *fence)?,
             other => panic!("no simulated client sends {other:?}"),
         }
@@ -392,6 +397,8 @@ impl Step {
             has_lent: false,
             followers: Vec::new(),
             may_be_seen: false,
+            losers: Vec::new(),
+            is_open_race: false,
         }
     }
 
