@@ -101,7 +101,7 @@ impl<'a> Generator<'a> {
     /// Takes one random action. Returns `None` if the state has nothing to take it on.
     fn act(&mut self) -> Option<Answer> {
         let has_room = self.tasks.iter().filter(|it| !it.stage.is_final()).count() < LIVE_TASKS;
-        match self.dice.between(0, 163) {
+        match self.dice.between(0, 166) {
             0..=5 if has_room => self.submit(),
             6..=9 if has_room => self.submit_replay(),
             10..=12 if has_room => self.replay(),
@@ -138,6 +138,7 @@ impl<'a> Generator<'a> {
             113..=116 => self.withdraw_wait(),
             117 => self.excuse(),
             118 => self.report_stuck_actor(),
+            119..=121 => self.win_race(),
             _ => self.work(),
         }
     }

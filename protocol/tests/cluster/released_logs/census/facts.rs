@@ -70,7 +70,7 @@ pub fn of_task(task: &TaskDetails, cluster: &State) -> [(&'static str, bool); 50
     ]
 }
 
-pub fn of_step(step: &StepRecord) -> [(&'static str, bool); 18] {
+pub fn of_step(step: &StepRecord) -> [(&'static str, bool); 21] {
     [
         ("step has the detail of an error", step.error_detail.is_some()),
         ("step is blamed", step.blamed_by.is_some()),
@@ -90,6 +90,9 @@ pub fn of_step(step: &StepRecord) -> [(&'static str, bool); 18] {
         ("step has an unreceived signal", step.is_unreceived && step.outcome.is_some()),
         ("step has a signal for a later attempt", step.first_reader > step.attempt),
         ("step has former children", step.former_children.is_some()),
+        ("step has losers", !step.losers.is_empty()),
+        ("step has won an open race", step.is_open_race),
+        ("step inherits losers", !step.losers.is_empty() && step.attempt == 0),
     ]
 }
 

@@ -45,6 +45,20 @@ impl Generator<'_> {
         self.request(Operation::Step { task, name, action })
     }
 
+    /// Adds losers to a step of a live attempt. It often stores a step first, because only a finished step keeps them.
+    pub(super) fn win_race(&mut self) -> Option<Answer> {
+        let (task, fence) = self.running()?;
+        if self.dice.happens(500) {
+            let action = StepAction::Store { fence, value: "v".into(), effects: Vec::new(), took: Default::default() };
+            self.request(Operation::Step { task, name: "q".into(), action });
+        }
+        let name = self.pick_step(task)?;
+        let count = self.dice.pick(&[0, 1, 1, 2, bounds::MAX_LOSERS + 1]);
+        let losers = Vec::from_iter((0..count).map(|number| number.to_string()));
+        let action = StepAction::Win { fence, losers, is_open: self.dice.happens(400) };
+        self.request(Operation::Step { task, name, action })
+    }
+
     /// Sends or queues a signal, also for a task that does not wait for it.
     pub(super) fn signal(&mut self) -> Option<Answer> {
         let wish = self.dice.between(0, 3);
