@@ -52,6 +52,7 @@ pub(super) fn check_state(part: &Part<'_>) {
     check_repeated_writes(part);
     finish_withdrawn_wait(part);
     finish_unreceived_signal(part);
+    finish_won_race(part);
     finish_former_children(part);
 }
 
@@ -93,6 +94,17 @@ fn finish_unreceived_signal(part: &Part<'_>) {
     part.shows(&part.step("letter", "first"), json!({ "/steps/0/output": "one", "/steps/0/is_unreceived": true }));
     part.post(&format!("{task}/steps/withdraw"), &json!({ "fence": attempt["fence"], "name": "first" }));
     part.shows(&task, json!({ "/queued_signals": 1 }));
+    part.report(&worker, &attempt);
+}
+
+/// The winner of a race has its loser, and a later attempt can add another one.
+fn finish_won_race(part: &Part<'_>) {
+    let task = part.task("auction");
+    part.shows(&part.step("auction", "quote"), json!({ "/steps/0/losers": ["bid"], "/steps/0/is_open_race": true }));
+    part.post(&format!("{task}/signals/bid"), &json!({ "value": "8" }));
+    let (worker, attempt) = part.fetch("auction");
+    let win = json!({ "fence": attempt["fence"], "name": "quote", "losers": ["limit"] });
+    assert_eq!(part.post(&format!("{task}/steps/win"), &win)["step"]["losers"], json!(["bid", "limit"]));
     part.report(&worker, &attempt);
 }
 

@@ -16,8 +16,11 @@ from .node import Attempt, Node, free_address, until, waiting
 
 
 def write_part(node: Node, part: str) -> None:
-    for write in [write_withdrawn_wait, write_unreceived_signals, write_former_children, write_named_uploads]:
-        write(node, part)
+    write_withdrawn_wait(node, part)
+    write_unreceived_signals(node, part)
+    write_won_race(node, part)
+    write_former_children(node, part)
+    write_named_uploads(node, part)
 
 
 def write_withdrawn_wait(node: Node, part: str) -> None:
@@ -37,6 +40,15 @@ def write_unreceived_signals(node: Node, part: str) -> None:
     letter.step("wait", "first", of=["mail"], **{"for": "signal"})
     letter.end("suspend", name="first")
     node.call(f"tasks/{letter.task['id']}/signals/mail/queue", id="one", value="one")
+
+
+def write_won_race(node: Node, part: str) -> None:
+    """Leave a task whose step has won an open race against a wait, and which sleeps at that wait."""
+    auction = begin(node, f"{part}.auction")
+    auction.step("wait", "bid", **{"for": "signal"})
+    auction.step("store", "quote", output="7")
+    auction.step("win", "quote", losers=["bid"], is_open_race=True)
+    auction.end("suspend", name="bid")
 
 
 def write_former_children(node: Node, part: str) -> None:
