@@ -2,7 +2,7 @@
 
 use tenure::prelude::*;
 
-use super::{DAY, details, note, notes, until, until_paused, with_one_slot};
+use super::{DAY, details, note, notes, until, until_noted, until_paused, with_one_slot};
 
 #[test]
 fn a_deployment_changes_no_decision_and_loses_no_signal() {
@@ -12,6 +12,8 @@ fn a_deployment_changes_no_decision_and_loses_no_signal() {
                 .task::<listen>()
                 .task::<offer>()
                 .task::<tender>()
+                .task::<slow_quote>()
+                .task::<resumed_race>()
                 .task::<tally>()
                 .task::<browse>()
                 .task::<account>()
@@ -36,6 +38,8 @@ fn a_deployment_changes_no_decision_and_loses_no_signal() {
             an_added_step_keeps_the_winner_of_a_race(client).await;
             an_added_wait_that_would_change_the_winner_pauses_the_task(client).await;
             a_change_at_the_end_of_the_winning_branch_keeps_the_winner(client).await;
+            a_loser_without_an_outcome_begins_if_the_winner_is_slow(client).await;
+            a_checkpoint_may_give_an_open_race_an_earlier_winner(client).await;
         },
     );
 }
@@ -372,4 +376,75 @@ async fn a_change_at_the_end_of_the_winning_branch_keeps_the_winner(client: &Cli
             assert!(why.contains("`deadline` has lost a race to `quote`"), "{case}: {why}");
         }
     }
+}
+
+/// Works outside of steps in front of the winner, until the code of the loser has begun in the same attempt.
+#[task]
+async fn slow_quote(cx: &TaskCx, case: String) -> Result<String, TaskError> {
+    let attempt = format!("{case} {}", note(&case, "attempt"));
+    let quote = async {
+        until_noted(&attempt, "rival").await?;
+        cx.step("quote", |_| async { Ok(7_u32) }).await
+    };
+    let rival = cx.step("rival", |_| async {
+        note(&attempt, "rival");
+        until_noted(&attempt, "never").await
+    });
+    let winner = tokio::select! {
+        biased;
+        quoted = quote => quoted.map(|_| "quote")?,
+        ended = rival => ended.map(|()| "rival")?,
+    };
+    cx.sleep("rest", DAY).await?;
+    Ok(winner.into())
+}
+
+async fn a_loser_without_an_outcome_begins_if_the_winner_is_slow(client: &Client) {
+    let task = client.submit::<slow_quote>("slow winner".into()).await.unwrap();
+    until_awaiting(client, task.id(), "rest").await;
+    client.skip_wait(task.id(), "rest").await.unwrap();
+    assert_eq!(task.result().await.unwrap(), "quote");
+}
+
+/// Races a timer against two steps, of which a checkpoint skips the second. Another race follows the end of the timer.
+#[task]
+async fn resumed_race(cx: &TaskCx, case: String) -> Result<String, TaskError> {
+    let is_resumed = cx.resume::<u32>().await?.is_some();
+    let limit = cx.timer("limit", DAY).await?;
+    let work = async {
+        cx.step("prepare", |_| async { Ok(()) }).await?;
+        if !is_resumed {
+            cx.step("page", |_| async { Ok(()) }).await?;
+        }
+        Ok::<(), TaskError>(())
+    };
+    let winner = tokio::select! {
+        biased;
+        worked = work => worked.map(|()| "work")?,
+        slept = limit.result() => slept.map(|()| "limit")?,
+    };
+    cx.checkpoint(&1_u32).await?;
+    cx.step("record", |_| async {
+        note(&case, "recording");
+        until_noted(&case, "elapsed").await
+    })
+    .await?;
+    tokio::select! {
+        biased;
+        quoted = cx.step("quote", |_| async { Ok(()) }) => quoted?,
+        slept = cx.sleep("deadline", DAY) => slept?,
+    }
+    cx.sleep("rest", DAY).await?;
+    Ok(winner.into())
+}
+
+async fn a_checkpoint_may_give_an_open_race_an_earlier_winner(client: &Client) {
+    let case = "resumed race";
+    let task = client.submit::<resumed_race>(case.into()).await.unwrap();
+    until_noted(case, "recording").await.unwrap();
+    client.skip_wait(task.id(), "limit").await.unwrap();
+    note(case, "elapsed");
+    until_awaiting(client, task.id(), "rest").await;
+    client.skip_wait(task.id(), "rest").await.unwrap();
+    assert_eq!(task.result().await.unwrap(), "work");
 }

@@ -132,3 +132,54 @@ async def resumed_before_limit() -> Any:
         await run.checkpoint_async(True)
     await limit
     return "elapsed"
+
+
+@tenure.task(retries=0)
+async def slow_winner() -> str:
+    """Do slow work outside of steps in front of the winner, whose loser is a wait that is withdrawn."""
+    run = tenure.current()
+
+    async def work() -> str:
+        await asyncio.sleep(0.3)
+        return await run.step_async("quote", str, "quoted")
+
+    stop, quote = asyncio.ensure_future(run.signal_async("stop", timeout=600)), asyncio.ensure_future(work())
+    await asyncio.wait([stop, quote], return_when=asyncio.FIRST_COMPLETED)
+    stop.cancel()
+    await run.sleep_async("rest", 120)
+    return quote.result()
+
+
+@tenure.task(retries=0)
+async def resumed_within_race() -> str:
+    """Skip the winner of an open race because of a checkpoint, so that the step before it beats the same loser."""
+    run = tenure.current()
+
+    async def work() -> None:
+        await run.step_async("prepare", str)
+        if not run.resume(False):
+            await run.step_async("page", str)
+
+    other = asyncio.ensure_future(run.step_async("other", asyncio.sleep, 0.2))
+    await asyncio.wait([other, asyncio.ensure_future(work())], return_when=asyncio.FIRST_COMPLETED)
+    await run.checkpoint_async(True)
+    await other
+    await race(Case(QUICK, QUICK))
+    await run.sleep_async("rest", 120)
+    return "rested"
+
+
+@tenure.task(retries=0)
+async def uneven_branches(key: str) -> list[str]:
+    """Collect three branches, whose work outside of steps takes another time in the second attempt."""
+    run, case = tenure.current(), CASES[key]
+
+    async def branch(name: str, delays: tuple[float, float], seconds: float) -> str:
+        await asyncio.sleep(delays[case.is_deployed])
+        return await run.step_async(name, asyncio.sleep, seconds, name)
+
+    branches = [branch("a", (0, 0.1), 0), branch("b", (0.2, 0), 0.1), branch("c", (0.2, 0), 0.3)]
+    names = [await it for it in asyncio.as_completed(branches)]
+    case.is_deployed = True
+    await run.sleep_async("rest", 120)
+    return names

@@ -6,10 +6,12 @@ import itertools
 import unittest
 from contextlib import ExitStack
 from typing import Any
+from unittest import mock
 
 import tenure.testing
 from steps import cases, races
 from steps.races import CASES, Case
+from tenure._workflows import sequencer
 from tenure._workflows.local.task import Stuck
 
 #: The branches of the old code. The first one wins.
@@ -86,6 +88,16 @@ class WithoutCluster(unittest.TestCase):
 
     def test_a_checkpoint_may_skip_a_race_whose_loser_continues(self) -> None:
         assert tenure.testing.run(races.resumed_before_limit.with_args()) == "elapsed"
+
+    def test_a_checkpoint_may_give_an_open_race_an_earlier_winner(self) -> None:
+        assert tenure.testing.run(races.resumed_within_race.with_args()) == "rested"
+
+    def test_a_branch_may_reach_its_step_earlier_than_before(self) -> None:
+        assert (pause := pause_of(Case(OLD, OLD), races.uneven_branches)) is None, pause
+
+    def test_a_loser_without_an_outcome_begins_if_the_winner_is_slow(self) -> None:
+        with mock.patch.object(sequencer, "DELAY_MAX", 0.05):
+            assert tenure.testing.run(races.slow_winner.with_args()) == "quoted"
 
 
 class WithCluster(cases.Base):

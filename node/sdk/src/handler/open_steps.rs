@@ -242,6 +242,16 @@ impl OpenSteps {
         }
     }
 
+    /// Lets a held step begin, and returns true, unless it has an outcome. It is held again as soon as it has one.
+    pub(crate) fn begin_held(&mut self, ticket: StepTicket) -> bool {
+        let Some(step) = self.steps.get_mut(&ticket).filter(|step| !self.ends.by_name.contains_key(&step.name)) else {
+            return false;
+        };
+        step.phase = StepPhase::Active;
+        step.wake_for_roll_call();
+        true
+    }
+
     /// Returns the reason why the handler must not await a held step.
     pub(crate) fn contradiction_of(&self, ticket: StepTicket) -> Contradiction {
         let loser = self.name(ticket);

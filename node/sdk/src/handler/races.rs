@@ -9,6 +9,8 @@
 //! then, the race is **pending**:
 //!
 //! * Its losers are **held**: they neither return nor begin. If only waits are left beside them, the task pauses.
+//!   But if the handler stays busy outside of steps, it may still reach the winner, so the losers without an outcome
+//!   begin after a delay.
 //! * No other race may be decided in its place. If one is, the task pauses.
 //!
 //! The **end number** of a step is its position in the order in which the steps ended. A step is **open** while the
@@ -197,7 +199,9 @@ impl Races {
     fn check_against_stored(&self, reaction: &Reaction, known: Option<&Win>) -> Result<(), Contradiction> {
         let (winner, last_race_end) = (reaction.winner.clone(), self.stored.last().map_or(0, |race| race.end_order));
         for (loser, order) in &reaction.losers {
-            let is_known = known.is_some_and(|win| win.losers.contains(loser)) || self.winner_over(loser).is_some();
+            // A race that a checkpoint may skip counts, too, because its loser may then lose to an earlier step.
+            let has_race_ahead = self.by_loser.get(loser).into_iter().flatten().any(|it| !self.stored[*it].is_repeated);
+            let is_known = has_race_ahead || known.is_some_and(|win| win.losers.contains(loser));
             // An earlier attempt has passed this outcome on its way to the last stored race.
             if !is_known && (1..=last_race_end).contains(order) {
                 return Err(Contradiction::Received { loser: loser.clone(), winner });

@@ -242,8 +242,12 @@ impl<'a> WorkflowDriver<'a> {
         }
         match next {
             NextStepEvent::Held(ticket) => {
-                let contradiction = journal.open().contradiction_of(ticket);
-                journal.halt(pause_for(&contradiction));
+                // Unchanged code may be this slow on its way to the winner, too.
+                let has_begun = may_avert_pause && is_behind() && journal.open().begin_held(ticket);
+                if !has_begun {
+                    let contradiction = journal.open().contradiction_of(ticket);
+                    journal.halt(pause_for(&contradiction));
+                }
                 context.waker().wake_by_ref();
             }
             NextStepEvent::Return(ticket, _) if other_work != OtherWork::None => {

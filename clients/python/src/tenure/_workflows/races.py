@@ -10,7 +10,8 @@ same ``asyncio.wait`` or ``as_completed``. A race is *open* if a loser may still
 
 A later attempt *repeats* a stored race when the same step wins again, or when all its losers lose again. Until then:
 
-* The losers neither return nor run. If only waits are left beside them, the task pauses.
+* The losers neither return nor run. If only waits are left beside them, the task pauses. But if a branch stays busy
+  outside of steps, it may still lead to the winner, so the losers without an outcome begin after a delay.
 * No other race may be decided in its place. If one is, the task pauses.
 
 The sequencer (``sequencer.py``) collects the losers of each outcome in a ``Reaction``, and passes that to
@@ -131,7 +132,8 @@ class Races:
         """
         wins = f"`{reaction.winner}` wins a race against"
         known = reaction.race["losers"] if reaction.race else ()
-        if loser := next((it for it in reaction.losers if it not in known and self._was_received(it)), None):
+        dropped = (it for it in reaction.losers if it not in known and not self._has_only_come_early(it, reaction))
+        if loser := next(filter(self._was_received, dropped), None):
             return _pause(f"{wins} `{loser}`, whose outcome an earlier attempt has received")
         if not reaction.race and (
             race := next((it for it in self._pending() if self._is_replaced(it, reaction)), None)
@@ -140,15 +142,23 @@ class Races:
             return _pause(f"{wins} `{min(reaction.losers)}`, but {earlier}")
         return None
 
+    def _has_only_come_early(self, loser: str, reaction: Reaction) -> bool:
+        """Return true if a loser continues, and an earlier attempt has begun it only after the end of the winner.
+
+        Work outside of steps may then have delayed it in that attempt. Its outcome still returns in the same order.
+        """
+        step, winner = self._records.get(loser), self._records.get(reaction.winner)
+        return reaction.losers[loser] and step is not None and winner is not None and began_since(step, winner)
+
     def _was_received(self, name: str) -> bool:
         """Return true if the function has received the outcome of this step in an earlier attempt.
 
         Outcomes return in the order of their ends. So that is certain if the step ended no later than the winner of the
-        last stored race, unless the step is a loser of a pending race.
+        last stored race, unless the step has lost a race that is not repeated yet. A checkpoint may skip that race.
         """
         last = next(reversed(self._by_winner.values()), None)
         has_ended_by_then = last is not None and 0 < self._records.orders.get(name, 0) <= last["end_order"]
-        return has_ended_by_then and not any(map(self._is_pending, self._by_loser.get(name, ())))
+        return has_ended_by_then and all(it["name"] in self._repeated for it in self._by_loser.get(name, ()))
 
     def _is_replaced(self, race: Record, reaction: Reaction) -> bool:
         """Return true if the race of this reaction takes the place of a pending race.

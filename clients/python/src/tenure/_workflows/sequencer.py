@@ -202,6 +202,9 @@ class Sequencer:
         is_busy = has_busy_branch(self._operations.attempt, self._operations.tasks())
         if self._awaits_cancellation() or (is_busy and self._may_delay(loser, DELAY_MAX)):
             await self._until_change(CHECK_INTERVAL)
+        elif is_busy and (gated := [it for it in self._open if it.is_at_gate and it.step not in self._records.orders]):
+            # Unchanged code may take this long, too. A loser is held again as soon as it has an outcome.
+            await self._open_gates(gated)
         else:
             self._operations.abort(pause_for_loser(loser, self._races.winner_over(loser)))
 
