@@ -218,6 +218,10 @@ impl BareWorkflows {
             "withdraw" => {
                 StepAction::Withdraw { fence, is_cancelled: words.plain.contains(&"cancelled"), requeued_as: None }
             }
+            "win" => {
+                let losers = words.named.get("over").into_iter().flat_map(|list| list.split(',')).map(str::to_owned);
+                StepAction::Win { fence, losers: losers.collect(), is_open: words.plain.contains(&"open") }
+            }
             "skip" => StepAction::Skip,
             "children" => {
                 let total = words.number("total", 1);
@@ -349,6 +353,8 @@ fn step_in_words(step: &StepRecord) -> String {
     let mut facts = vec![format!("{} {state}", step.name)];
     facts.extend(step.winner.as_ref().map(|winner| format!("won by {winner}")));
     facts.extend(step.taken_by.as_ref().map(|wait| format!("taken by {wait}")));
+    facts.extend((!step.losers.is_empty()).then(|| format!("has beaten {}", step.losers.join(" and "))));
+    facts.extend(step.is_open_race.then(|| "the race is open".to_owned()));
     facts.extend(step.is_repeated_by_replay.then(|| "a replay repeats it".to_owned()));
     facts.extend((step.tries > 0).then(|| format!("try {} has failed", step.tries)));
     facts.join(", ")

@@ -47,6 +47,12 @@ struct Position {
 }
 
 impl Handler {
+    /// Returns true if this is the record of its next step, which has won a race but lacks the losers.
+    fn has_won_with(&self, record: &StepRecord) -> bool {
+        let is_winner = self.program.steps.front().is_some_and(|step| step.is_winner && step.name == record.name);
+        is_winner && !self.parked.is_empty() && record.outcome.is_some() && record.losers.is_empty()
+    }
+
     /// Passes the finished steps. Returns the next one, or the outcome if the attempt has ended.
     fn advance(&mut self, fence: Fence) -> Result<Position, Outcome> {
         while let Some(step) = self.program.steps.front().cloned() {
@@ -113,6 +119,9 @@ impl World {
         match answer {
             Answer::Step(record) => {
                 self.learn_step(fence, record);
+                if self.workflows.handlers[&fence].has_won_with(record) {
+                    return self.store_win(fence, &record.name);
+                }
                 if self.check.oracle.state.version() >= Version::V11 && self.is_unlucky(150) {
                     self.report_win(fence, &record.name);
                 }
@@ -120,6 +129,10 @@ impl World {
             }
             Answer::Steps(page) => {
                 page.steps.iter().for_each(|record| self.learn_step(fence, record));
+                let at = self.workflows.handlers[&fence].at;
+                for winner in page.steps.iter().filter(|record| !record.losers.is_empty()) {
+                    self.show(at, || format!("reads that {} has beaten {}", winner.name, winner.losers.join(" and ")));
+                }
                 let rate = self.options.workflows.unwrap_or(0);
                 let run = page.steps.iter().find(|record| record.kind == StepKind::Run);
                 match (run, page.steps.iter().find(|record| record.can_withdraw)) {
@@ -185,6 +198,14 @@ impl World {
             Some(fence),
             CallWork::Write(Operation::Step { task, name: name.to_owned(), action }),
         );
+    }
+
+    /// Stores that a step has beaten the parked steps, and continues after the answer.
+    fn store_win(&mut self, fence: Fence, name: &str) {
+        let Handler { at, task, ref parked, .. } = self.workflows.handlers[&fence];
+        let action = StepAction::Win { fence, losers: parked.clone(), is_open: true };
+        let work = CallWork::Write(Operation::Step { task, name: name.to_owned(), action });
+        self.call_for_workflow(at, Some(fence), work);
     }
 
     /// Reports that a step has beaten the parked steps and a step that is not stored. The handler does not wait for the

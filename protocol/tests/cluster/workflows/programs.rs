@@ -38,6 +38,8 @@ pub struct Instruction {
     pub is_caught: bool,
     /// True if it begins although earlier steps still wait.
     pub is_beside: bool,
+    /// True if the handler stores that it has beaten the steps that still wait.
+    pub is_winner: bool,
 }
 
 /// The kind of an instruction.
@@ -53,7 +55,7 @@ pub enum Action {
 }
 
 impl Program {
-    /// Returns the program that a task names: `order`, or a level in a tree and a seed. Any other one is empty.
+    /// Returns the program that a task names: `order`, `race`, or a level in a tree and a seed. Any other is empty.
     pub fn of(options: &Options) -> Self {
         let text = options.headers.get(PROGRAM).map_or("", String::as_str);
         match text.split_once('/') {
@@ -61,6 +63,7 @@ impl Program {
                 Self::draw(level.parse().expect("a level"), seed.parse().expect("a seed"), options.restarts)
             }
             None if text == "order" => Self::order(),
+            None if text == "race" => Self::race(),
             None => Self::default(),
         }
     }
@@ -95,6 +98,14 @@ impl Program {
         Self { steps: steps.into(), ..Self::default() }
     }
 
+    fn race() -> Self {
+        let steps = [
+            Instruction::new("limit", Action::Sleep(Duration::from_secs(10))),
+            Instruction { is_beside: true, is_winner: true, ..Instruction::new("quote", Action::Run) },
+        ];
+        Self { steps: steps.into(), ..Self::default() }
+    }
+
     fn draw(level: u64, seed: u64, restarts: u32) -> Self {
         let dice = &mut Dice(seed);
         let count = if level == 0 { dice.between(1, 5) } else { dice.between(0, 2) };
@@ -109,7 +120,7 @@ impl Program {
 
 impl Instruction {
     fn new(name: &str, action: Action) -> Self {
-        Self { name: name.to_owned(), action, has_undo: false, is_caught: false, is_beside: false }
+        Self { name: name.to_owned(), action, has_undo: false, is_caught: false, is_beside: false, is_winner: false }
     }
 
     fn draw(level: u64, earlier: &[Self], dice: &mut Dice) -> Self {
@@ -129,7 +140,7 @@ impl Instruction {
         };
         let is_beside = dice.happens(400);
         let name = format!("{name}{}", earlier.len());
-        Self { name, action, has_undo: dice.happens(400), is_caught: dice.happens(600), is_beside }
+        Self { name, action, has_undo: dice.happens(400), is_caught: dice.happens(600), is_beside, is_winner: false }
     }
 }
 
