@@ -22,8 +22,7 @@ impl HttpState {
     /// Returns a client with the permissions of the request and its time limit (`X-Timeout-Ms`). The default is five
     /// seconds.
     pub(crate) fn client(&self, headers: &HeaderMap) -> Client {
-        let asked = headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
-        let timeout = asked.map_or(TIMEOUT, Duration::from_millis).min(TIMEOUT_MAX);
+        let timeout = timeout_of(headers);
         // If the request comes from a running attempt, the client names that attempt as the parent of its tasks.
         let slot = Slot::default().held_by(parent::of_headers(headers));
         // `limited` checks the permissions of the request, and the witness writes calls to the audit log.
@@ -58,6 +57,12 @@ impl HttpState {
         let Some(status) = self.node.status().await else { return crate::http::cluster::status::not_running() };
         self.node.explain_no_master(&status, &format!("no master answered within {waited:.1?}"))
     }
+}
+
+/// Returns the time limit of a request.
+pub(super) fn timeout_of(headers: &HeaderMap) -> Duration {
+    let asked = headers.get(TIMEOUT_HEADER).and_then(|value| value.to_str().ok()?.parse().ok());
+    asked.map_or(TIMEOUT, Duration::from_millis).min(TIMEOUT_MAX)
 }
 
 const TIMEOUT_HEADER: HeaderName = HeaderName::from_static("x-timeout-ms");

@@ -216,6 +216,19 @@ async fn a_revision_that_this_cluster_has_not_issued_is_a_gap() {
 }
 
 #[tokio::test]
+async fn a_node_without_a_quorum_does_not_declare_another_cluster_replaced() {
+    let fixture = fixture();
+    let renewal = || Request::new(Method::PUT, "/v1/sessions/s1").header("x-cluster-id", "other");
+    assert_eq!(fixture.once(renewal()).await.unwrap_err().code, Code::NoSession);
+    fixture.toy.has_quorum.store(false, Ordering::SeqCst);
+    let watch = |query: &str| Request::get(format!("/v1/kv?watch&from=1&cluster_id=other{query}"));
+    for request in [renewal(), watch("&wait=1ms"), watch("")] {
+        let error = fixture.once(request).await.unwrap_err();
+        assert_eq!((error.code, error.maybe_applied), (Code::NoQuorum, false));
+    }
+}
+
+#[tokio::test]
 async fn a_long_poll_cannot_begin_with_a_snapshot() {
     let error = fixture().once(Request::get("/v1/kv?watch&snapshot&wait=1s")).await.unwrap_err();
     assert_eq!(error.code, Code::Usage);

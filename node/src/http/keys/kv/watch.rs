@@ -58,6 +58,9 @@ impl WatchParameters {
         let cluster = status.cluster.to_string();
         let expected = headers.get(CLUSTER_ID).map(|id| id.as_bytes()).or(cluster_id.as_deref().map(str::as_bytes));
         let is_foreign = expected.is_some_and(|id| !id.is_empty() && id != cluster.as_bytes());
+        if is_foreign {
+            state.confirm_own_cluster(headers).await?;
+        }
         let response = match (wait, from) {
             (Some(_), Some(from)) if is_foreign => {
                 return Err(foreign_revision_error(from, "belongs to another cluster"));
