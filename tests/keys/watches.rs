@@ -17,7 +17,7 @@ use tokio::net::TcpListener;
 use tokio::sync::watch;
 
 use crate::command_line::{ask, out};
-use crate::support::{TestCluster, Turn, command, runtime};
+use crate::support::{Running, TestCluster, Turn, command, runtime};
 
 /// The content that a watch has reported: the current keys, and every revision in the order of its arrival.
 #[derive(Default)]
@@ -281,6 +281,28 @@ fn a_watch_reports_a_rebuilt_cluster_that_has_passed_its_revision() {
         }
         assert_eq!(Vec::from_iter(mirror.keys.keys()), ["r/last", "r/new"]);
     });
+}
+
+#[test]
+fn a_snapshot_at_the_terminal_begins_again_in_a_rebuilt_cluster() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let kv = cluster.library().kv();
+    // The first page does not fit into the pipe, so the command cannot ask for the second one before it is read.
+    for batch in 0..22 {
+        let writes = (0..50).map(|number| kv.put(format!("p/{batch}/{number}"), "old".repeat(100)).into_future());
+        cluster.wait(futures_util::future::try_join_all(writes)).expect("they are written");
+    }
+    let node = cluster.processes.https()[0].clone();
+    let args = ["--node", &node, "kv", "watch", "p/", "--snapshot", "--count=0", "-o", "jsonl"];
+    let watch = command(&args, cluster.processes.folder()).stdout(Stdio::piped()).spawn();
+    let mut watch = Running(watch.expect("the binary starts"));
+    let mut lines = BufReader::new(watch.0.stdout.take().expect("it is a pipe")).lines().map_while(Result::ok);
+    lines.next().expect("it prints the first key");
+    cluster.processes.wipe(0).expect("the data is removed");
+    cluster.processes.restart(0).expect("it starts again");
+    cluster.ready();
+    let marker = |line: String| serde_json::from_str::<Value>(&line).ok()?["event"].as_str().map(str::to_owned);
+    assert_eq!(lines.filter_map(marker).collect::<Vec<_>>(), ["resync", "snapshot-end"]);
 }
 
 #[test]

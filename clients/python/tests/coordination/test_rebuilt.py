@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import copy
+import json
 from unittest import mock
 
 from waiting import LONG
 
 import tenure
-from tenure import txn
+from tenure import Change, Resync, SnapshotEnd, txn
 from tenure._http import Transport
 from tenure.coordination.registrations import _Member
 
@@ -94,3 +95,22 @@ class Rebuilt(SharedCluster):
             await client.kv.put(self.name, "a", session=guard.session)
         with self.assertRaises(tenure.Lost):
             await client.submit("job", attached_to=guard.session)
+
+    def test_a_snapshot_does_not_continue_in_another_cluster(self):
+        self.kv.put(f"{self.name}/a", "1")
+        send = self.client._http.send
+
+        def paged(method, path, *args, **options):
+            """Return the first page as one of the earlier cluster that has a higher revision and further keys."""
+            reply = send(method, path, *args, **options)
+            if not path.endswith("&after="):
+                return reply
+            body = json.dumps({**reply.json(), "more": True, "revision": 10**9}).encode()
+            return reply._replace(headers=EARLIER, body=body)
+
+        with mock.patch.object(self.client._http, "send", paged):
+            marked = self.kv.watch(self.name, snapshot=True, markers=True, timeout=LONG)
+            plain = self.kv.watch(self.name, snapshot=True, timeout=LONG)
+        assert [type(next(marked)) for _ in range(4)] == [Change, Resync, Change, SnapshotEnd]
+        next(plain)
+        self.assertRaisesRegex(tenure.TenureError, "during the snapshot", next, plain)

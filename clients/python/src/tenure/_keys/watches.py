@@ -24,7 +24,7 @@ from typing import TYPE_CHECKING, Any, TypeVar, Union
 
 from .._forms.fields import decoded
 from .._http import Transport, escape
-from .._http.bound import CLUSTER_ID
+from .._http.bound import CLUSTER_ID, cluster_header
 from .._http.polling import PENDING, Pending
 from .._http.threads import in_own_thread
 from .._http.watching import AsyncWatch, Batch, Batches, Poller
@@ -103,18 +103,23 @@ class KeyWatcher:
         """Move to the newest revision. Returns the first page of the snapshot, if the watch has one."""
         reply = self._poller.http.send("GET", f"{self._path}&watch&wait=0ms")
         self._revision, self._last_keys, self._page_revisions = reply.json()["next"], [], []
-        self._cluster = {name: value for name, value in reply.headers.items() if name == CLUSTER_ID}
+        self._cluster = cluster_header(reply.headers.get(CLUSTER_ID))
         return self._page("") if self._has_snapshot else None
 
     def _page(self, after: str) -> Any:
-        return self._poller.http.send("GET", f"{self._path}&after={escape(after)}").json()
+        """Return the page after this key. The first page determines the cluster, and any other cluster is a gap."""
+        reply = self._poller.http.send("GET", f"{self._path}&after={escape(after)}")
+        if cluster := cluster_header(reply.headers.get(CLUSTER_ID)):
+            if after and self._cluster and cluster != self._cluster:
+                raise TenureError("the cluster was restored or rebuilt during the snapshot", code="compacted")
+            self._cluster = cluster
+        return reply.json()
 
     def _follow(self, first_page: Any) -> Batches[WatchEvent]:
         while True:
-            if first_page is not None:
-                yield from self._pages(first_page)
             try:
                 if first_page is not None:
+                    yield from self._pages(first_page)
                     yield from self._catch_up()
                 yield from self._changes()
                 return

@@ -168,22 +168,38 @@ impl WatchPrinter<'_> {
     /// Reports a gap, and prints the current keys.
     async fn resync(&self, gap: &Diagnostic) -> Result<WatchPosition, Diagnostic> {
         let newest = reconnecting(None, self.output, || self.newest()).await?;
-        if self.args.snapshot {
-            self.output.note(format!("{}; a new snapshot follows", gap.message));
-            self.print_marker("resync", None);
-        } else {
-            let advice = "deletions may be missing (`tenure kv watch --snapshot` marks such gaps)";
-            self.output.warning(&format!("{}; the current keys follow instead, and {advice}", gap.message));
-        }
+        self.report_gap(&gap.message);
         self.snapshot(newest).await
     }
 
-    /// Prints the current keys. Returns the position of the first page, after which no change is missing.
+    fn report_gap(&self, why: &str) {
+        if self.args.snapshot {
+            self.output.note(format!("{why}; a new snapshot follows"));
+            self.print_marker("resync", None);
+        } else {
+            let advice = "deletions may be missing (`tenure kv watch --snapshot` marks such gaps)";
+            self.output.warning(&format!("{why}; the current keys follow instead, and {advice}"));
+        }
+    }
+
+    /// Prints the current keys. Returns the position of the first page, after which no change is missing. If a page
+    /// comes from another cluster than the first one, that is a gap, and the snapshot begins again.
     async fn snapshot(&self, mut position: WatchPosition) -> Result<WatchPosition, Diagnostic> {
         let mut after = Some(String::new());
         while after.is_some() {
             let query = KeysQuery { after, ..self.query() };
-            let page = reconnecting(None, self.output, || self.cluster.call(kv::LIST.rows(), (), &query)).await?;
+            let read = || self.cluster.send(kv::LIST.rows().request((), &query));
+            let reply = reconnecting(None, self.output, read).await?;
+            if let Some(id) = reply.header(kv::CLUSTER_ID) {
+                let before = position.cluster_id.replace(id.to_owned());
+                if !position.pages.is_empty() && before.is_some_and(|before| before != id) {
+                    self.report_gap("the cluster was restored or rebuilt during the snapshot");
+                    position.pages.clear();
+                    after = Some(String::new());
+                    continue;
+                }
+            }
+            let page = reply.answer()?;
             page.keys.iter().for_each(|key| self.show(&key.json, &KeyChange::from((**key).clone()), false));
             after = page.keys.last().filter(|_| page.more).map(|last| last.key.clone());
             if position.pages.is_empty() {
