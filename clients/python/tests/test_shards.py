@@ -41,6 +41,16 @@ class Shards(RealCluster):
         assert moved.wait_lost(0) and len(shards.holders()) == 2
         assert len(list(shards.watch(timeout=0.01))) == 1
 
+    def test_a_shard_fences_a_transaction(self) -> None:
+        with self.client.shards("fenced", 1).join(ttl=60) as member:
+            with member.next(60) as first:
+                for shard in (first, tenure.AsyncShard(first)):
+                    assert self.client.kv.txn(when=[tenure.txn.held(shard)])
+            with member.next(60) as second:
+                assert self.client.kv.txn(when=[tenure.txn.held(second)])
+                assert not self.client.kv.txn(when=[tenure.txn.held(first)])
+            self.assertRaises(TypeError, tenure.txn.held, member)
+
     def test_an_error_of_one_thread_stops_the_others_before_their_shards_move(self) -> None:
         shards, fences, saved = self.client.shards("regions", 4), [], []
 

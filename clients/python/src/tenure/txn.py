@@ -19,6 +19,7 @@ if TYPE_CHECKING:
 
     from .coordination.guards import AsyncGuard, AsyncSession
     from .sessions import Guard, Session
+    from .shards import AsyncShard, Shard
 
 
 @dataclass(frozen=True)
@@ -39,9 +40,13 @@ class Operation:
     _cluster: str | None = None
 
 
-def held(guard: Guard | AsyncGuard) -> Condition:
-    """Require that the guard's lock or other primitive is still held with its fencing token."""
-    return Condition({"held": guard._right, "fence": guard.fence}, cluster_of(guard.session))
+def held(guard: Guard | AsyncGuard | Shard | AsyncShard) -> Condition:
+    """Require that a shard, or the lock or other primitive of a guard, is still held with its fencing token."""
+    if not hasattr(guard, "fence") or not hasattr(guard, "_right"):
+        raise TypeError(f"`held` needs a guard or a shard, not `{type(guard).__name__}`")
+    # A shard keeps its session private.
+    session = getattr(guard, "session", None) or getattr(guard, "_session", None)
+    return Condition({"held": guard._right, "fence": guard.fence}, cluster_of(session))
 
 
 def alive(session: Session | AsyncSession) -> Condition:

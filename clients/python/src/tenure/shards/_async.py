@@ -133,6 +133,7 @@ class AsyncShard:
         self._shard = shard
         self.number = shard.number
         self.fence = shard.fence
+        self._right, self._session = shard._right, shard._session
 
     async def __aenter__(self) -> Self:
         return self

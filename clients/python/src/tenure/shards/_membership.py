@@ -45,9 +45,12 @@ class ShardMembership:
         path: str,
         joined: Mapping[str, Any],
         open_ones: set[ShardMembership],
+        name: str,
     ) -> None:
         self._http = http
         self._path = path
+        #: The primitive that a transaction names to check the fencing token of a shard.
+        self._right = f"group {name}"
         #: The client's set of memberships that have not ended, which it ends when it is closed.
         self._open_ones = open_ones
         self.session = session

@@ -44,7 +44,7 @@ class Shards:
         path = f"{self._path}/members/{session.id}"
         try:
             joined = session._http.send("PUT", path, {"count": self.count, "value": value}, repeatable=True).json()
-            return ShardMembership(session._http, session, path, joined, self._memberships)
+            return ShardMembership(session._http, session, path, joined, self._memberships, self.name)
         except BaseException:
             session.close()
             raise

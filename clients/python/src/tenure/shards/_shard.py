@@ -27,6 +27,8 @@ class Shard:
         self.number = number
         #: The fencing token. It increases with each holder, so a storage system can reject earlier holders.
         self.fence = fence
+        self._right = member._right
+        self._session = member.session
         #: Set when work on the shard must stop.
         self._revoked = Flag()
         #: Set when this process has stopped holding the shard.
