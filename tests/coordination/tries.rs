@@ -78,3 +78,26 @@ fn the_repetition_of_a_claim_that_timed_out_is_held() {
         assert_eq!(result.expect_err("it is held").code, Code::Held);
     }
 }
+
+#[test]
+fn a_lock_may_have_a_name_that_is_longer_than_a_label() {
+    let cluster = TestCluster::of_any_size();
+    let output = ask(&cluster, &["lock", &"я".repeat(200), "--", "true"]);
+    assert_eq!(output.status.code(), Some(0), "{}", err(&output));
+}
+
+#[test]
+fn a_limited_wait_ends_in_time_without_a_quorum() {
+    let mut cluster = TestCluster::start();
+    cluster.take_lock("a");
+    let node = cluster.processes.https()[0].clone();
+    let args = ["--node", &node, "--timeout=10m", "lock", "a", "--wait=10s", "--ttl=10m", "--", "true"];
+    let mut waiter = Running(command(&args, cluster.processes.folder()).spawn().expect("the binary starts"));
+    cluster.until("it waits", || {
+        cluster.wait(cluster.client.get::<Right>("/v1/locks/a")).is_ok_and(|lock| lock.waiting == 1)
+    });
+    cluster.processes.kill(1);
+    cluster.processes.kill(2);
+    cluster.until("it gives up", || waiter.0.try_wait().expect("it is a child").is_some());
+    assert_eq!(waiter.code(), Some(4));
+}

@@ -223,6 +223,12 @@ impl Drop for HeldSession {
     }
 }
 
+/// Returns the label of a session that is opened for the primitive or the set of shards at this path.
+pub(crate) fn label_for(mut path: String) -> String {
+    path.truncate(path.floor_char_boundary(LABEL_MAX));
+    path
+}
+
 /// Asks the node that opened a session to watch this process. If this fails, the session of a killed process ends
 /// only when its time runs out.
 pub(super) async fn watched(opened: &OpenedSession) -> Option<WatchedSession> {
@@ -386,6 +392,10 @@ const PRESENCE_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Pause before an unanswered request is sent again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
+
+/// Length at which a generated label is cut, in bytes. A name may be longer than a label, and the node puts the prefix
+/// of the token before the label.
+const LABEL_MAX: usize = 128;
 
 /// Time limit for the request that ends a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -40,7 +40,11 @@ pub(super) async fn claim_with_retries(
         }
         tokio::time::sleep(PAUSE).await;
         let remaining = wait_until.saturating_duration_since(Instant::now());
-        let next = reconnecting(Some(remaining), output, || session.successor()).await?;
+        let opening = reconnecting(Some(remaining), output, || session.successor());
+        let Ok(next) = tokio::time::timeout_at(last_try_at + OVERTIME, opening).await else {
+            return Err(error.maybe_applied(false));
+        };
+        let next = next?;
         std::mem::replace(session, next).close().await;
     }
 }
@@ -66,8 +70,10 @@ pub(super) async fn claim_once(
         let poll_time = remaining.min(LONG_POLL);
         let query = ClaimQuery { wait: Some(poll_time), held_by: None };
         let request = rights::GET_CLAIM.document().request((right, &claim.claim), &query);
+        let timeout = cluster.call_timeout().min(remaining.saturating_sub(poll_time) + OVERTIME);
+        let polling = cluster.clone().timeout(timeout);
         let reply = tokio::select! {
-            reply = cluster.poll(request, poll_time) => reply,
+            reply = polling.poll(request, poll_time) => reply,
             () = session.lost() => return Err(lost_while_waiting(session, right, last_error)),
         };
         match reply {
@@ -116,6 +122,9 @@ pub(crate) fn myself() -> String {
 
 /// A wait without a practical limit.
 pub(super) const FOREVER: Duration = Duration::from_secs(1000 * 24 * 3600);
+
+/// Time by which a request may outlast the wait that it belongs to.
+pub(super) const OVERTIME: Duration = Duration::from_secs(2);
 
 /// Pause before an unanswered request is sent again.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);

@@ -16,10 +16,10 @@ use protocol::client::GuardPolicy;
 use protocol::state::{RightId, RightKind};
 use tokio::time::Instant;
 
-use super::claim::{self, FOREVER, PAUSE};
+use super::claim::{self, FOREVER, OVERTIME, PAUSE};
 use super::naming::{named, with_holders};
 use crate::coordination::guardian::Variable;
-use crate::coordination::held_session::{HeldSession, supervise};
+use crate::coordination::held_session::{HeldSession, label_for, supervise};
 use crate::coordination::item::QueueItemFile;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
@@ -94,14 +94,21 @@ pub(super) async fn run_under(
     on_success: &OnSuccess,
 ) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
-    let label = rights::GET.path(&right);
+    let label = label_for(rights::GET.path(&right));
     let end = Instant::now() + wait.min(FOREVER);
     // A client that waits for a lock or an election is typically a standby process, which may start before the cluster.
     // So it keeps trying to connect during its wait, while other commands fail immediately.
     let is_standby = matches!(right.kind, RightKind::Election | RightKind::Lock);
     let connect_limit = if is_standby { wait.min(frame.timeout.unwrap_or(FOREVER)) } else { Duration::ZERO };
-    let (mut session, grace) =
-        reconnecting(Some(connect_limit), &frame.output, || under.open(&cluster, &label)).await?;
+    let connect_end = Instant::now() + connect_limit.min(FOREVER);
+    let (mut session, grace) = match under.open(&cluster, &label).await {
+        Err(error) if error.code.is_retryable() && Instant::now() < connect_end => {
+            let remaining = connect_end.saturating_duration_since(Instant::now());
+            let opening = reconnecting(Some(remaining), &frame.output, || under.open(&cluster, &label));
+            tokio::time::timeout_at(connect_end + OVERTIME, opening).await.unwrap_or(Err(error))?
+        }
+        opened => opened?,
+    };
     let granted = claim::claim_with_retries(&mut session, (&right, claim), (end, grace), &frame.output).await;
     let result = match granted {
         Ok(grant) if grant.state == ClaimState::Settled => {
@@ -119,7 +126,11 @@ pub(super) async fn run_under(
         Err(error) => Err(error),
     };
     let own_session = session.id().to_owned();
-    session.close().await;
+    if result.as_ref().is_err_and(|error| error.code.is_retryable()) {
+        let _ = tokio::time::timeout(OUTAGE_CLOSE_TIMEOUT, session.close()).await;
+    } else {
+        session.close().await;
+    }
     match result {
         Ok(exit) => Ok(exit),
         Err(error) => Err(with_holders(error, &right, &own_session, &cluster).await),
@@ -184,6 +195,9 @@ fn unconfirmed_result_error(right: &RightId) -> Diagnostic {
     let why = format!("the command succeeded, but {} was lost before the cluster confirmed the result", named(right));
     Diagnostic::new(Code::Lost, why).hint("another client may do the same work again")
 }
+
+/// Time limit for closing the session after the cluster has failed to respond. Otherwise the session expires.
+const OUTAGE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time limit for the response to one try to settle.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);

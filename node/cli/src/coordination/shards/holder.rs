@@ -28,7 +28,7 @@ use tokio::sync::watch;
 
 use super::runner::{RunnerCommand, ShardRunner};
 use super::shard_session::{MemberReport, ShardSession};
-use crate::coordination::held_session::signals;
+use crate::coordination::held_session::{label_for, signals};
 use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
@@ -41,8 +41,8 @@ pub(super) async fn run(
     frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?.stale(false);
-    let label = shards::GET.path(set);
-    let (mut session, grace) = under.open(&cluster, &label[..label.floor_char_boundary(LABEL_MAX)]).await?;
+    let label = label_for(shards::GET.path(set));
+    let (mut session, grace) = under.open(&cluster, &label).await?;
     let held = async {
         let runner = ShardRunner::new(set, &mut session, &under.command, new.count, grace, &frame.output)?;
         let member = ShardSession { cluster: runner.session.cluster(), set, session: runner.session.id() };
@@ -184,6 +184,3 @@ impl<'a> ShardHolder<'a> {
             .push(self.runner.run(shard, fence, orders).map(move |result| (shard, result)).boxed_local());
     }
 }
-
-/// Length at which the label of the session is cut, in bytes. The name of a set may be longer than a label.
-const LABEL_MAX: usize = 128;
