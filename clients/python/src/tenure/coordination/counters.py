@@ -24,7 +24,8 @@ class Counter:
     def add(self, by: int = 1, *, key: str | None = None) -> int:
         """Add to the counter and return its new value.
 
-        ``key`` is an idempotency key: a second addition with the same key within an hour has no effect.
+        ``key`` is an idempotency key: a second addition with the same key within an hour has no effect. Without
+        it, the addition gets a random key. Either key counts against the quota for that hour.
         """
         # A random key makes retries safe. The name is shortened, because a key has at most 512 bytes.
         once = key or f"{self._name[:400]}#{uuid.uuid4().hex}"
