@@ -380,7 +380,10 @@ class Client:
 
     def session(self, ttl: float | timedelta = 6.0, label: str = "python") -> Session:
         """Open a session that is renewed automatically. Closing it removes its keys and releases its locks."""
-        session = Session(self._http, ttl, label, self._sessions.discard)
+        return self._open_session(ttl, None, label)
+
+    def _open_session(self, ttl: float | timedelta, timeout: float | None, label: str = "python") -> Session:
+        session = Session(self._http, ttl, label, self._sessions.discard, timeout)
         self._sessions.add(session)
         return session
 
@@ -448,7 +451,7 @@ class Client:
         return Once(self._primitive("once", name))
 
     def _primitive(self, route: str, name: str) -> Primitive:
-        return Primitive(self._http, self.session, route, name)
+        return Primitive(self._http, self._open_session, route, name)
 
     def counter(self, name: str) -> Counter:
         """Return a counter."""

@@ -44,12 +44,18 @@ class Session:
     """
 
     def __init__(
-        self, http: Transport, ttl: float | timedelta, label: str, on_end: Callable[[Session], object]
+        self,
+        http: Transport,
+        ttl: float | timedelta,
+        label: str,
+        on_end: Callable[[Session], object],
+        timeout: float | None = None,
     ) -> None:
         self._on_end = on_end
         self._process = process()
         # If the response is lost, the unused session simply expires.
-        reply = http.send("POST", "/v1/sessions", {"ttl_ms": millis(ttl), "label": label}, repeatable=True)
+        body = {"ttl_ms": millis(ttl), "label": label}
+        reply = http.send("POST", "/v1/sessions", body, repeatable=True, timeout=timeout)
         self._http = SessionTransport(http, reply)
         opened = reply.json()
         #: The id of the session, such as ``s42``.
@@ -109,8 +115,17 @@ class Session:
         if self._is_open():
             self._abandon()
             if not self._try_to_end():
-                with suppress(RuntimeError):  # The interpreter is shutting down.
-                    threading.Thread(target=self._end_later, name=f"tenure-{self.id}-end", daemon=True).start()
+                self._end_in_background()
+
+    def _close_later(self) -> None:
+        """End the session without waiting for the cluster."""
+        if self._is_open():
+            self._abandon()
+            self._end_in_background()
+
+    def _end_in_background(self) -> None:
+        with suppress(RuntimeError):  # The interpreter is shutting down.
+            threading.Thread(target=self._end_later, name=f"tenure-{self.id}-end", daemon=True).start()
 
     def _try_to_end(self) -> bool:
         """Ask the cluster to end the session. Returns false if another try may succeed."""
@@ -122,12 +137,15 @@ class Session:
 
     def _end_later(self) -> None:
         """Repeat the request to end the session, until the session would have expired."""
-        while now() < self._until and not self._try_to_end():
+        while not self._try_to_end() and now() < self._until:
             time.sleep(RETRY_PAUSE)
 
-    def _release(self, claim: str) -> None:
+    def _release(self, claim: str, *, may_block: bool = True) -> None:
         """Release the claim at this path. If no node responds, this is retried in the background."""
         request = partial(self._http.send, "DELETE", f"{claim}?session={self.id}", repeatable=True)
+        if not may_block:
+            self._withdraw_later(request)
+            return
         try:
             if self._is_open():
                 request()

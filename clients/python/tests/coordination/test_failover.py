@@ -36,6 +36,21 @@ class Failover(unittest.TestCase):
                 item.result().done()
                 assert member.valid_for > 0
 
+    def test_a_limited_wait_ends_in_time_without_a_quorum(self):
+        with ThreadPoolExecutor() as threads, tenure.testing.cluster(nodes=3) as cluster:
+            client = tenure.Client(cluster.nodes, timeout=LONG)
+            shared = client.session(LONG)
+            client.lock("a", session=shared)
+            options = ({"ttl": LONG}, {"ttl": 3}, {"session": client.session(LONG)})
+            waits = [threads.submit(client.lock, "a", wait=8, **given) for given in options]
+            until(lambda: client._http.send("GET", "/v1/locks/a").json()["waiting"] >= len(waits))
+            cluster.faults.kill(1)
+            cluster.faults.kill(2)
+            for wait in waits:
+                self.assertRaises(tenure.Unavailable, wait.result, LONG / 2)
+            client._http.timeout = 0.1
+            client.close()
+
     def test_a_session_of_another_cluster_is_neither_used_nor_ended(self):
         with tenure.testing.cluster() as cluster, tenure.Client(cluster.nodes, timeout=LONG) as client:
             session = client.session(LONG)

@@ -9,11 +9,14 @@ Invariants:
 * A guard is valid when it is returned. Until then, a session that was opened for the claim is replaced if it is lost.
 * A claim that does not become a guard is withdrawn. If its id is unknown, it is repeated under its idempotency
   key to find the id. Only where that is impossible, as in an old cluster, the caller's session is ended.
+* During an outage, only the first claim and its session get the client's full timeout. Other requests end soon after
+  the deadline of the wait, and the claim is withdrawn in the background.
 * A wait at a barrier makes one claim, because the barrier may have counted it.
 """
 
 from __future__ import annotations
 
+import math
 import os
 import socket
 import time
@@ -45,42 +48,54 @@ class Claim(Generic[G]):
     guard: type[G]
     #: The caller's session. Without one, each try opens a session, which ends with the guard.
     session: Session | None
-    open_session: Callable[[], Session]
+    #: Opens a session within a timeout, or within that of the client for ``None``.
+    open_session: Callable[[float | None], Session]
 
     def take(self, wait: float | timedelta | None) -> G:
         """Wait for the grant for at most ``wait`` seconds. ``None`` and ``True`` mean no limit."""
         wait = wait.total_seconds() if isinstance(wait, timedelta) else None if wait is True else wait
-        end = end_of(wait)
+        end, is_first = end_of(wait), True
         while True:
             own_hangup()  # Raises if this thread waits for a coroutine that was cancelled.
             try:
-                if guard := self._try(end):
+                if guard := self._try(end, is_first):
                     guard._claim_again, guard._wait = self._take_again, wait and max(wait, 0.0)
                     guard._is_exclusive = self.path.startswith(EXCLUSIVE_PATHS) and not self.fields.get("shared")
                     return guard
             except (Held, Unavailable) as error:
                 # A wrong address must not be taken for an outage.
-                if time.monotonic() >= end or not (self.http.has_responded or error.code == "no-quorum"):
+                if not (self.http.has_responded or error.code == "no-quorum") or not _pause_within(end):
                     raise
-                time.sleep(PAUSE)
+            is_first = False
 
     def _take_again(self, wait: float | None, fields: Mapping[str, Any] | None = None) -> G:
         """Make the same claim again, optionally with other fields."""
         return replace(self, fields=fields or self.fields).take(wait)
 
-    def _try(self, end: float) -> G | None:
+    def _try(self, end: float, is_first: bool) -> G | None:
         """Make one claim. Returns ``None`` if another one must follow."""
         # A claim made after the deadline does not queue, so that its refusal names the holders.
         may_wait = time.monotonic() < end
+        # Such a claim follows a response of the cluster, so it may take as long as the first one.
+        requests_end = end if may_wait and not is_first else math.inf
         with ExitStack() as undo:
-            session = self.session or undo.enter_context(self.open_session())
+            session = self.session or undo.enter_context(self.open_session(self._timeout(requests_end)))
             if self.session and not session.valid_for:
                 raise Lost(f"session {session.id} may have ended", code="lost", hint="open a new session")
+            claim = None
             try:
-                view = self._send_claim(session, may_wait, end)
+                view = self._send_claim(session, may_wait, end, self._timeout(requests_end))
                 if self.session:
-                    undo.callback(session._release, f"{self.path}/claims/{view['claim']}")
+                    claim = f"{self.path}/claims/{view['claim']}"
+                    undo.callback(session._release, claim)
                 view = self._wait_for_grant(session, view, end)
+            except Unavailable:
+                undo.pop_all()
+                if claim:
+                    session._release(claim, may_block=False)
+                elif not self.session:
+                    session._close_later()
+                raise
             except Lost:
                 # The cluster does not know the session, for example because it was restored.
                 if not self._may_replace(session, may_wait):
@@ -93,22 +108,29 @@ class Claim(Generic[G]):
                 undo.pop_all()
                 return guard
             self._check_next_try(session, view, may_wait)
+            if not self.session and not session.valid_for:
+                session._close_later()
             return None
 
-    def _send_claim(self, session: Session, may_wait: bool, end: float) -> Any:
+    def _timeout(self, end: float) -> float:
+        """Return the timeout of a request that must not last much beyond ``end``."""
+        return min(self.http.timeout, max(0.0, end - time.monotonic()) + OVERTIME)
+
+    def _send_claim(self, session: Session, may_wait: bool, end: float, timeout: float) -> Any:
         """Send the claim until a node responds, for as long as the wait and the session last."""
         identity, body = WriteIdentity(), {**self.fields, "session": session.id, "stay": may_wait}
         send = partial(session._http.send, "POST", self.path, body, identity=identity)
         try:
             while True:
                 try:
-                    return send().json()
+                    return send(timeout=timeout).json()
                 except Unavailable:
                     may_resend = identity.is_in_doubt and identity.may_repeat
                     if not may_resend or not session.valid_for or time.monotonic() >= end:
                         raise
                 own_hangup()
                 time.sleep(PAUSE)
+                timeout = self._timeout(end)
         except BaseException as error:
             # A write is in doubt if one of its tries may have been executed. Only then is there a claim to withdraw.
             if not identity.is_in_doubt:
@@ -140,12 +162,13 @@ class Claim(Generic[G]):
             span = min(LONG_POLL, left)
             try:
                 path = f"{self.path}/claims/{view['claim']}?wait={int(span * 1000) + 1}ms"
-                view = session._http.send("GET", path, wait=span, hangup=own_hangup()).json()
+                timeout = self._timeout(end - span)
+                view = session._http.send("GET", path, wait=span, timeout=timeout, hangup=own_hangup()).json()
             except Unavailable as error:
-                if time.monotonic() >= end:
+                # The claim keeps its place as long as its session lives.
+                if not _pause_within(end):
                     error.maybe_applied |= self._is_barrier
                     raise
-                time.sleep(PAUSE)  # The claim keeps its place as long as its session lives.
         return view
 
     def _check_next_try(self, session: Session, view: Any, may_wait: bool) -> None:
@@ -172,6 +195,12 @@ class Claim(Generic[G]):
         return "parties" in self.fields
 
 
+def _pause_within(end: float) -> bool:
+    """Pause before a retry. Returns false if no time is left for the retry."""
+    time.sleep(max(0.0, min(PAUSE, end - time.monotonic())))
+    return time.monotonic() < end
+
+
 def value_field(value: str | bytes) -> dict[str, str]:
     """Return the field ``value`` of a claim or an item."""
     return encoded(bytes_of(value), "value")
@@ -191,6 +220,9 @@ def this_process() -> dict[str, str]:
 
 #: The beginnings of the paths of primitives that have one holder, unless they are claimed as shared.
 EXCLUSIVE_PATHS = ("/v1/locks/", "/v1/elections/")
+
+#: Time in seconds by which a request may outlast the wait that it belongs to.
+OVERTIME = 2.0
 
 #: Time in seconds before a request without a response is sent again.
 PAUSE = 0.1

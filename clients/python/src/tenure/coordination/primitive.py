@@ -11,6 +11,7 @@ from collections.abc import Callable, Generator, Mapping
 from copy import copy
 from dataclasses import dataclass
 from datetime import timedelta
+from functools import partial
 from typing import Any
 
 from .._forms.fields import decoded
@@ -43,7 +44,7 @@ class Primitive:
     """A lock or another primitive. ``kinds`` is its part of the path, such as ``locks``."""
 
     def __init__(
-        self, http: Transport, open_session: Callable[[float | timedelta], Session], kinds: str, name: str
+        self, http: Transport, open_session: Callable[[float | timedelta, float | None], Session], kinds: str, name: str
     ) -> None:
         self.http = http
         self.path = f"/v1/{kinds}/{escape(name)}"
@@ -59,7 +60,7 @@ class Primitive:
         session: Session | None,
     ) -> G:
         """Claim the primitive, and return a guard of this class."""
-        return Claim(self.http, self.path, fields, guard, session, lambda: self._open_session(ttl)).take(wait)
+        return Claim(self.http, self.path, fields, guard, session, partial(self._open_session, ttl)).take(wait)
 
     def pinned(self) -> Primitive:
         """Return the primitive in the current cluster, for requests with a revision: see :meth:`Transport.pinned`."""
