@@ -21,6 +21,9 @@
 //!   holds entries that this disk lacks, and a quorum has committed some of them quickly. Otherwise, the votes for the
 //!   target could wait for disks that are slow, too, and no session could be renewed meanwhile. If there is no such
 //!   node, the leader keeps its role.
+//! * A leader that does not reach all voters may be unable to commit without its own disk. If that disk has hung for a
+//!   long time, the leader transfers without such a commit, because the target may reach more voters. It stays if the
+//!   voters that it does reach show that no quorum has working disks.
 
 use std::time::Duration;
 
@@ -95,12 +98,13 @@ impl Consensus {
         let (last, durable, commit) = (self.log.last().index, self.log.durable(), self.commit.index);
         // An election takes three disk syncs, during which no session is renewed. So the leader starts one only if the
         // other disks are fast, or if its own disk has hung for so long that it must give up its role anyway.
-        let can_elect = self.health.commit_time <= profile.election_timeout / 2
-            || self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUTS
-            || mutants::is_on(mutants::Bug::LeavesSlowQuorum);
+        let is_quorum_fast =
+            self.health.commit_time <= profile.election_timeout / 2 || mutants::is_on(mutants::Bug::LeavesSlowQuorum);
+        let is_hung = self.pending_for() >= profile.election_timeout * HUNG_DISK_TIMEOUTS;
+        let can_elect = (is_quorum_fast && commit > durable) || (is_hung && self.may_others_form_quorum());
         let (is_fit, span): (&dyn Fn(&FollowerProgress) -> bool, _) = match symptom {
             // The target needs a disk that works, and so do its voters: they hold entries that this disk lacks.
-            Symptom::Disk => (&|peer| can_elect && commit > durable && peer.matched > durable, self.pending_for()),
+            Symptom::Disk => (&|peer| can_elect && peer.matched > durable, self.pending_for()),
             Symptom::Links | Symptom::Timer => (&|peer| peer.matched == last, worst),
         };
         if let Some(transfer_target) = self.transfer_target_among(is_fit) {
@@ -108,13 +112,21 @@ impl Consensus {
             self.begin_transfer(transfer_target, HandOverCause::Slow(symptom, span), effects);
         }
     }
+
+    /// Returns true if a quorum with working disks may exist without this leader. A voter counts if it holds entries
+    /// that the leader's disk lacks, or if it is silent, because only its link to the leader may be broken.
+    fn may_others_form_quorum(&self) -> bool {
+        let (durable, timeout) = (self.log.durable(), self.profile.election_timeout);
+        let may_work = |peer: &FollowerProgress| peer.matched > durable || !peer.was_heard(self.now, timeout);
+        self.commit.index > durable || self.reached(0, |peer| u64::from(may_work(peer))) == 1
+    }
 }
 
 /// The time in election timeouts for which a leader's disk may be silent without being a sign of bad health.
 const DISK_TIMEOUTS: u32 = 4;
 
 /// The time in election timeouts after which a leader with a silent disk transfers its leadership even if the other
-/// disks are slow.
+/// disks are slow, or if it reaches too few of them to commit.
 const HUNG_DISK_TIMEOUTS: u32 = 40;
 
 /// The least time between two transfers for bad health, in election timeouts.
