@@ -61,7 +61,7 @@ pub use restoration::SavedState;
 pub use task_times::{Durations, Stats, TaskTimes};
 pub use voters::reconcile::REPLACE_AFTER;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -280,6 +280,8 @@ pub struct Replica {
     stored_version: Version,
     /// The steps of this node, as leader, to the next cluster version.
     raising: Raising,
+    /// The nodes that this process has seen as voters while the cluster version was lower than `speaks`.
+    upgrade_voters: BTreeSet<NodeId>,
     wall_clock: WallClock,
     /// The reason why the node's own snapshot cannot be read, until it is published.
     unreadable: Option<String>,
@@ -372,6 +374,7 @@ impl Replica {
             stored_version: Version::FIRST,
             crowd: 1,
             raising: Raising::default(),
+            upgrade_voters: BTreeSet::new(),
             wall_clock: WallClock::default(),
             unreadable,
             scratch: Vec::new(),
@@ -624,6 +627,7 @@ impl Replica {
         self.consensus.step(now, input, &mut out);
         self.carry_out(&mut out, effects);
         self.scratch = out;
+        self.note_upgrade_voters();
     }
 
     /// Runs one step of the bootstrap and carries out its effects.

@@ -9,10 +9,17 @@
 //! 2. Every voter and learner answers a message that was sent after step 1 was found to hold. That proves that the
 //!    announced process is still running.
 //!
+//! An operator tries a release by leaving one voter on the older build. If that voter is unreachable for a while, a
+//! stand-in takes its vote, and all remaining nodes speak the next version. The rise cannot be undone, so a voter that
+//! is replaced during an upgrade still holds it back. Voters that were replaced earlier do not, because most of them
+//! never return. The replicated state does not tell the two apart, so each process remembers the voters that it has
+//! seen.
+//!
 //! # Invariants
 //!
 //! * The version rises only while every voter and learner is connected and speaks the next version, and no other node
 //!   with a session or an external worker speaks less (V1 in `docs/internals/rules.md`).
+//! * It does not rise while a voter is absent whose replacement this process has seen during the upgrade (V1).
 //! * A node never applies an entry of a version that it does not speak. It stops, and names both versions (V4).
 
 use super::Replica;
@@ -34,9 +41,27 @@ pub(super) struct Raising {
     since: Option<(Nanos, Version)>,
     /// The last version that this leader has proposed.
     proposed: Version,
+    /// The replaced voter that was last reported to hold the version back, and its stand-in.
+    awaited: Option<(NodeId, NodeId)>,
 }
 
 impl Replica {
+    /// Remembers the voters while this build speaks a newer version than the cluster. A voter whose successor has
+    /// appeared is forgotten, because it has lost its data.
+    pub(super) fn note_upgrade_voters(&mut self) {
+        if self.state.version() >= self.speaks {
+            return;
+        }
+        // A node that catches up also sees configurations from before it has joined.
+        let node = self.node;
+        let own_conf =
+            self.consensus.conf().filter(|conf| conf.voters.contains(&node) || conf.learners.contains(&node));
+        let Some(conf) = own_conf else { return };
+        self.upgrade_voters.extend(conf.voters.iter().chain(&conf.outgoing).copied());
+        let (known_nodes, voters) = (&self.known_nodes, &self.state.roster().voters);
+        self.upgrade_voters.retain(|voter| !known_nodes.is_displaced(*voter, voters));
+    }
+
     /// Raises the cluster version to the newest one that every node speaks, if this node leads.
     pub(super) fn raise_version(&mut self, now: Nanos, effects: &mut Effects) {
         let (epoch, next) = (self.consensus.epoch(), self.state.version().next());
@@ -48,8 +73,16 @@ impl Replica {
         }
         // Each step needs the response to a heartbeat. A new cluster refuses many requests until its version has risen.
         self.raising.check_at = now + self.profile.heartbeat;
+        let awaited = self.awaited_former_voter();
+        if let Some((voter, stand_in)) = awaited.filter(|_| awaited != self.raising.awaited) {
+            self.warn(format!(
+                "the cluster version does not rise, because the voter {voter} was replaced during the upgrade: start \
+                 that node, or run `tenure node promote {stand_in}` if it will never come back"
+            ));
+        }
+        self.raising.awaited = awaited;
         let spoken = (next.0..=self.speaks.0).map(Version).take_while(|version| self.all_speak(*version));
-        let Some(target) = spoken.last() else {
+        let Some(target) = spoken.last().filter(|_| awaited.is_none()) else {
             self.raising.since = None;
             return;
         };
@@ -82,6 +115,16 @@ impl Replica {
     pub(super) fn needed_version(&self) -> Version {
         let Raising { epoch, proposed, .. } = self.raising;
         if epoch == self.consensus.epoch() { proposed.max(self.state.version()) } else { self.state.version() }
+    }
+
+    /// Returns a voter that was replaced during this upgrade and has not returned, and its stand-in. A voter that has a
+    /// session and a link again counts like any other node with a session.
+    fn awaited_former_voter(&self) -> Option<(NodeId, NodeId)> {
+        let is_back =
+            |node: NodeId| self.state.session_run(node).is_some() && self.known_nodes.linked_run(node).is_some();
+        let lines = self.state.former_voters().iter();
+        let mut former = lines.flat_map(|(&stand_in, line)| line.iter().map(move |&node| (node, stand_in)));
+        former.find(|(node, _)| *node != self.node && self.upgrade_voters.contains(node) && !is_back(*node))
     }
 
     /// Returns true if all sessions announce this version, every voter and learner has a session, and no session
