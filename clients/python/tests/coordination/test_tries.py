@@ -7,6 +7,7 @@ import threading
 import time
 import unittest
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from unittest import mock
 
 from waiting import LONG
 
@@ -64,6 +65,15 @@ class Commits(unittest.TestCase):
         with tenure.Client(nodes, timeout=LONG) as client:
             begin = time.monotonic()
             assert client._http.send("POST", "/v1/txn").node == nodes[1]
+            assert time.monotonic() - begin < LONG / 2
+
+    def test_a_write_leaves_a_connection_that_delivers_nothing(self):
+        # The first node responds to reads on new connections, while the write stays in the send queue.
+        nodes = [self.node(10 * LONG), self.node(0)]
+        with tenure.Client(nodes, timeout=LONG) as client:
+            with mock.patch("tenure._http.line._unacknowledged", return_value=200):
+                begin = time.monotonic()
+                assert client._http.send("POST", "/v1/txn").node == nodes[1]
             assert time.monotonic() - begin < LONG / 2
 
     def test_the_error_names_the_time_of_all_tries(self):

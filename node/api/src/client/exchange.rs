@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, join};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper_util::client::legacy::connect::capture_connection;
 
-use super::progress::ExchangeProgress;
+use super::progress::{ExchangeProgress, undelivered};
 use super::{Cluster, Reply, Request, bare, proxies, trust};
 use crate::cluster::monitoring;
 use crate::compat::{explained, is_protected};
@@ -142,7 +142,8 @@ impl Cluster {
         let share = if request.is_repeatable { (left / 2).min(self.share_max) } else { left - margin };
         let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
         // A write that awaits its commit is the exception: the node gets all the remaining time. The client gives up
-        // earlier only if the transfer has stalled and the node also fails a read, which `unhealthy` waits for.
+        // earlier only if the transfer has stalled and the node also fails a read, which `unhealthy` waits for. That
+        // read uses another connection, so it does not count if the write has not even been delivered.
         let awaits_commit = self.awaits_commit && request.is_repeatable && !request.method.is_safe();
         let share = if awaits_commit { left - margin } else { share };
         let mut message = self.message(request, at, share).map_err(NodeFailure::Final)?;
@@ -156,7 +157,11 @@ impl Cluster {
         let (begin, mut outage) = (Instant::now(), None);
         let unhealthy = async {
             if awaits_commit {
-                outage = tokio::time::timeout(left, self.wait_for_loss_of_master(node, timeout)).await.ok().flatten();
+                let loss = tokio::time::timeout(left, self.wait_for_loss_of_master(node, timeout));
+                outage = tokio::select! {
+                    loss = loss => loss.ok().flatten(),
+                    () = undelivered(&connection, timeout / 2) => None,
+                };
             }
         };
         // Three things can end the exchange: the response; a stalled transfer; and, for a strict client, the end of the

@@ -34,6 +34,13 @@ impl TrafficMeter {
         // count.
         Some(counted.bytes.saturating_sub(platform::system().unacknowledged(&counted.stream).unwrap_or(0)))
     }
+
+    /// Returns true if the connection is known to hold bytes that the peer has not acknowledged.
+    pub(super) fn has_unacknowledged(&self) -> bool {
+        let Some(counted) = self.0.upgrade() else { return false };
+        let counted = counted.lock();
+        platform::system().unacknowledged(&counted.stream).is_some_and(|bytes| bytes > 0)
+    }
 }
 
 impl MeteredStream {

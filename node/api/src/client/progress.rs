@@ -88,11 +88,26 @@ impl ExchangeProgress {
     }
 }
 
+/// Waits until a connection has held unacknowledged bytes, and has delivered none for `period`.
+pub(super) async fn undelivered(connection: &CaptureConnection, period: Duration) {
+    loop {
+        let before = reading(connection);
+        tokio::time::sleep(period).await;
+        if meter(connection).is_some_and(|meter| meter.has_unacknowledged() && meter.bytes() == before) {
+            return;
+        }
+    }
+}
+
 /// Returns the number of bytes that the connection's meter has counted, if that is known.
 fn reading(connection: &CaptureConnection) -> Option<u64> {
+    meter(connection)?.bytes()
+}
+
+fn meter(connection: &CaptureConnection) -> Option<TrafficMeter> {
     let mut extras = Extensions::new();
     connection.connection_metadata().as_ref()?.get_extras(&mut extras);
-    extras.get::<TrafficMeter>()?.bytes()
+    extras.remove::<TrafficMeter>()
 }
 
 /// The slowest transfer that counts as progress, in bytes per second. Many transfers may share one network link.

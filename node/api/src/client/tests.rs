@@ -102,6 +102,24 @@ async fn a_large_request_leaves_a_frozen_node_but_waits_in_the_buffer_of_a_live_
     assert!(reply.age() + LIMIT / 2 < begin.elapsed(), "the time at the frozen node shortens no lease");
 }
 
+#[cfg(target_os = "linux")]
+#[tokio::test]
+async fn a_write_leaves_a_connection_that_delivers_nothing_although_its_node_has_a_master() {
+    let ignore = async |_unread: Body| std::future::pending::<()>().await;
+    let stuck = Router::new().route("/v1/idempotency", get(async || DOCUMENT)).route("/v1/tasks", post(ignore));
+    let read = async |body: Body| {
+        axum::body::to_bytes(body, usize::MAX).await.unwrap();
+        DOCUMENT
+    };
+    let nodes = [serve(stuck).await, serve(Router::new().route("/v1/tasks", post(read))).await];
+    let cluster = Cluster { awaits_commit: true, ..Cluster::new(nodes.clone()).timeout(30 * LIMIT) };
+    let begin = std::time::Instant::now();
+    // The body is much larger than the buffers of loopback.
+    let reply = cluster.send(Request::post("/v1/tasks").bytes(vec![0; 50_000_000]).repeatable()).await.unwrap();
+    assert_eq!(reply.node, nodes[1]);
+    assert!(begin.elapsed() < 20 * LIMIT);
+}
+
 /// The shortest answer of a node.
 pub(super) const DOCUMENT: &str = r#"{"schema":"tenure/v1"}"#;
 

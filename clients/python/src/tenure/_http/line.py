@@ -28,7 +28,8 @@ class Line:
 
     ``is_alive(timeout)`` probes the node on another connection. ``has_master(timeout)`` checks in the same way that the
     node reaches the master. Such a node is probably just waiting for a slow commit. So the limit restarts after each
-    successful check, up to a total of ``longest`` seconds.
+    successful check, up to a total of ``longest`` seconds. That requires that the request has left the send queue,
+    because a check on another connection says nothing about a connection that a NAT has dropped.
     """
 
     def __init__(
@@ -104,7 +105,8 @@ class Line:
             self._alive_at = self._elapsed()
         left = self._time_left()
         # After half of the limit, a node that reaches the master gets more time, unless `longest` is reached.
-        if self._has_master and 0 < left <= self._limit / 2 and self._elapsed() + left < self._longest - 0.001:
+        is_check_due = 0 < left <= self._limit / 2 and self._elapsed() + left < self._longest - 0.001
+        if self._has_master and is_check_due and not self._queued:
             if self._has_master(left):
                 self._extended_to = min(self._elapsed() + self._limit, self._longest)
             else:
