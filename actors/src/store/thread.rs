@@ -65,7 +65,8 @@ pub enum StoreEvent {
 }
 
 /// A running store. Dropping it commits the queue and waits for that, so that the directory is free afterwards. A
-/// snapshot that is not complete by then is dropped.
+/// snapshot that is not complete by then is dropped. If the disk hangs, the thread is left behind with a warning, and
+/// keeps the directory locked until it ends.
 #[derive(Debug)]
 pub struct StoreThread {
     shared: Arc<SharedJobQueue>,
@@ -100,9 +101,18 @@ impl StoreThread {
 impl Drop for StoreThread {
     fn drop(&mut self) {
         self.shared.close();
-        if let Some(thread) = self.thread.take()
-            && thread.join().is_err()
-        {
+        let Some(thread) = self.thread.take() else { return };
+        let began = Instant::now();
+        while !thread.is_finished() {
+            // Nothing that is still queued was acknowledged, so giving up is as safe as a crash.
+            let pending = self.shared.timer.read().pending.unwrap_or_default();
+            if pending >= CLOSING_COMMIT_MAX || began.elapsed() >= CLOSING_MAX {
+                tracing::warn!("the disk does not respond, so this node stops without waiting for its last writes");
+                return;
+            }
+            thread::sleep(Duration::from_millis(1));
+        }
+        if thread.join().is_err() {
             tracing::error!("the store's thread has panicked");
         }
     }
@@ -470,3 +480,7 @@ const PAUSE_FACTOR: u32 = 3;
 
 /// The longest pause. If a chunk takes a disk longer than this, a pause does not help the batches.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
+
+/// The age at which a commit counts as hung while the store closes, and the time limit for all remaining work.
+const CLOSING_COMMIT_MAX: Duration = Duration::from_secs(5);
+const CLOSING_MAX: Duration = Duration::from_secs(30);

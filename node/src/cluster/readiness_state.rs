@@ -123,6 +123,16 @@ mod tests {
         }
     }
 
+    #[test]
+    fn a_store_closes_although_its_disk_hangs() {
+        let (hanging, commits) = std::sync::mpsc::channel();
+        let store = StoreThread::start(Box::new(Hanging(commits)), Box::new(drop)).unwrap();
+        let mut sign = store.handle().sign();
+        store.shutdown();
+        assert!(sign.try_recv().is_err());
+        drop(hanging);
+    }
+
     #[tokio::test]
     async fn a_node_is_not_ready_while_its_disk_hangs() {
         let (hanging, commits) = std::sync::mpsc::channel();
