@@ -258,6 +258,14 @@ impl Cluster {
         Self { preferred: Arc::new(AtomicUsize::new(index % self.nodes.len().max(1))), ..self }
     }
 
+    /// Returns a client that asks only the node at this address, so that several responses describe the same node.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn only(&self, node: &str) -> Self {
+        let nodes = Arc::from([bare(node).to_owned()]);
+        Self { nodes, preferred: Arc::default(), is_preferred_up: Arc::default(), ..self.clone() }
+    }
+
     /// Returns the addresses.
     #[must_use]
     pub fn nodes(&self) -> &[String] {

@@ -11,6 +11,7 @@ use api::cluster::{monitoring, roster, status};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse::duration_text;
 use api::types::{ClusterProblems, Document, Member, Part, Role, Secret, Status};
+use futures_util::future::select_ok;
 use protocol::version::Version;
 
 use crate::cluster::{fleet, problems};
@@ -39,13 +40,12 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     if args.watch {
         return watch::run(frame).await;
     }
-    let status = if args.exit_when_ready { ready(frame).await? } else { status(frame).await? };
+    let (status, node) = if args.exit_when_ready { ready(frame).await? } else { status(&frame.cluster()?).await? };
     let (problem_report, members) = match frame.output.format() {
         Format::Name if !args.check => (None, Vec::new()),
-        Format::Name | Format::Json | Format::Jsonl => (Some(problems::read(&frame.cluster()?).await), Vec::new()),
+        Format::Name | Format::Json | Format::Jsonl => (Some(problems::read(&node).await), Vec::new()),
         Format::Table | Format::Wide => {
-            let cluster = frame.cluster()?;
-            let (problem_report, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
+            let (problem_report, members) = tokio::join!(problems::read(&node), read_members(&node));
             (Some(problem_report), members)
         }
     };
@@ -62,8 +62,28 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     Ok(Exit::OK)
 }
 
-async fn status(frame: &CommandFrame) -> Result<Document<Status>, Diagnostic> {
-    frame.cluster()?.fetch(status::STATUS.document().at(())).await
+/// Returns the status of one node, preferably of one that has a master, and a client for only that node. In a
+/// partition, the problems and the members of another node would contradict this status.
+async fn status(cluster: &Cluster) -> Result<(Document<Status>, Cluster), Diagnostic> {
+    let reply = cluster.send(status::STATUS.document().at(())).await?;
+    let first: Document<Status> = reply.answer()?;
+    if first.waits_for.is_some() && cluster.nodes().len() > 1 {
+        let asked: Vec<_> = cluster.nodes().iter().map(|node| Box::pin(status_with_master(cluster, node))).collect();
+        if let Ok((found, _)) = select_ok(asked).await {
+            return Ok(found);
+        }
+    }
+    Ok((first, cluster.only(&reply.node)))
+}
+
+/// Returns the status of a node and a client for only that node, or an error if the node has no master.
+async fn status_with_master(cluster: &Cluster, node: &str) -> Result<(Document<Status>, Cluster), Diagnostic> {
+    let brief = cluster.clone().within(cluster.call_timeout().min(OTHER_NODES_TIMEOUT));
+    let found: Document<Status> = brief.send_to(node, status::STATUS.document().at(())).await?.answer()?;
+    if let Some(wait) = &found.waits_for {
+        return Err(Diagnostic::new(Code::NoQuorum, &wait.why));
+    }
+    Ok((found, cluster.only(node)))
 }
 
 /// Returns the nodes, or none if they cannot be read. The status is useful without them.
@@ -105,20 +125,20 @@ async fn missing_voters(frame: &CommandFrame) -> Option<u8> {
     roster.target.checked_sub(1).filter(|missing| *missing > 0)
 }
 
-/// Waits until the node is ready, and returns its status.
-async fn ready(frame: &CommandFrame) -> Result<Document<Status>, Diagnostic> {
+/// Waits until the node is ready, and returns the same as [`status()`].
+async fn ready(frame: &CommandFrame) -> Result<(Document<Status>, Cluster), Diagnostic> {
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(Duration::from_secs(30));
     let mut ready_since = None;
     loop {
         wait_until_ready(begin, timeout, frame).await?;
-        let status = status(frame).await?;
+        let (status, node) = status(&frame.cluster()?).await?;
         let may_rise = ready_since.get_or_insert_with(Instant::now).elapsed() < VERSION_RISE_TIMEOUT;
         // The master may have died since the node was ready.
         let is_complete =
             no_master_error(&status).is_none() && !(may_rise && is_version_about_to_rise(&status, frame).await);
         if is_complete || begin.elapsed() >= timeout {
-            return Ok(status);
+            return Ok((status, node));
         }
         tokio::time::sleep(PAUSE).await;
     }
@@ -288,6 +308,9 @@ const NAMES_SHOWN: usize = 5;
 /// Time limit for the list of nodes.
 const MEMBERS_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Time limit for the other nodes if the first one has no master.
+const OTHER_NODES_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Pause between two requests while the node is not ready.
 const PAUSE: Duration = Duration::from_millis(50);
 
@@ -302,6 +325,20 @@ const NOTE_AFTER: Duration = Duration::from_secs(2);
 mod tests {
     use super::*;
     use crate::shell::output::Color;
+    use crate::tasks::mock_node::MockNode;
+
+    #[tokio::test]
+    async fn everything_is_read_from_a_node_that_has_a_master() {
+        let (cut_off, healthy) = (MockNode::bind(), MockNode::bind());
+        let addresses = [cut_off.address(), healthy.address()];
+        std::thread::spawn(move || {
+            let without_master = r#"{"schema":"tenure/v1","label":"n1","waits_for":{"why":"there is no master"}}"#;
+            cut_off.receive("\r\n\r\n").answer("200 OK", without_master);
+            healthy.receive("\r\n\r\n").answer("200 OK", r#"{"schema":"tenure/v1","label":"n2"}"#);
+        });
+        let (found, node) = status(&Cluster::new(addresses.clone())).await.unwrap();
+        assert_eq!((found.label.as_str(), node.nodes()), ("n2", &addresses[1..]));
+    }
 
     #[test]
     fn a_thousand_nodes_add_one_line() {

@@ -15,7 +15,7 @@ pub mod kind;
 pub mod limit;
 pub mod map;
 #[cfg(test)]
-mod mock_node;
+pub(crate) mod mock_node;
 mod options;
 mod outputs;
 pub mod past_tasks;

@@ -8,7 +8,6 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
-use api::cluster::status;
 use api::diagnostic::{Code, Diagnostic};
 use api::types::{ClusterProblems, Document, Member, Status};
 
@@ -31,12 +30,12 @@ async fn follow(frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
     let redraws = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
     let (mut drawn_lines, mut last_line, mut pause) = (0, None, PAUSE);
     loop {
-        let document = cluster.fetch(status::STATUS.document().at(())).await?;
+        let (document, node) = super::status(&cluster).await?;
         // The addresses have worked once, so from here on a refused connection is retried: the node may be restarting.
         cluster = cluster.patient();
         let status: &Status = &document;
         if redraws {
-            let (known_problems, members) = tokio::join!(problems::read(&cluster), read_members(&cluster));
+            let (known_problems, members) = tokio::join!(problems::read(&node), read_members(&node));
             pause = fleet::pause(PAUSE, members.len());
             drawn_lines = replace(drawn_lines, &all_lines(status, &members, &known_problems, output))
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot write to the terminal: {error}")))?;
