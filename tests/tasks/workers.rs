@@ -144,6 +144,35 @@ fn a_program_runs_once_although_no_report_gets_through_and_the_node_sends_its_at
 }
 
 #[test]
+fn an_attempt_whose_result_reaches_no_master_is_handed_back_and_does_not_fail() {
+    let (folder, (releases, mut released)) = (tempfile::tempdir().unwrap(), tokio::sync::mpsc::unbounded_channel());
+    let release = move || {
+        releases.send(()).expect("the test waits");
+        std::future::pending::<()>()
+    };
+    let no_master = async || {
+        let problem = json!({ "type": "about:blank#no-quorum", "code": "no-quorum", "detail": "no master" });
+        (StatusCode::SERVICE_UNAVAILABLE, Json(problem))
+    };
+    let reports = Reports::default();
+    let node = Router::new()
+        .route("/v1/workers", post(async || Json(json!({ "schema": "tenure/v1", "worker": "w", "ttl_ms": 6_000 }))))
+        .route("/v1/workers/w/complete", post(no_master))
+        .route("/v1/workers/w/release", post(release))
+        .route("/v1/workers/w/{verb}", post(refuse_reports))
+        .with_state(reports.clone());
+    runtime().block_on(async {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound").to_string();
+        tokio::spawn(axum::serve(listener, node).into_future());
+        let mut worker = command(&["--node", &address, "worker", "exec", "pay", "--", "true"], folder.path());
+        let _worker = Running(worker.stderr(Stdio::null()).spawn().expect("the binary is there"));
+        tokio::time::timeout(TIMEOUT, released.recv()).await.expect("the worker hands the attempt back");
+    });
+    assert!(reports.lock().is_empty());
+}
+
+#[test]
 fn a_worker_whose_polls_fail_says_so_and_hands_its_tasks_back() {
     let (folder, (leaves, mut left)) = (tempfile::tempdir().unwrap(), tokio::sync::mpsc::unbounded_channel());
     let leave = move || {

@@ -1,4 +1,4 @@
-"""A worker whose polls fail while its heartbeats succeed."""
+"""A worker whose polls or reports fail while its heartbeats succeed."""
 
 from __future__ import annotations
 
@@ -28,9 +28,25 @@ def linger() -> None:
     may_end.wait(2 * LONG)
 
 
-class Polls(unittest.TestCase):
+@tenure.task(at_most_once=True)
+def pay() -> str:
+    return "paid"
+
+
+class Faulty(unittest.TestCase):
+    tasks = (echo, linger)
+
+    def is_passed(self, node, task):
+        return True
+
+    def takes_results(self, node):
+        return True
+
     def start(self, nodes: int) -> None:
-        """Start a worker that loses the response to a poll unless ``is_passed`` accepts all of its tasks."""
+        """Start a worker that loses the response to a poll unless ``is_passed`` accepts all of its tasks.
+
+        Its results reach only the nodes that ``takes_results`` accepts.
+        """
         stack = ExitStack()
         self.addCleanup(stack.close)
         self.client = stack.enter_context(tenure.testing.cluster(nodes=nodes))
@@ -38,13 +54,15 @@ class Polls(unittest.TestCase):
         ask = Transport._ask
 
         def lossy(http, node, method, path, *rest):
+            if path.endswith(("/complete", "/results")) and not self.takes_results(node):
+                raise Unreached("timed out", sent=True)
             reply = ask(http, node, method, path, *rest)
             if path.endswith("/poll") and not all(self.is_passed(node, task) for task in reply.json()["tasks"]):
                 raise Unreached("timed out", sent=True)
             return reply
 
         stack.enter_context(mock.patch.object(Transport, "_ask", lossy))
-        worker = tenure.Worker([echo, linger], ttl=6, note=self.notes.append)
+        worker = tenure.Worker(list(self.tasks), ttl=6, note=self.notes.append)
         thread = threading.Thread(target=worker.run, daemon=True)
         thread.start()
         stack.callback(thread.join, LONG)
@@ -55,6 +73,27 @@ class Polls(unittest.TestCase):
     def assert_noted(self, remedy: str) -> None:
         assert any("timed out" in note and remedy in note for note in self.notes), self.notes
 
+
+class Results(Faulty):
+    tasks = (pay,)
+
+    def test_the_worker_takes_its_result_to_another_node(self) -> None:
+        seen: list[str] = []
+        self.takes_results = lambda node: seen.append(node) or node != seen[0]
+        self.start(nodes=2)
+        assert self.client.submit(pay).result(LONG) == "paid"
+        self.assert_noted("move")
+
+    def test_an_at_most_once_task_whose_result_reaches_no_node_is_lost(self) -> None:
+        self.takes_results = lambda node: False
+        self.start(nodes=1)
+        payment = self.client.submit(pay)
+        with self.assertRaises(tenure.TenureError):
+            payment.result(LONG)
+        assert payment.status()["state"] == "lost"
+
+
+class Polls(Faulty):
     def test_the_worker_moves_away_from_a_node_whose_responses_are_lost(self) -> None:
         seen: list[str] = []
         self.is_passed = lambda node, task: seen.append(node) or node != seen[0]

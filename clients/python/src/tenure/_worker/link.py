@@ -59,6 +59,19 @@ class Link:
         #: Cleared from the beginning of a move until a move has succeeded.
         self.is_settled = threading.Event()
         self.is_settled.set()
+        #: The value of ``moves`` when a failing request last called for a move, and the reason for the log.
+        self._move_request: tuple[int, str] | None = None
+
+    @property
+    def reason_to_move(self) -> str | None:
+        """The reason why the worker should leave its node although heartbeats succeed, if there is one."""
+        request = self._move_request
+        return request[1] if request and request[0] == self.moves else None
+
+    def call_for_move(self, moves: int, why: str) -> None:
+        """Ask for a move after the next heartbeat, unless the worker has moved since it counted ``moves``."""
+        if moves == self.moves:
+            self._move_request = (moves, why)
 
     @property
     def knows_parents(self) -> bool:
@@ -115,6 +128,19 @@ class Link:
         path = f"/v1/workers/{self._worker}/{verb}"
         return self.http.send("POST", path, body, repeatable=True, node=self.node, **options).json()
 
+    def ask_or_move(self, verb: str, body: dict[str, Any], **options: Any) -> Any:
+        """Send a request like :meth:`ask`, and call for a move if the node does not respond.
+
+        Heartbeats do not notice every fault of the path to the node, for example the loss of large packets.
+        """
+        node, moves = self.node, self.moves
+        try:
+            return self.ask(verb, body, **options)
+        except Unavailable as error:
+            if error.code == "unreachable" and node == self.node:
+                self.call_for_move(moves, f"`{verb}` fails although heartbeats reach the node: {error.message}")
+            raise
+
     def send_until_delivered(
         self,
         verb: str,
@@ -138,7 +164,7 @@ class Link:
             try:
                 # Tries are short if the worker can move, so that the next try can go to its new node.
                 limit = min(time_left, max(1.0, self.ttl / 2)) if self.can_move else time_left
-                return self.ask(verb, body, timeout=limit, once=is_tied_to_node)
+                return self.ask_or_move(verb, body, timeout=limit, once=is_tied_to_node)
             except TenureError as error:
                 is_moving = self.can_move and isinstance(error, (NotFound, Unavailable))
                 if is_moving and now() < end + outage:

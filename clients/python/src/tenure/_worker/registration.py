@@ -11,7 +11,8 @@ continue for that time, while the worker keeps trying.
 
 Polls can fail while heartbeats succeed, for example if the network drops large packets. The lease then stays valid, so
 the cluster would leave its tasks with this worker forever. The worker therefore alternates between two remedies: it
-moves to another node, and it hands back the attempts that it has not received.
+moves to another node, and it hands back the attempts that it has not received. It also moves if the node does not
+respond to a report, a checkpoint or a part of a log.
 
 A function runs once for each fencing token, even if a node of an older release sends the attempt again.
 
@@ -64,8 +65,6 @@ class Registration:
         #: The last error of a poll that was noted.
         self._last_poll_error = ""
         self._poll_failures = PollFailures(self._ttl)
-        #: The value of ``link.moves`` when failing polls last called for a move. While it is unchanged, one is due.
-        self._moves_at_move_request: int | None = None
         #: Lets other threads interrupt the poll that is in flight.
         self._poll_hangup = Hangup()
         # An attempt's time limit runs from the response to the poll, so stop polling while no process is ready.
@@ -233,8 +232,7 @@ class Registration:
             trouble = f"polls fail although heartbeats reach the node at {self.link.node}: {error.message}"
             # Every other remedy is a move.
             if self.link.can_move and self._poll_failures.remedies % 2:
-                self._notes.event(f"{trouble}; tries to move to another node")
-                self._moves_at_move_request = moves
+                self.link.call_for_move(moves, trouble)
             elif self._held:
                 self._notes.event(f"{trouble}; hands back the tasks that it has not received")
                 # For a poll with a new key, the node ends the attempts that are not in `held`.
@@ -402,8 +400,10 @@ class Registration:
             if orders["stop"]:
                 self._stop([runs[fence] for fence in orders["stop"] if fence in runs])
             # The present node renews the lease until another one takes over, so the search must not use the lease up.
-            wants_other_node = self._moves_at_move_request == self.link.moves
-            must_move = orders.get("is_leaving") or wants_other_node or not self.link.is_settled.is_set()
+            trouble = self.link.reason_to_move if self.link.can_move else None
+            if trouble:
+                self._notes.event(f"{trouble}; tries to move to another node")
+            must_move = orders.get("is_leaving") or trouble or not self.link.is_settled.is_set()
             if must_move and not self._move(min(self._stop_at, now() + self._ttl / 4)):
                 return
 

@@ -4,8 +4,8 @@ The pool that runs the functions calls :class:`Reports` when an attempt prints, 
 the node are made by background threads. A ``Run`` is the worker's record of one attempt.
 
 The *report* of an attempt's end has one of four verbs: ``complete`` for a result, ``fail``, ``suspend`` for a wait or a
-pause, and ``release``, which hands the attempt back. If a report does not get through, for example because the node
-refuses the result, a short failure with the reason takes its place.
+pause, and ``release``, which hands the attempt back. If the node refuses a report, a short failure with the reason
+takes its place. If a result reaches no node, the attempt is handed back, because its function has not failed.
 
 A worker *moves* when it resumes its registration at another node (see :mod:`.link`).
 """
@@ -208,7 +208,7 @@ class Reports:
                 end = now() + self._link.ttl
             else:
                 try:
-                    self._link.ask("log", body, timeout=self._link.ttl / 2)
+                    self._link.ask_or_move("log", body, timeout=self._link.ttl / 2)
                     return True
                 except TenureError as error:
                     if not (survives and isinstance(error, (NotFound, Unavailable)) and now() < end):
@@ -282,7 +282,7 @@ class Reports:
         return None
 
     def _deliver(self, run: Run, verb: str, report: dict[str, Any]) -> None:
-        """Send a report. If it does not get through, the attempt fails with the reason."""
+        """Send a report. If it does not get through, the attempt fails or is handed back with the reason."""
         try:
             self._link.send_until_delivered(verb, report, 2 * self._link.ttl, run.start.survives, run.moves_at_stop)
         except Lost:
@@ -295,16 +295,20 @@ class Reports:
             if (substitute := _suspension_for(run, verb, report, error)) is not None:
                 self._deliver(run, "suspend", substitute)
                 return
-            if verb == "suspend":
-                # The attempt is handed back and not failed, because a failure could undo the steps. The next attempt
-                # reaches the same wait, and suspends again.
-                why = sendable(f"its wait was not recorded: {error}"[:SHORT_MESSAGE_MAX])
+            # A node of release 0.3.0 refuses `release`. Only a cluster that lets workers move is known to accept it.
+            is_undelivered = verb == "complete" and isinstance(error, Unavailable) and self._link.can_move
+            if verb == "suspend" or is_undelivered:
+                # The attempt is handed back and not failed, because a failure could undo the steps, and would claim
+                # that an at-most-once task had no success. After a wait, the next attempt suspends again.
+                what = "result" if is_undelivered else "wait"
+                why = sendable(f"its {what} was not recorded: {error}"[:SHORT_MESSAGE_MAX])
                 self._link.send_until_delivered(
                     "release", {"fence": run.start.fence, "message": why}, timeout=2 * self._link.ttl
                 )
                 raise
             if verb == "complete":
-                message, retry = f"the result was refused: {error}", isinstance(error, Unavailable)
+                retry = isinstance(error, Unavailable)
+                message = f"the result was {'not recorded' if retry else 'refused'}: {error}"
             else:
                 message, retry = report["message"], report.get("retry", True)
             failure = Failed(run.start.fence, sendable(message[:SHORT_MESSAGE_MAX]), retry)

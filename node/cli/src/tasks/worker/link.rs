@@ -26,7 +26,7 @@ use api::endpoint::{Endpoint, Input, Name};
 use api::tasks::{task, workers};
 use api::types::{
     CompleteAttempt, FailAttempt, NewWorker, PageQuery, PollTasks, PolledTasks, RecordedAttempt, RegisteredWorker,
-    ResumedWorker, TaskQuery, TaskState, WorkerHeartbeat, millis,
+    ReleaseAttempt, ResumedWorker, TaskQuery, TaskState, WorkerHeartbeat, millis,
 };
 use protocol::TaskId;
 use protocol::backoff::Backoff;
@@ -369,7 +369,8 @@ impl WorkerLink {
         send().await.map(drop)
     }
 
-    /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason.
+    /// Reports the end of an attempt. If the report does not get through, the attempt fails with the reason. But it is
+    /// handed back if its result has reached no master, because its program has not failed.
     pub(super) async fn report(
         &self,
         ended: Result<CompleteAttempt, FailAttempt>,
@@ -385,6 +386,18 @@ impl WorkerLink {
             Err(error) if error.code != Code::Fenced => error,
             judged => return judged,
         };
+        if let Ok(result) = &ended
+            && error.code.is_retryable()
+        {
+            let why = format!("its result was not recorded: {}", error.message);
+            let mut release = ReleaseAttempt::default();
+            (release.fence, release.message) = (result.fence, why.chars().take(MESSAGE_MAX).collect());
+            let released = retrying(self.ttl, || self.call(workers::RELEASE, &release)).await.map(drop);
+            // A node of release 0.3.0 refuses this request, and gets the failure instead.
+            if !released.is_err_and(|refusal| !refusal.code.is_retryable() && refusal.code != Code::Fenced) {
+                return Err(error);
+            }
+        }
         let failure = match ended {
             Ok(CompleteAttempt { attempt, fence, .. }) => {
                 let message = format!("the result was refused: {}", error.message);
