@@ -31,6 +31,7 @@
 //!   cases.
 
 pub(crate) mod builder;
+mod cluster_stop;
 mod directory;
 mod launch;
 mod local;
@@ -279,7 +280,9 @@ impl Node {
         let sole_outputs = alarms::shown_sole_outputs(&inside.membership);
         inside.files.begin_shutdown();
         let began = std::time::Instant::now();
-        drain_actors(hosts, &inside.client, &node_runtime, drain, || inside.is_cluster_stopping()).await;
+        let began_in_gossip = inside.membership.now();
+        let is_cluster_stopping = || inside.is_cluster_stopping(began_in_gossip);
+        drain_actors(hosts, &inside.client, &node_runtime, drain, is_cluster_stopping).await;
         let time_left = || drain.saturating_sub(began.elapsed());
         let hand_over_files = async {
             inside.files.finish_shutdown(time_left()).await;
@@ -290,7 +293,7 @@ impl Node {
                 server.stop().await;
             }
         };
-        node_runtime.shutdown_after(time_left(), inside.is_cluster_stopping(), hand_over_files, stop_http).await;
+        node_runtime.shutdown_after(time_left(), is_cluster_stopping(), hand_over_files, stop_http).await;
         // Membership ends last, because the other nodes must keep their links to this node until the last result is
         // recorded.
         inside.membership.leave(LEAVE_TIMEOUT).await;

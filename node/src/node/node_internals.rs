@@ -16,16 +16,18 @@ use api::types::Secret;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
 use membership::Membership;
-use protocol::NodeId;
+use protocol::effects::Part;
 use protocol::replica::{Stats, Status};
-use sdk::client::Client;
+use protocol::{Nanos, NodeId};
+use sdk::client::{Client, ClientInternals as _};
 use sdk::handler::task_logs::TaskLogs;
 use security::{JoinToken, Keyring};
 use tokio::sync::watch;
 
+use super::cluster_stop;
 use crate::cluster::alarms::Alarms;
 use crate::cluster::members::Sightings;
-use crate::cluster::node_access::{Member, NodeAccess, NodeIdentity, Presence};
+use crate::cluster::node_access::{Member, NodeAccess, NodeIdentity};
 use crate::cluster::reach::{Reachability, WithoutGossip};
 use crate::cluster::readiness_state::Readiness;
 use crate::cluster::{gossip, member_tags, secrets};
@@ -60,20 +62,20 @@ pub(super) struct NodeInternals {
 
 impl NodeInternals {
     /// Waits until so many voters have left that a quorum is no longer possible, which means that the whole cluster is
-    /// stopping. An unreachable voter counts only if another voter has left on purpose, because a broken network can
-    /// recover.
-    pub(super) async fn is_cluster_stopping(&self) {
+    /// stopping. The shutdown of this node `began` at this time of the membership's clock.
+    pub(super) async fn is_cluster_stopping(&self, began: Nanos) {
+        let session = self.client.profile().application_session();
         loop {
             tokio::time::sleep(DEPARTURE_POLL).await;
             let Some(status) = self.status().await else { continue };
-            let members = self.members();
-            let has_presence = |voter: &NodeId, presence: Presence| {
-                members.iter().any(|member| member.node == *voter && member.presence == presence)
+            let view = self.membership.members();
+            let voters = if status.part == Part::Outside {
+                cluster_stop::voters_in_gossip(&view, self.mastership.borrow().cluster, began, session)
+            } else {
+                status.voters
             };
-            let left = status.voters.iter().filter(|voter| has_presence(voter, Presence::Left)).count();
-            let missing = status.voters.iter().filter(|voter| has_presence(voter, Presence::Unreachable)).count();
-            // The remaining voters are at most half of all voters, so they are no majority.
-            if left > 0 && 2 * (status.voters.len() - left - missing) <= status.voters.len() {
+            let members = Vec::from_iter(member_tags::presences(&view));
+            if cluster_stop::has_lost_quorum(self.identity.node, &voters, &members) {
                 return;
             }
         }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use futures_util::{FutureExt as _, future};
 use parking_lot::Mutex;
 use protocol::client::CallWork;
+use protocol::effects::Part;
 use protocol::state::{ActorAction, ActorOperation, Operation, Query, Stalls, StuckCause};
 use ractor::{Actor, ActorProcessingErr, ActorRef, RpcReplyPort, call, cast};
 use ractor_cluster::RactorClusterMessage;
@@ -285,24 +286,40 @@ impl Actor for Journal {
 
 #[test]
 fn post_stop_gets_its_drain_time_when_all_nodes_stop_together() {
+    assert!(is_flushed_when_all_stop(3, 0..3));
+}
+
+#[test]
+fn post_stop_gets_its_drain_time_on_a_non_voter_when_all_nodes_stop_together() {
+    assert!(is_flushed_when_all_stop(4, 3..4));
+}
+
+/// Returns true if `post_stop` finishes. The first three nodes are the voters, and `hosts` offer the singleton.
+fn is_flushed_when_all_stop(nodes: usize, hosts: std::ops::Range<usize>) -> bool {
     let (_turn, home) = (crate::support::Turn::take(), tempfile::tempdir().unwrap());
-    let ports = harness::reserve_ports(3).unwrap();
+    let ports = harness::reserve_ports(4).unwrap();
     let addresses = Vec::from_iter(ports.iter().map(|port| port.address.to_string()));
     let is_flushed = Arc::new(Mutex::new(false));
-    let start = |address: &String| {
-        let is_flushed = is_flushed.clone();
-        let node = Node::builder("journal").data_dir(home.path().join(address)).listen(address).join(&addresses);
-        node.singleton_with("journal", move |cx| (Journal(is_flushed.clone()), cx.client().clone())).start()
+    let start = |index: usize| {
+        let (is_flushed, address) = (is_flushed.clone(), &addresses[index]);
+        let mut node =
+            Node::builder("journal").data_dir(home.path().join(address)).listen(address).join(&addresses[..3]);
+        if hosts.contains(&index) {
+            node = node.singleton_with("journal", move |cx| (Journal(is_flushed.clone()), cx.client().clone()));
+        }
+        node.start()
     };
     crate::support::runtime().block_on(async {
-        let nodes = future::try_join_all(addresses.iter().map(start)).await.unwrap();
+        let nodes = future::try_join_all((0..nodes).map(start)).await.unwrap();
         future::join_all(nodes.iter().map(Node::seated)).await;
         // The default handler drops the call, which shows that the instance runs.
         let dropped = nodes[0].client().timeout(LONG).call_singleton("journal", Request::Fence).await;
         assert!(matches!(dropped, Err(Error::Actor(_))), "{dropped:?}");
+        let voters = |node: &Node| node.members().snapshot().iter().filter(|it| it.part == Part::Voter).count();
+        until(async || nodes.iter().all(|node| voters(node) == 3)).await;
         future::join_all(nodes.into_iter().map(|node| node.shutdown(LONG))).await;
     });
-    assert!(*is_flushed.lock());
+    *is_flushed.lock()
 }
 
 /// An actor that stops itself at a tick, and whose `post_stop` never returns.
