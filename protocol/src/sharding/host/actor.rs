@@ -46,6 +46,8 @@ struct InstanceRecord {
     phase: InstancePhase,
     /// The time at which the phase began.
     since: Nanos,
+    /// The time at which the instance was started, or got its last message.
+    work_since: Nanos,
     /// The instance's own fencing token.
     token: Fence,
     /// The call depth of the batch that has started the instance, or from which it got its last message.
@@ -166,6 +168,7 @@ impl HostedActor {
             self.instance = Some(InstanceRecord {
                 phase: InstancePhase::Starting,
                 since: cx.now,
+                work_since: cx.now,
                 token,
                 depth,
                 has_taken_message: false,
@@ -255,9 +258,11 @@ impl HostedActor {
             self.has_warned = true;
             cx.orders.push(ShardHostOrder::Warn(cx.key.clone(), trouble));
         }
-        let Some(InstanceRecord { phase, since, .. }) = &self.instance else { return };
-        let stopping_since =
-            cx.shard.revoked_at.into_iter().chain(matches!(phase, InstancePhase::Stopping).then_some(*since));
+        let Some(InstanceRecord { phase, since, work_since, .. }) = &self.instance else { return };
+        // A call that the shard has taken during its move gets the whole timeout, too. `advance` begins no work after
+        // one timeout, so a move takes at most two.
+        let moving_since = cx.shard.revoked_at.map(|revoked_at| revoked_at.max(*work_since));
+        let stopping_since = moving_since.into_iter().chain(matches!(phase, InstancePhase::Stopping).then_some(*since));
         if stopping_since.min().is_some_and(|since| cx.now.since(since) >= cx.settings.stop_timeout) {
             cx.orders.push(ShardHostOrder::Kill(cx.key.clone()));
         } else if matches!(phase, InstancePhase::Idle) && cx.now.since(self.last_used) >= cx.settings.idle_timeout {
@@ -281,6 +286,7 @@ impl HostedActor {
             let instance = self.instance.as_mut().expect("the instance is idle");
             cx.shard.remove_instance(mem::replace(&mut instance.depth, batch.depth));
             cx.shard.add_instance(batch.depth);
+            instance.work_since = cx.now;
             let (message, timeout) = (next.message.clone(), next.timeout(cx.now));
             cx.orders.push(ShardHostOrder::Pass(
                 cx.key.clone(),

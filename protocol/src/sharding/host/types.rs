@@ -22,7 +22,8 @@ pub struct HostSettings {
     pub version: u32,
     /// The time without messages after which an actor is stopped.
     pub idle_timeout: Duration,
-    /// The time that an actor has to stop, from the revocation of its shard or from the order to stop.
+    /// The time that an actor has to stop, from the revocation of its shard or from the order to stop. For an actor
+    /// that starts or gets a message after the revocation, it counts from then.
     pub stop_timeout: Duration,
     /// The most actors on one host.
     pub max_actors: usize,

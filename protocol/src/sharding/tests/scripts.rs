@@ -308,6 +308,24 @@ fn an_actor_that_holds_up_its_shard_is_killed_after_the_stop_timeout() {
 }
 
 #[test]
+fn h15_a_call_that_a_moving_shard_takes_late_gets_the_whole_stop_timeout() {
+    let mut script = Script::new(SETTINGS);
+    let shard = |key: &str| shard_of(key.as_bytes(), SETTINGS.shards);
+    let neighbour = (0..).map(|number| format!("k{number}")).find(|key| shard(key) == shard("a")).expect("a key");
+    let (stuck, late) = (script.batch("a"), script.batch(&neighbour));
+    script.begin(&stuck);
+    script.change(ShardAction::Drain);
+    let half = SETTINGS.stop_timeout / 2;
+    script.wait(half);
+    assert_eq!(script.deliver_nested(&late, 1), [start(&late, late.fence, 1)]);
+    script.tell_host(ShardHostInput::Started(late.key.clone()));
+
+    let (orders, kill) = (script.wait(half), ShardHostOrder::Kill(late.key));
+    assert!(orders.contains(&ShardHostOrder::Kill("a".into())) && !orders.contains(&kill), "{orders:?}");
+    assert!(script.wait(half).contains(&kill));
+}
+
+#[test]
 fn stuck_actors_fill_only_their_own_buffers() {
     let mut script = Script::new(SETTINGS);
     for key in (0..20).map(|number| format!("stuck-{number}")) {
