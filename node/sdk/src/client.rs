@@ -91,7 +91,7 @@ pub struct Client {
     /// The slot of the attempt to which this client was given.
     pub(crate) slot: Slot,
     /// The [depth](protocol::sharding::Callers::depth) of the actor to which this client was given: the number of
-    /// handlers that wait for its current message in a chain of nested calls.
+    /// handlers that wait for its current message in a chain of nested calls. It is zero for an attempt or a turn.
     #[cfg(feature = "ractor-0-16")]
     pub(crate) actor_depth: Option<Arc<std::sync::atomic::AtomicU8>>,
     /// The caches that all clients of this backend share.
@@ -217,7 +217,17 @@ impl Client {
     #[doc(hidden)]
     #[must_use]
     pub fn lending(self, slot: Slot) -> Self {
-        Self { slot, ..self }
+        Self { slot, ..self.for_handler() }
+    }
+
+    /// Returns a client for an attempt or a turn. A sharded actor may be waiting for either, so their calls count as
+    /// nested calls, which a moving shard still takes.
+    pub(crate) fn for_handler(self) -> Self {
+        Self {
+            #[cfg(feature = "ractor-0-16")]
+            actor_depth: Some(Arc::default()),
+            ..self
+        }
     }
 
     /// Returns a client for stale reads: it reads the local state of the node that it contacts, even if there is no

@@ -34,7 +34,7 @@ struct DurableRunner<A> {
 impl<A: DurableActor> ActorRunner for DurableRunner<A> {
     fn run(&mut self, batch: MessageBatch, jobs: &mut HostFutures) {
         let (id, client) = (ActorId::durable(A::KIND, batch.key.clone()), self.session.client.clone());
-        let turns = run_batch(self.actor.clone(), client.clone(), batch);
+        let turns = run_batch(self.actor.clone(), client.clone().for_handler(), batch);
         self.session.spawn(jobs, own_turn::scope(id, client, turns).map(Ok));
     }
 }

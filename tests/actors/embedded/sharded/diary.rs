@@ -10,7 +10,8 @@ use ractor_cluster::RactorClusterMessage;
 use tenure::actor::ActorCx;
 use tenure::prelude::*;
 
-use super::diaries;
+use super::relays::Relay;
+use super::{LONG, diaries, remind};
 
 #[derive(Clone, Default)]
 pub(super) struct Diary {
@@ -61,6 +62,12 @@ pub(super) enum Request {
     /// Does the same as `Ask`, in a task of its own for which the handler waits.
     #[rpc]
     Delegate(String, RpcReplyPort<u64>),
+    /// Does the same as `Ask`, through a durable actor.
+    #[rpc]
+    AskByTurn(String, RpcReplyPort<u64>),
+    /// Does the same as `Ask`, through a task of the cluster.
+    #[rpc]
+    AskByTask(String, RpcReplyPort<u64>),
     #[rpc]
     Panic(RpcReplyPort<u64>),
 }
@@ -113,6 +120,16 @@ impl Actor for Diary {
                 self.wait(cx).await;
                 let diaries = diaries(cx.client());
                 reply.send(tokio::spawn(async move { diaries.call(key, Request::Fence).await }).await??)?;
+            }
+            Request::AskByTurn(key, reply) => {
+                self.wait(cx).await;
+                let relay = cx.client().clone().timeout(LONG).actor::<Relay>(cx.key());
+                reply.send(relay.call(Some(key)).await?)?;
+            }
+            Request::AskByTask(key, reply) => {
+                self.wait(cx).await;
+                let task = cx.client().submit::<remind>(key).await?;
+                reply.send(task.result().await.unwrap())?;
             }
             Request::Panic(_reply) => panic!("on purpose"),
         }

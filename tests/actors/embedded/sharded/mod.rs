@@ -4,6 +4,7 @@ mod diary;
 mod faults;
 mod guarantees;
 mod references;
+mod relays;
 
 use tenure::actor::{ActorCx, Sharded, ShardedActors};
 use tenure::prelude::*;

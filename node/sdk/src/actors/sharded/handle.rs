@@ -1,7 +1,7 @@
 //! The handle through which an application reaches the sharded actors of one kind.
 //!
 //! The *depth* of a call is the number of handlers that wait for it in a chain of nested calls. It is zero for a call
-//! from outside an actor.
+//! from outside an actor or a task.
 
 use std::collections::HashMap;
 use std::marker::PhantomData;
@@ -141,9 +141,7 @@ impl<M: Message> ShardedActors<M> {
         let (sender, reply) = oneshot::channel();
         let (body, port) = envelope::seal(message(sender.into()), 0, MESSAGE_MAX)?;
         let port = port.ok_or_else(envelope::no_call)?;
-        // An actor may be waiting for the child or the task that makes this call with its client.
-        let of_owner = || Some(self.client.actor_depth.as_ref()?.load(Ordering::Relaxed).saturating_add(1));
-        let depth = handler_depth().or_else(of_owner).unwrap_or(0);
+        let depth = handler_depth().unwrap_or_else(|| client_depth(&self.client));
         let encoded = self.kind.call(checked_key(key.as_ref())?, body, depth, self.client.call_timeout()).await?;
         let _ = port.send(encoded.into());
         reply.await.map_err(|_| envelope::unreadable_reply::<R>())
@@ -203,6 +201,12 @@ impl<M> std::fmt::Debug for ShardedActors<M> {
 /// Returns the [depth](protocol::sharding::Callers::depth) of a call that the present task makes, if it runs a callback.
 fn handler_depth() -> Option<u8> {
     ActorLifecycle::current().map(|life| life.call_depth())
+}
+
+/// Returns the depth of a call through this client outside a callback. An actor may be waiting for the child, the turn
+/// or the attempt to which the client was given.
+pub(super) fn client_depth(client: &Client) -> u8 {
+    client.actor_depth.as_ref().map_or(0, |depth| depth.load(Ordering::Relaxed).saturating_add(1))
 }
 
 fn checked_key(key: &str) -> Result<Arc<str>, Error> {

@@ -24,7 +24,7 @@ use protocol::sharding::MESSAGE_MAX;
 use ractor::{Actor, ActorCell, ActorProcessingErr, ActorRef, ActorRuntime, ActorStatus, Message};
 use tokio_util::sync::CancellationToken;
 
-use super::handle::ShardedKind;
+use super::handle::{ShardedKind, client_depth};
 use crate::actors::plain::envelope;
 use crate::actors::plain::life::ActorLifecycle;
 use crate::actors::plain::message_in_flight::{self, MailboxMarker, Unmarked};
@@ -70,7 +70,7 @@ struct Reference<M> {
     /// The actor in whose callback the reference was made. Its calls probably come from the handlers of that actor.
     owner: Option<Arc<ActorLifecycle>>,
     /// Keeps the links of a client open, also if the application keeps only the reference.
-    _client: Client,
+    client: Client,
     message: PhantomData<fn(M)>,
 }
 
@@ -90,8 +90,8 @@ impl ShardedKind {
             (table.last_number, newest.map(ReferenceMailbox::forwarded))
         };
         let (closed, owner) = (CancellationToken::new(), ActorLifecycle::current());
-        let (kind, _client, message) = (self.clone(), client.clone(), PhantomData);
-        let reference = Reference { kind, key: key.clone(), number, closed: closed.clone(), owner, _client, message };
+        let (kind, client, message) = (self.clone(), client.clone(), PhantomData);
+        let reference = Reference { kind, key: key.clone(), number, closed: closed.clone(), owner, client, message };
         // ractor refuses to start an actor that is draining already, so the start must not wait for another task.
         let start = tokio::task::unconstrained(ActorRuntime::spawn(None, reference, earlier));
         let started =
@@ -171,7 +171,7 @@ impl<M> Reference<M> {
 impl<M: Message> Reference<M> {
     fn send(&self, message: M) -> Result<(), Error> {
         // The depth of a call is the number of handlers that wait for it in a chain of nested calls.
-        let depth = self.owner.as_ref().map_or(0, |life| life.call_depth());
+        let depth = self.owner.as_ref().map_or_else(|| client_depth(&self.client), |life| life.call_depth());
         // This comes before the encoding, so that a flood is dropped faster than it arrives.
         if !self.kind.outgoing.has_room(&self.key, depth) {
             return Err(Error::ActorUnavailable { waited: Duration::ZERO });
