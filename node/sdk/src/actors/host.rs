@@ -115,6 +115,8 @@ pub struct Joining(Vec<CancellationToken>);
 /// The steps in the life of the host of one kind. Each token is cancelled at its step.
 #[derive(Debug, Default)]
 pub(super) struct HostLifecycle {
+    /// True for a kind of durable actor.
+    is_durable: bool,
     /// The node has joined the hosts, or the cluster has refused that.
     joined: CancellationToken,
     /// Set when the node is about to leave. The host of sharded actors holds a receiver until it has *quiesced*, which
@@ -132,6 +134,8 @@ pub(super) struct HostLifecycle {
     pub(super) no_quorum: CancellationToken,
     /// The session under which a singleton runs on this node, while it does.
     running: watch::Sender<Option<SessionId>>,
+    /// Each running batch of a durable actor holds a receiver of this channel.
+    pub(super) turns: Mutex<watch::Sender<()>>,
 }
 
 impl ActorHosts {
@@ -139,7 +143,7 @@ impl ActorHosts {
     pub fn start(client: &Client, node: &str, kinds: impl IntoIterator<Item = Hosted>) -> Self {
         let (mut hosts, mut singletons) = (Self::default(), Vec::new());
         for hosted in kinds {
-            let signals = Arc::<HostLifecycle>::default();
+            let signals = Arc::new(HostLifecycle { is_durable: is_fenced(&hosted.kind), ..HostLifecycle::default() });
             if hosted.kind.purpose == SetPurpose::Singleton {
                 singletons.push((hosted.kind.clone(), signals.running.subscribe()));
                 hosts.singletons.push(signals.clone());
@@ -167,14 +171,20 @@ impl ActorHosts {
 
     /// Lets the work of the sharded actors come to an end while all of them still run, because their handlers may need
     /// each other, and no other node may be left to host them. `flush` delivers the messages that they send meanwhile.
+    /// The turns of durable actors that are running then may need them, too, and so they finish next.
     ///
     /// The singletons stop after the sharded actors have quiesced, but before these stop: sharded actors may call
     /// singletons, and a singleton's `post_stop` may call sharded actors. Cancellation safe.
     pub async fn quiesce<F: Future>(&self, flush: impl Fn() -> F) {
-        let limit = self.kinds.iter().map(|kind| *kind.quiescing_max.lock()).max().unwrap_or_default();
+        let mut limit = self.kinds.iter().map(|kind| *kind.quiescing_max.lock()).max().unwrap_or_default();
+        if limit.is_zero() && !self.singletons.is_empty() && self.kinds.iter().any(|kind| kind.is_durable) {
+            limit = PRESENT_TURNS_MAX;
+        }
         let steps = async {
             self.kinds.iter().for_each(|kind| kind.quiescing.send_modify(|is_quiescing| *is_quiescing = true));
             future::join_all(self.kinds.iter().map(|kind| kind.quiescing.closed())).await;
+            flush().await;
+            future::join_all(self.kinds.iter().map(|kind| kind.present_turns())).await;
             flush().await;
             self.singletons.iter().for_each(|kind| kind.leaving.cancel());
             future::join_all(self.singletons.iter().map(|kind| kind.ended.cancelled())).await;
@@ -187,17 +197,27 @@ impl ActorHosts {
 
     /// Hands all actors over to other nodes, and completes the batches in progress within `time`. When `no_quorum`
     /// resolves, nothing is handed over any more, but singletons and sharded actors still stop gracefully.
+    ///
+    /// The durable actors leave last, after at most half of `time`, because a `post_stop` may save its state in one.
     pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
-        self.kinds.iter().for_each(|kind| kind.leaving.cancel());
+        let first = Vec::from_iter(self.kinds.iter().filter(|kind| !kind.is_durable));
+        first.iter().for_each(|kind| kind.leaving.cancel());
+        let first_ended = future::join_all(first.iter().map(|kind| kind.ended.cancelled()));
         let left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
+        let leave = async {
+            let _ = tokio::time::timeout(time / 2, first_ended).await;
+            self.kinds.iter().for_each(|kind| kind.leaving.cancel());
+            let _ = tokio::time::timeout(LEAVE_MAX, left).await;
+        };
         let close = async {
             no_quorum.await;
+            self.kinds.iter().for_each(|kind| kind.leaving.cancel());
             self.kinds.iter().for_each(|kind| kind.no_quorum.cancel());
             future::pending().await
         };
         tokio::select! {
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
-            _ = future::join(tokio::time::sleep(time), tokio::time::timeout(LEAVE_MAX, left)) => {}
+            _ = future::join(tokio::time::sleep(time), leave) => {}
             () = close => {}
         }
         self.tasks.shutdown().await;
@@ -208,6 +228,14 @@ impl ActorHosts {
 /// early.
 fn is_fenced(kind: &SetId) -> bool {
     kind.purpose == SetPurpose::Actors
+}
+
+impl HostLifecycle {
+    /// Waits for the turns that are running, and not for those that begin meanwhile.
+    async fn present_turns(&self) {
+        let present = std::mem::take(&mut *self.turns.lock());
+        present.closed().await;
+    }
 }
 
 impl Joining {
@@ -477,6 +505,9 @@ pub(super) async fn join_all(jobs: &mut HostFutures) -> Result<(), Error> {
 
 /// The time that a node has to release its shards, also if its drain time is shorter.
 const LEAVE_MAX: Duration = Duration::from_secs(2);
+
+/// The longest time for which the singletons of a node without sharded actors wait for running turns.
+const PRESENT_TURNS_MAX: Duration = Duration::from_secs(30);
 
 /// The shortest pause between two checks of the state of this node.
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);

@@ -35,7 +35,9 @@ impl<A: DurableActor> ActorRunner for DurableRunner<A> {
     fn run(&mut self, batch: MessageBatch, jobs: &mut HostFutures) {
         let (id, client) = (ActorId::durable(A::KIND, batch.key.clone()), self.session.client.clone());
         let turns = run_batch(self.actor.clone(), client.clone().for_handler(), batch);
-        self.session.spawn(jobs, own_turn::scope(id, client, turns).map(Ok));
+        let running = self.session.signals.turns.lock().subscribe();
+        let turns = own_turn::scope(id, client, turns).inspect(move |_| drop(running));
+        self.session.spawn(jobs, turns.map(Ok));
     }
 }
 

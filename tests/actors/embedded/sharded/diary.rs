@@ -137,6 +137,10 @@ impl Actor for Diary {
     }
 
     async fn post_stop(&self, _: ActorRef<Request>, cx: &mut ActorCx) -> Outcome<()> {
+        if cx.key() == "saver" {
+            let relay = cx.client().actor::<Relay>("saved");
+            relay.call(None).await?;
+        }
         self.write(cx, Entry::Stop);
         Ok(())
     }

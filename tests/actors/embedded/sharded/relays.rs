@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use futures_util::future::join_all;
 use tenure::actor::{ActorError, DurableActor, Turn};
@@ -69,4 +70,30 @@ fn a_moving_shard_serves_a_call_that_returns_through_a_durable_actor_or_a_task()
             assert_eq!(replies.into_iter().find(Result::is_err), None);
         });
     }
+}
+
+#[test]
+fn the_last_node_serves_the_calls_of_a_running_turn() {
+    with_relay(1, async |mut cluster, relay| {
+        let (client, closed) = (cluster.connect().await.unwrap(), relay.diary.gate.lock().await);
+        host_of(&client, 1, "").await;
+        client.actor::<Relay>("ada").send(Some("bob".into())).await.unwrap();
+        until(async || relay.has_begun.load(Ordering::SeqCst)).await;
+        let open_late = async {
+            let probe = client.clone().timeout(Duration::from_millis(500)).sharded::<Request>("diary").unwrap();
+            until(async || probe.call("probe", Request::Fence).await.is_err()).await;
+            drop(closed);
+        };
+        tokio::join!(cluster.shutdown(0, LONG), open_late);
+        assert_eq!(relay.diary.of("bob").last(), Some(&Entry::Stop));
+    });
+}
+
+#[test]
+fn post_stop_reaches_a_durable_actor_on_the_last_node() {
+    with_relay(1, async |mut cluster, relay| {
+        diaries(&cluster.client(0)).call("saver", Request::Fence).await.unwrap();
+        cluster.shutdown(0, LONG).await;
+        assert_eq!(relay.diary.of("saver").last(), Some(&Entry::Stop));
+    });
 }
