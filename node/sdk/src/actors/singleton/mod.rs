@@ -5,9 +5,9 @@
 
 mod call;
 mod instance;
+mod progress;
 mod proxy;
 mod spec;
-mod start;
 
 pub use instance::hosted;
 pub(crate) use proxy::Proxies;
