@@ -3,6 +3,8 @@
 mod crowds;
 mod deployments;
 mod durable;
+#[cfg(feature = "ractor-0-16")]
+mod hanging_singletons;
 mod hosts;
 mod methods;
 #[cfg(feature = "ractor-0-16")]

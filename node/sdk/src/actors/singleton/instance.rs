@@ -99,8 +99,9 @@ async fn run_instance<A: Actor>(
     end_signal: DropGuard,
 ) -> Result<(), Error> {
     member.session.check_validity(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
-    let (mut instance, mut task) = member.watch_start(start(make, fence, &member)).await.map_err(Error::Invalid)?;
-    let watchdog = kill_if_stop_hangs(instance.actor.get_cell(), instance.life.clone(), &member);
+    let (mut instance, mut task) =
+        member.watch_start(fence, Box::pin(start(make, fence, &member))).await.map_err(Error::Invalid)?;
+    let watchdog = kill_if_stop_hangs(instance.actor.get_cell(), instance.life.clone(), fence, &member);
     let serve = async {
         tokio::select! {
             _ = &mut task => false,
@@ -122,13 +123,24 @@ async fn run_instance<A: Actor>(
     Ok(())
 }
 
-/// Kills an actor whose `post_stop` hangs, because no other instance can start meanwhile. During a shutdown, the node's
-/// time limit for the shutdown applies instead.
-async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<ActorLifecycle>, member: &HostSession) -> Infallible {
-    life.ending.notified().await;
-    tokio::time::sleep(STOP_TIMEOUT).await;
+/// Kills an actor whose `post_stop` hangs, or whose handler holds up a newer version, because no other instance can start
+/// meanwhile. During a shutdown, the node's time limit for the shutdown applies instead.
+async fn kill_if_stop_hangs(
+    actor: ActorCell,
+    life: Arc<ActorLifecycle>,
+    fence: Fence,
+    member: &HostSession,
+) -> Infallible {
+    let step = tokio::select! {
+        biased;
+        () = life.ending.notified() => {
+            tokio::time::sleep(STOP_TIMEOUT).await;
+            "finished `post_stop`"
+        }
+        () = member.holds_up_newer_version(fence) => "made way for a newer version",
+    };
     if !member.signals.leaving.is_cancelled() {
-        tracing::warn!("{} has not finished `post_stop` within {STOP_TIMEOUT:?}, and is killed", member.kind);
+        tracing::warn!("{} has not {step} within {STOP_TIMEOUT:?}, and is killed", member.kind);
         family::kill(&actor);
     }
     std::future::pending().await
@@ -165,7 +177,7 @@ impl<M: Message> SingletonInstance<M> {
         while let Some(MessageBatch { fence, stamp, messages, .. }) = batches.recv().await {
             let began = Instant::now();
             messages.iter().for_each(|message| self.pass(fence, message));
-            self.await_empty_mailbox().await;
+            self.member.watch_handlers(self.await_empty_mailbox()).await;
             if self.actor.get_status() < ActorStatus::Draining {
                 let growth = BATCH_TIME.div_duration_f64(began.elapsed()).min(GROWTH_MAX);
                 // Sizes the next batch so that it takes about `BATCH_TIME` at the speed of this one.
@@ -177,7 +189,7 @@ impl<M: Message> SingletonInstance<M> {
             while self.replies.try_join_next().is_some() {}
         }
         // ractor's `drain` is only the fallback, because a draining actor fails when it sends itself a message.
-        if self.await_empty_mailbox().await {
+        if self.member.watch_handlers(self.await_empty_mailbox()).await {
             self.actor.stop(None);
         } else {
             let _ = self.actor.drain();

@@ -119,7 +119,8 @@ pub(super) fn stuck(StuckActor { actor, cause, .. }: &StuckActor) -> ClusterProb
             warning(ProblemCode::ActorStuck, name, message, hint)
         }
         StuckCause::NotStarted(why) => {
-            let message = format!("the singleton `{}` does not start: {}", name.escape_debug(), why.escape_debug());
+            let message =
+                format!("the singleton `{}` does not start or respond: {}", name.escape_debug(), why.escape_debug());
             critical_if(true, warning(ProblemCode::SingletonDown, name, message, "see the logs of its nodes"))
         }
     }

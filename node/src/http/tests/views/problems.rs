@@ -426,5 +426,5 @@ async fn a_singleton_that_does_not_start_is_named_with_its_error() {
     let (kind, action) = (ActorId::singleton("desk").kind, ActorAction::NoteStart { failure: Some("no\nink".into()) });
     unlimited(&fixture).write(Operation::Actors(ActorOperation { kind, action })).await.unwrap();
     assert_eq!(alarms(&fixture).await, ["critical singleton-down"]);
-    assert_eq!(problems(&fixture).await[1], r"critical the singleton `desk` does not start: no\nink");
+    assert_eq!(problems(&fixture).await[1], r"critical the singleton `desk` does not start or respond: no\nink");
 }
