@@ -10,6 +10,7 @@ import pickle
 import random
 import subprocess
 import sys
+import tempfile
 import traceback
 import unittest
 from collections import Counter
@@ -18,6 +19,8 @@ from contextvars import Context
 from dataclasses import dataclass
 from datetime import date
 from functools import partial
+from pathlib import Path
+from types import ModuleType
 from typing import Any, NamedTuple, Optional, Protocol, TypedDict, Union
 from unittest import mock
 from urllib.error import HTTPError
@@ -162,6 +165,33 @@ class StoredErrors(unittest.TestCase):
     def test_a_renamed_class_pauses_the_task(self) -> None:
         record = {"name": "a", "error": "no", "error_detail": dump_error(Short(5)).replace("Short", "Old")}
         self.assertRaisesRegex(tenure.Suspended, "Old` does not exist", failure_of, record)
+
+    def after_move(self, error: Exception, old: str, source: str | None = None, folder: str = "") -> Any:
+        """Return the failure for an error whose class was in the module ``old``, which has this source or is gone."""
+        detail = dump_error(error).replace("steps.flows:", f"{old}:")
+        with tempfile.TemporaryDirectory(folder) as path, mock.patch.object(sys, "path", [path, *sys.path]):
+            if source is not None:
+                Path(path, f"{old}.py").write_text(source)
+            return failure_of({"name": "a", "error": "no", "error_detail": detail})
+
+    def test_a_class_that_has_moved_is_still_caught(self) -> None:
+        error = flows.Declined(402, {"visa"})
+        assert isinstance(self.after_move(error, "removed"), flows.Declined)
+        assert isinstance(self.after_move(error, "shim", "from steps.flows import *"), flows.Declined)
+        if sys.version_info >= (3, 11):
+            assert isinstance(self.after_move(ExceptionGroup("all", [error]), "removed"), flows.Declined)  # noqa: F821
+
+    def test_a_class_that_only_the_step_imports_is_not_taken_for_its_namesake(self) -> None:
+        error = flows.Declined(402, {"visa"})
+        own = self.after_move(error, "lazy", "class Declined(Exception): pass")
+        installed = self.after_move(error, "library", "from _errors import Declined", "site-packages")
+        assert not isinstance(own, flows.Declined) and not isinstance(installed, flows.Declined)
+
+    def test_a_class_with_two_possible_new_modules_pauses_the_task(self) -> None:
+        other = ModuleType("other")
+        other.Declined = type("Declined", flows.Declined.__bases__, {"__module__": "other"})
+        with mock.patch.dict(sys.modules, other=other), self.assertRaisesRegex(tenure.Suspended, "may have become"):
+            self.after_move(flows.Declined(402, {"visa"}), "removed")
 
     def test_a_damaged_detail_is_a_value_error(self) -> None:
         text = dump_error(self.stored(flows.Declined(402, {"visa"})))

@@ -4,17 +4,21 @@ Suppose that a waiting task has a ``shop.old:Order``, and the worker's function 
 The annotated class with the same qualified name then replaces the missing one. That would be wrong in two cases. The
 old module may exist but not be imported, which the receiver checks. Or the sender may have both classes, which only the
 sender can check: see :func:`with_namesakes`.
+
+A stored exception has no annotation, so :func:`moved_errors` searches all imported exception classes.
 """
 
 from __future__ import annotations
 
 import importlib.util
 import pkgutil
+import re
 import sys
 from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
+from importlib.machinery import ModuleSpec
 
-from .values import is_imported, name_of
+from .values import imported_class, is_imported, name_of
 
 
 def successor(name: str, annotated: Sequence[type]) -> type | None:
@@ -25,8 +29,29 @@ def successor(name: str, annotated: Sequence[type]) -> type | None:
     module, _, path = name.partition(":")
     for classes in (annotated, _subclasses(annotated)):
         if found := {cls for cls in classes if cls.__qualname__ == path}:
-            return found.pop() if len(found) == 1 and (is_imported(name) or not _exists(module)) else None
+            return found.pop() if len(found) == 1 and (is_imported(name) or not _spec_of(module)) else None
     return None
+
+
+def moved_errors(name: str) -> list[type]:
+    """Return the imported exception classes that the missing class ``name`` may have become by a move.
+
+    A step may import a module that later attempts do not import, and names such as ``HTTPError`` are common. So a class
+    counts as moved only if its old module has stopped defining it, and it never moves out of an installed package.
+    """
+    module, _, path = name.partition(":")
+    classes: list[type] = [BaseException]
+    for cls in classes:  # The list grows during the loop.
+        classes += type.__subclasses__(cls)
+    found = [cls for cls in dict.fromkeys(classes) if cls.__qualname__ == path and imported_class(name_of(cls)) is cls]
+    found = [cls for cls in found if not _is_standard(cls.__module__)]
+    if not found or not (spec := _spec_of(module)):
+        return found
+    if _may_define(spec, path.partition(".")[0]):
+        return []
+    # A library may give its classes the name of a module that only imports them.
+    is_installed = _is_standard(module) or re.search(r"(site|dist)-packages", spec.origin or "")
+    return [cls for cls in found if not is_installed or cls.__module__.partition(".")[0] == module.partition(".")[0]]
 
 
 def with_namesakes(sent: Iterable[type], annotated: Sequence[type]) -> list[type]:
@@ -47,13 +72,26 @@ def _subclasses(classes: Iterable[type]) -> Iterator[type]:
         yield from _subclasses(direct)
 
 
+def _is_standard(module: str) -> bool:
+    return module.partition(".")[0] in getattr(sys, "stdlib_module_names", sys.builtin_module_names)
+
+
+def _may_define(spec: ModuleSpec, name: str) -> bool:
+    """Return true if the source of a module has a class statement or an assignment for a name, or is unavailable."""
+    try:
+        source = spec.loader.get_source(spec.name)  # type: ignore[union-attr]
+    except Exception:
+        return True
+    return source is None or bool(re.search(rf"^\s*(class\s+{re.escape(name)}\b|{re.escape(name)}\s*=)", source, re.M))
+
+
 @lru_cache(maxsize=256)
-def _exists(module: str) -> bool:
-    """Return true if this process could import a module. It imports none, not even the packages above it."""
+def _spec_of(module: str) -> ModuleSpec | None:
+    """Return the spec of a module that this process could import. It imports none, not even the packages above it."""
     name, *parts = module.split(".")
     spec = getattr(sys.modules[name], "__spec__", None) if name in sys.modules else importlib.util.find_spec(name)
     for part in parts:
         name += f".{part}"
         finders = map(pkgutil.get_importer, (spec and spec.submodule_search_locations) or ())
         spec = next(filter(None, (finder.find_spec(name) for finder in finders if finder)), None)
-    return spec is not None
+    return spec

@@ -4,8 +4,8 @@ Suppose that a step of a workflow raises an exception, and the workflow catches 
 process, skips the step and must catch the same exception. So the exception is stored with the step, and rebuilt.
 
 Like the decoding of values, this only looks up classes in modules that are already imported, and runs no ``__init__``.
-A class that cannot be found or instantiated gets a *stand-in*: a new class of the same name, derived from its nearest
-usable base.
+A class that has moved is found by its qualified name. A class that cannot be found or instantiated gets a *stand-in*: a
+new class of the same name, derived from its nearest usable base.
 """
 
 from __future__ import annotations
@@ -19,7 +19,9 @@ from typing import Any, NoReturn
 from .._base.text import json_text
 from .._base.tokens import masked
 from . import models
+from .classes import moved_errors
 from .decoding import from_json
+from .remarks import log
 from .values import TAG, find_class, is_imported, name_of, to_json
 
 
@@ -40,11 +42,7 @@ def load_error(text: str | None) -> BaseException | None:
         return None
     try:
         form = json.loads(text)["python"]
-        # If the module of the error's class is imported but lacks the class, the class was renamed or removed after the
-        # error was stored. That is refused: with a stand-in, `except` could take another branch than in earlier
-        # attempts.
-        if is_imported(own := form["classes"][0]) and find_class(own) is None:
-            raise ValueError(f"the class `{own}` does not exist")
+        _check_classes(form)
         return _decode_error(form)
     except ValueError:
         raise
@@ -111,6 +109,37 @@ def _encode_error(error: BaseException, depth: int, part_max: int) -> dict[str, 
     }
 
 
+def _check_classes(form: dict[str, Any]) -> None:
+    """Raise :class:`ValueError` if the class of an error, or of a member of its group, was renamed or removed.
+
+    With a stand-in, ``except`` could take another branch than in earlier attempts.
+    """
+    own = form["classes"][0]
+    if find_class(own) is None and is_imported(own):
+        raise ValueError(f"the class `{own}` does not exist")
+    _class_named(own, form["classes"])
+    if any(name.endswith(":BaseExceptionGroup") for name in form["classes"]):
+        for member in (it for part in form["args"] for it in part.get("errors", ())):
+            _check_classes(member)
+
+
+def _class_named(name: str, stored: list[str]) -> type | None:
+    """Return one of the ``stored`` classes of an error. Raises :class:`ValueError` if its new module is uncertain."""
+    if found := find_class(name):
+        return found
+    # A class may have the name of one of its bases.
+    moved = [] if is_imported(name) else [cls for cls in moved_errors(name) if name_of(cls) not in stored]
+    if not moved:
+        return None
+    bases = [*filter(None, map(find_class, stored[1:]))] if name == stored[0] else []
+    fitting = [cls for cls in moved if all(issubclass(cls, base) for base in bases)]
+    module, _, path = name.partition(":")
+    if len(fitting) != 1:
+        raise ValueError(f"the class `{name}` does not exist, and may have become `{name_of(moved[0])}`")
+    log([f"`{path}` is not in `{module}`, so the class in `{fitting[0].__module__}` takes its place"])
+    return fitting[0]
+
+
 def _decode_error(form: dict[str, Any]) -> BaseException:
     # An argument or attribute whose class this process lacks is skipped, because most handlers never read it.
     args, attributes = [None] * len(form["args"]), {}
@@ -122,7 +151,7 @@ def _decode_error(form: dict[str, Any]) -> BaseException:
             with suppress(ValueError):
                 attributes[name] = _decode_part(part)
     for name in form["classes"]:
-        cls = find_class(name)
+        cls = _class_named(name, form["classes"])
         if cls is None or BaseException not in cls.__mro__:
             continue
         with suppress(Exception):
