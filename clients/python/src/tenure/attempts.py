@@ -28,12 +28,13 @@ from ._forms.decoding import from_json
 from ._forms.expected import check_checkpoint
 from ._forms.fields import check_options
 from ._forms.header import own_headers
+from ._forms.results import shape_of
 from .errors import Fatal as Fatal
 from .errors import Mistake as Mistake
 from .errors import Stopped as Stopped
 from .errors import TenureError
 from .steps._mistakes import pause_for
-from .steps.errors import Suspended
+from .steps.errors import Suspended, _UnreadableCheckpoint
 from .steps.methods import StepMethods
 
 if TYPE_CHECKING:
@@ -195,8 +196,17 @@ class Attempt(StepMethods):
             self.on_stop()
 
     def resume(self, default: T) -> T:
-        """Return the last checkpoint of an earlier attempt, or ``default``."""
-        return default if self._checkpoint is None else from_json(json.loads(self._checkpoint), self._checkpoint)
+        """Return the last checkpoint of an earlier attempt, or ``default``.
+
+        Raises :class:`ValueError` if this code cannot read the checkpoint. Unless you catch that, the task pauses.
+        """
+        if self._checkpoint is None:
+            return default
+        try:
+            state: T = from_json(json.loads(self._checkpoint), self._checkpoint, shape_of(type(default)))
+        except ValueError as error:
+            raise _UnreadableCheckpoint(f"the checkpoint cannot be read: {error}") from error
+        return state
 
     def checkpoint(self, state: Any) -> None:
         """Store a state from which the next attempt can resume.

@@ -6,7 +6,7 @@ fixed.
 
 Three kinds of errors pause a task: a ``Mistake``, which Tenure raises for a wrong use of its API; a *slip*, which is a
 programming error such as that ``NameError``; and the errors that the task lists in its option ``pause_on``. The first
-two do so only if a failure could undo steps.
+two do so only if a failure could undo steps. A checkpoint that the code cannot read also pauses its task.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from .._base.tokens import masked
 from .._calls.results import way_out
 from .._calls.retries import Retry, members_of, message_of
 from ..errors import Fatal, Mistake, Stopped
-from .errors import Suspended
+from .errors import Suspended, _UnreadableCheckpoint
 from .methods import _WithOptions
 from .races import First, Started
 
@@ -36,6 +36,10 @@ def pause_for(attempt: Attempt, error: BaseException) -> Suspended | None:
     """Return the pause that replaces an error of a step or of the function itself, and log the traceback."""
     if not isinstance(error, Exception) or attempt.stopped.is_set():
         return None
+    unreadable = next((it for it in members_of(error) if isinstance(it, _UnreadableCheckpoint)), None)
+    if unreadable and (state_of(attempt).assignment.may_repeat or state_of(attempt).pauses_at_mistakes):
+        remedy = f"deploy code that reads it, or start over with `tenure task resume {attempt.task} --restart`"
+        return Suspended("", f"{unreadable}; {remedy}")
     if not (is_slip(attempt, error) and state_of(attempt).pauses_at_mistakes) and not _is_in_pause_on(attempt, error):
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())

@@ -72,6 +72,10 @@ class StepAborted(BaseException):
     """
 
 
+class _UnreadableCheckpoint(ValueError):
+    """The code cannot decode the checkpoint. The function may catch this and start over; otherwise the task pauses."""
+
+
 def pause_for_input(attempt: Attempt, error: Exception, *, is_from_code: bool = False) -> None:
     """Pause a task with steps, or a child, whose input this code cannot accept. A failure would undo steps.
 
