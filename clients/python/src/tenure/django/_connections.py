@@ -9,6 +9,7 @@ itself, and returns them at its end.
 from __future__ import annotations
 
 import asyncio
+import select
 import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import suppress
@@ -21,6 +22,7 @@ from django import db
 from django.conf import settings
 from django.core.cache import caches, close_caches
 
+from .._base.clock import now
 from .._submission.hooks import around_attempt
 from ..attempts import Attempt
 
@@ -44,7 +46,7 @@ def lend_caches(_: Attempt) -> Iterator[None]:
 
 
 @around_attempt
-def renew_connections(_: Attempt) -> Iterator[None]:
+def renew_connections(attempt: Attempt) -> Iterator[None]:
     """Close the connections of this thread that are broken, or older than ``CONN_MAX_AGE``."""
     # Django allows no use of a connection in the thread of an event loop.
     if asyncio._get_running_loop() is not None:
@@ -56,6 +58,9 @@ def renew_connections(_: Attempt) -> Iterator[None]:
     try:
         yield
     finally:
+        if attempt.stopped.is_set():
+            for connection in _connections():
+                _cancel_statement(connection)
         _close_old()
         with _LOCK:
             _IDLE.update(_connections())
@@ -129,6 +134,24 @@ def _connections() -> list[Any]:
     return [one for one in known if one.connection is not None]
 
 
+def _cancel_statement(connection: Any) -> None:
+    """Cancel a statement of psycopg 3 that a stop has interrupted. The server would otherwise run and commit it."""
+    driver = connection.connection
+    with suppress(Exception):  # Other drivers have no `pgconn`, and the server may be unreachable.
+        if driver.pgconn.transaction_status != _STATEMENT_RUNS:
+            return
+        deadline = now() + CANCEL_WAIT
+        try:
+            # psycopg has `cancel_safe` from version 3.2 on.
+            driver.cancel_safe(timeout=CANCEL_WAIT) if hasattr(driver, "cancel_safe") else driver.cancel()
+            # The statement has ended only when the server has responded to it.
+            while driver.pgconn.is_busy() and (left := deadline - now()) > 0:
+                select.select([driver.pgconn.socket], [], [], left)
+                driver.pgconn.consume_input()
+        finally:
+            connection.close()
+
+
 def _close_old() -> None:
     if settings.configured:
         db.reset_queries()
@@ -138,6 +161,12 @@ def _close_old() -> None:
 
 #: Each attempt that waits may hold a connection, and PostgreSQL allows 100 by default, for all of its clients.
 AWAITING_MAX = 16
+
+#: The longest wait for a cancelled statement, in seconds. A worker kills the process two seconds after the interrupt.
+CANCEL_WAIT = 1.5
+
+#: libpq's transaction status ``PQTRANS_ACTIVE``.
+_STATEMENT_RUNS = 1
 
 #: The database connections of threads that are between two attempts.
 _IDLE: WeakSet[Any] = WeakSet()

@@ -6,7 +6,7 @@ import sqlite3
 import subprocess
 import sys
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from datetime import timedelta
 from unittest import mock
 
@@ -401,6 +401,18 @@ class WithLastingConnections(TransactionTestCase):
             self.assertIsNot(first, second)
         for database, _ in tasks.seen:
             self.assertRaisesRegex(sqlite3.ProgrammingError, "closed", database.cursor)
+
+    def test_a_stop_cancels_the_statement_that_it_has_interrupted(self):
+        idle, busy = mock.Mock(), mock.Mock()
+        idle.connection.pgconn.transaction_status, busy.connection.pgconn.transaction_status = 0, 1
+        busy.connection.pgconn.is_busy.return_value = False
+        attempt = tenure.Attempt(task="t1", attempt="t1#1", fence=1, once_key="t1")
+        connections = mock.patch.multiple(_connections, _connections=lambda: [idle, busy], _IDLE=set())
+        with connections, contextmanager(_connections.renew_connections)(attempt):
+            attempt.stop()
+        self.assertEqual(idle.mock_calls, [])
+        busy.connection.cancel_safe.assert_called_once()
+        busy.close.assert_called_once()
 
     def test_only_a_database_limits_the_tasks_that_wait(self):
         self.assertEqual(_connections.awaiting_max(), 16)
