@@ -92,11 +92,16 @@ class _Decoder:
         for attribute in sent:
             if attribute.startswith("__"):
                 raise ValueError(f"`{attribute}` is not a field of `{name}`")
+        if hasattr(cls, "__pydantic_fields__"):
+            own = models.field_names(cls, [*sent])
+            sent = {own[attribute]: item for attribute, item in sent.items()}
         attributes = self._fields(cls, sent, sent, {})
         for field in dataclasses.fields(cls):
             if field.name in attributes:
                 continue
-            if field.default is not dataclasses.MISSING:
+            if models.declares(cls, field.name):
+                attributes[field.name] = models.default_of(cls, field.name, attributes)
+            elif field.default is not dataclasses.MISSING:
                 attributes[field.name] = field.default
             elif field.default_factory is not dataclasses.MISSING:
                 attributes[field.name] = field.default_factory()

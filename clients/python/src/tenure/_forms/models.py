@@ -85,13 +85,14 @@ def split_state_of(model: Any, encode: Callable[[Any], object]) -> tuple[dict[st
 def field_names(cls: Any, sent: Sequence[str]) -> dict[str, str]:
     """Return the name in this class for each sent field. A field that was renamed has its old name as an alias."""
     names = {name: name for name in sent}
-    for name, field in cls.model_fields.items():
+    declared = _declared(cls)
+    for name, field in declared.items():
         if name not in names:
             # An alias is a string, an `AliasPath`, or an `AliasChoices` of those. Only a path of one name can be the
             # old name of the field.
             choices = getattr(field.validation_alias, "choices", [field.validation_alias])
             paths = (getattr(choice, "path", [choice]) for choice in (*choices, field.alias))
-            aliases = (path[0] for path in paths if len(path) == 1 and path[0] not in cls.model_fields)
+            aliases = (path[0] for path in paths if len(path) == 1 and path[0] not in declared)
             if alias := next((it for it in aliases if it in names), None):
                 names[alias] = name
     return names
@@ -155,6 +156,25 @@ def restored(cls: Any, fields: dict[str, Any], given: set[str], private: dict[st
     return model
 
 
+def declares(cls: Any, name: str) -> bool:
+    """Return true if pydantic, and not the module ``dataclasses``, knows the default of a field of a dataclass."""
+    return name in _declared(cls)
+
+
+def default_of(cls: Any, name: str, others: dict[str, Any]) -> Any:
+    """Return the default of a field that pydantic :func:`declares`. Raises :class:`ValueError` if it has none."""
+    field = _declared(cls)[name]
+    if field.is_required():
+        raise ValueError(f"the field `{name}` of `{cls.__name__}` is missing")
+    # From pydantic 2.10 on, a factory may take the other fields.
+    data = {"validated_data": others} if getattr(field, "default_factory_takes_validated_data", False) else {}
+    value, own = field.get_default(call_default_factory=True, **data), field.validate_default
+    if getattr(cls, "__pydantic_config__", {}).get("validate_default") if own is None else own:
+        with suppress(ValueError):  # Only a validator of the class may understand the default.
+            return validated_field(cls, name, value)
+    return value
+
+
 def with_stable_sets(value: Any) -> Any:
     """Return a value that pydantic has just built, with sets that have the same order in every process."""
     if is_model(type(value)):
@@ -196,7 +216,17 @@ def _json_of_field(cls: Any, name: str, value: Any) -> str | None:
 
 @lru_cache(maxsize=1024)
 def _adapter(cls: Any, name: str) -> Any:
-    return sys.modules["pydantic"].TypeAdapter(cls.model_fields[name].annotation)
+    return sys.modules["pydantic"].TypeAdapter(_declared(cls)[name].annotation)
+
+
+def _declared(cls: Any) -> dict[str, Any]:
+    """Return pydantic's ``FieldInfo`` for the fields of a model or a dataclass that have one."""
+    if is_model(cls):
+        return cls.model_fields  # type: ignore[no-any-return]
+    # A dataclass of the standard library may use `Field(…)`, too, if pydantic builds its instances.
+    info = getattr(sys.modules.get("pydantic.fields"), "FieldInfo", ())
+    defaults = {field.name: field.default for field in dataclasses.fields(cls) if isinstance(field.default, info)}
+    return {**defaults, **vars(cls).get("__pydantic_fields__", {})}
 
 
 def _mark_as_set(model: Any, names: Iterable[str]) -> None:
