@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, Union
 from unittest import mock
 
+import pydantic
 from django.utils.functional import lazystr
 from pydantic import AfterValidator, AliasChoices, AwareDatetime, BaseModel, Field, HttpUrl, create_model
 
@@ -171,6 +172,25 @@ class Examples(Case):
         old, new = moved(create_model("Cart")), create_model("Cart", fee=(Decimal, Field("1.5", validate_default=True)))
         assert self.received(old, old(), new).fee == Decimal("1.5")
 
+    def test_a_new_field_of_a_pydantic_dataclass_gets_the_default_in_its_declaration(self) -> None:
+        def version(annotation: Any, *default: Any, decorate: Any = pydantic.dataclasses.dataclass) -> Any:
+            body = {"__annotations__": {"added": annotation}, **dict(zip(["added"], default))}
+            return decorate(type("Mail", (), body))
+
+        old = moved(make_dataclass("Mail", []))
+        for new, default in (
+            (version(bool, Field(default=False)), False),
+            (version(bool, Field(default=False), decorate=dataclass), False),
+            (version(list, Field(default_factory=list)), []),
+            (version(Annotated[int, Field(default=3)]), 3),
+            (version(int, Field(default="3", validate_default=True)), 3),
+            (version(int, 3), 3),
+        ):
+            assert self.received(old, old(), new).added == default
+        self.assertRaisesRegex(ValueError, "`added`.*missing", self.received, old, old(), version(int, Field(gt=0)))
+        old = moved(make_dataclass("Mail", [("before", int)]))
+        assert self.received(old, old(7), version(int, Field(default=0, alias="before"))).added == 7
+
     def test_an_added_attribute_is_kept_if_its_header_is_lost(self) -> None:
         payload, names = sent(taking(Derived), "task", Derived("a"))
         with mock.patch("logging.Logger.warning"):
@@ -202,6 +222,10 @@ class Examples(Case):
             assert read_result(None, {"id": "t1", "state": "done", "output": output}) is Status.PAID
 
 
+Priority, Urgency = enum.IntEnum("Priority", "LOW HIGH"), enum.IntEnum("Urgency", "LOW NORMAL HIGH")
+LatLon, LonLat = namedtuple("LatLon", "lat lon"), namedtuple("LonLat", "lon lat")
+
+
 class Positions(Case):
     def check(self, old: Any, value: Any, new: Any) -> Any:
         input = sent(taking(old), "task", value)
@@ -223,6 +247,28 @@ class Positions(Case):
     def test_a_class_that_was_also_renamed_is_found_by_its_fields(self) -> None:
         old, new = namedtuple("old", "x y"), namedtuple("new", "x z y", defaults=[0])
         self.assertRaisesRegex(ValueError, "has the fields", self.check, old, old(1, 2), new)
+
+    def test_another_annotated_class_is_checked_although_the_old_one_still_exists(self) -> None:
+        assert self.check(Priority, Priority.LOW, Urgency) is Urgency.LOW
+        assert self.check(Priority, Priority.HIGH, int) == 2
+        for old, value, new in ((Priority, Priority.HIGH, Urgency), (LatLon, LatLon(1, 2), LonLat)):
+            self.assertRaisesRegex(ValueError, "caller's", self.check, old, value, new)
+            self.assertRaisesRegex(ValueError, "caller's", self.check, list[old], [value], list[new])
+            before, after = (moved(make_dataclass("Alarm", [("level", cls)])) for cls in (old, new))
+            self.assertRaisesRegex(ValueError, "caller's", self.check, before, before(value), after)
+        for more in ({"url": (HttpUrl, HttpUrl("https://a.example"))}, {"__config__": {"use_enum_values": True}}):
+            before, after = (moved(create_model("Alarm", level=(cls, ...), **more)) for cls in (Priority, Urgency))
+            self.assertRaisesRegex(ValueError, "caller's", self.check, before, before(level=Priority.HIGH), after)
+
+    def test_only_the_argument_with_the_other_class_is_checked_against_it(self) -> None:
+        def decoded(*args: Any, **kwargs: Any) -> Any:
+            old, new = lambda a, b: 0, lambda a, b: 0
+            old.__annotations__, new.__annotations__ = {"a": Priority, "b": Priority}, {"a": Urgency, "b": Priority}
+            return Parameters(new).decode(*sent(old, "task", *args, **kwargs))
+
+        assert decoded(Priority.LOW, Priority.HIGH) == ([Urgency.LOW, Priority.HIGH], {})
+        self.assertRaisesRegex(ValueError, "another number", decoded, Priority.HIGH, Priority.HIGH)
+        self.assertRaisesRegex(ValueError, "another number", decoded, a=Priority.HIGH, b=Priority.LOW)
 
     def test_a_tuple_that_only_the_caller_knows_goes_by_position(self) -> None:
         row, point = namedtuple("row", "y x"), namedtuple("point", "x y")

@@ -1,6 +1,9 @@
 """Random annotated values through Django's tasks. This is a program, because Django's settings are global."""
 
 import enum
+import json
+import os
+import subprocess
 import sys
 import time
 import warnings
@@ -56,7 +59,14 @@ def check_versions(client):
         while not (status := task.status()).pause:
             assert not status.is_final and time.monotonic() < deadline, status
             time.sleep(0.02)
-        task.cancel()
+        if task is tasks[-1] and not IS_EARLY:
+            # The claims do not apply to arguments that an operator has corrected.
+            envelope = json.loads(client._http.send("GET", f"/v1/tasks/{task.id}/input").json()["input"])
+            edited = json.dumps({**envelope, "args": [3]})
+            subprocess.run([os.environ["TENURE_BINARY"], "task", "resume", task.id, "--input", edited], check=True)
+            assert task.result(60)["value"] == 6
+        else:
+            task.cancel()
     with warnings.catch_warnings():
         warnings.simplefilter("ignore")
         assert tenure.django.task_of(double.enqueue("3")).result(60)["value"] == "33"

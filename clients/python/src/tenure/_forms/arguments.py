@@ -23,7 +23,8 @@ from __future__ import annotations
 import inspect
 import json
 import sys
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
 from functools import cached_property, lru_cache, partial
 from typing import Any
 
@@ -35,10 +36,10 @@ from .decoding import entries_of, from_json, is_object
 from .expected import Expected, ExpectedArguments
 from .header import Header, Names
 from .hints import scope_of
-from .instances import annotated_classes, layout_of
+from .instances import annotated_classes, layout_of, places_in
 from .losses import PLAIN
 from .marks import DEFAULT, GIVEN, MARK, Input, Origin, without_marks
-from .positions import check_positions, claim_positions
+from .positions import Place, check_places, check_positions, claim_places, claim_positions
 from .remarks import Remarks, log, warn
 from .shapes import ANY, NONE, Reader
 from .values import TAG, Objects, name_of, to_json, with_objects
@@ -90,7 +91,7 @@ class Parameters:
                 raise TypeError(str(error)) from None
             text, objects = with_objects(partial(self._encode, sent_args, sent_kwargs))
             warn(remarks)
-            claims = self.claims(unchecked, objects)
+            claims = self.claims(args, kwargs, unchecked, objects)
         # `ending` has the marks that the text still lacks. `Input` keeps them apart from the text.
         ending = "" if text[-1] in (GIVEN, DEFAULT) else MARK if text.startswith(_CALL) else MARK + GIVEN
         # Without marks, the receiver would take this dictionary for named arguments, or refuse it.
@@ -99,8 +100,8 @@ class Parameters:
         names = self._names(kwargs) if kwargs else {}
         return Input(text, ending, claims, names, max(len(args), len(self._positional), 1))
 
-    def claims(self, unchecked: Unchecked, objects: Objects) -> Claims:
-        """Return the claims for a call with these objects."""
+    def claims(self, args: Sequence[Any], kwargs: Mapping[str, Any], unchecked: Unchecked, objects: Objects) -> Claims:
+        """Return the claims for a call. ``objects`` are those in its arguments."""
         claims: Claims = {"unchecked": unchecked} if unchecked else {}
         for cls, attributes in objects.instances:
             layout_of(cls).claim(attributes, claims, objects)
@@ -108,7 +109,16 @@ class Parameters:
             claims["namesakes"] = namesakes
         if objects.members or objects.tuples:
             claim_positions(objects, self._annotated, claims)
+        if "enums" in claims or "tuples" in claims:
+            with suppress(RecursionError):  # An object of a registered type may contain itself.
+                claim_places(self._places(args, kwargs), claims)
         return claims
+
+    def _places(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Iterator[Place]:
+        """Yield the arguments of a call, and the fields of the objects in them."""
+        positional, named = self.expected.each(lambda key, it, value: Place(key, it.shape.classes, value), args, kwargs)
+        yield from (*positional, *named.values())
+        yield from places_in([args, kwargs])
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
         """Return the JSON of a call. Named arguments become positional, and defaults are added, where that is safe."""
@@ -154,6 +164,7 @@ class Parameters:
                 lambda _, expected, it: from_json(it, _TAG, expected.shape, is_input=True, claims=claims), args, kwargs
             )
         if not self.expected.is_annotated or self.expected.are_unchanged(args, kwargs):
+            self._check_places(args, kwargs, claims)
             return args, kwargs
         if origin.is_foreign:
             self.refuse_objects(args, kwargs)
@@ -172,7 +183,16 @@ class Parameters:
         remarks: Remarks = []
         arguments = self.expected.received(args, kwargs, remarks, claims)
         log(remarks)
+        self._check_places(*arguments, claims)
         return arguments
+
+    def _check_places(self, args: Sequence[Any], kwargs: Mapping[str, Any], claims: Claims | None) -> None:
+        """Raise :class:`ValueError` if another class has changed the meaning of a restored argument or field."""
+        if claims and "places" in claims:
+            remarks: Remarks = []
+            with suppress(RecursionError):  # An object of a registered type may contain itself.
+                check_places(self._places(args, kwargs), claims, remarks)
+            log(remarks)
 
     def refuse_objects(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> None:
         """Raise :class:`ValueError` if a scalar parameter would get a JSON object, other than the failure of a hook."""

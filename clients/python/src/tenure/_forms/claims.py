@@ -50,6 +50,9 @@ class Claims(TypedDict, total=False):
     namesakes: list[str]
     enums: dict[str, EnumClaim]
     tuples: dict[str, TupleClaim]
+    #: The enums and named tuples that each argument or field holds as annotated, with the names of the members. The
+    #: keys are the same as in ``unchecked``.
+    places: dict[str, dict[str, list[str]]]
 
 
 def has_matched(claims: Claims | None, subject: str, annotation: str) -> bool:

@@ -19,17 +19,18 @@ import dataclasses
 from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from enum import Enum
-from functools import lru_cache
+from functools import cached_property, lru_cache
 from typing import Any
 
 from . import models
 from .claims import Claims, has_matched, text_of
 from .hints import fields_of
 from .losses import PLAIN
+from .positions import Place
 from .remarks import Remarks
 from .sets import plain_type
 from .shapes import Notes, Reader, Shape
-from .values import Objects, parts_of
+from .values import Objects, is_named_tuple, parts_of
 
 
 class Layout:
@@ -107,6 +108,21 @@ class Layout:
             if self._has_enum_values and name in self.shapes:
                 objects.add([*self._members_in(name, value)])
 
+    def places(self, instance: Any) -> Iterator[Place]:
+        """Yield the fields of an instance whose annotations name an enum or a named tuple."""
+        for name, classes in self._positional_classes.items():
+            value = getattr(instance, name, None)
+            members = [*self._members_in(name, value)] if self._has_enum_values else []
+            yield Place(self._claim_key(name), classes, [value, members])
+
+    @cached_property
+    def _positional_classes(self) -> dict[str, list[type]]:
+        return {
+            name: classes
+            for name, shape in self.shapes.items()
+            if (classes := [cls for cls in shape.classes if issubclass(cls, Enum) or is_named_tuple(cls)])
+        }
+
     def _members_in(self, name: str, value: Any) -> Iterator[Enum]:
         """Yield the members for which the numbers in a field of a model with ``use_enum_values`` may stand."""
         for cls in self.shapes[name].classes:
@@ -164,6 +180,13 @@ def annotated_classes(cls: type) -> list[type]:
     """Return the classes that the fields of a dataclass or a model name. Any other class has none."""
     shapes = layout_of(cls).shapes.values() if dataclasses.is_dataclass(cls) or models.is_model(cls) else ()
     return [it for shape in shapes for it in shape.classes]
+
+
+def places_in(value: Any) -> Iterator[Place]:
+    """Yield the places in all dataclasses and models of a value."""
+    for part in parts_of(value):
+        if type(part) not in PLAIN and (dataclasses.is_dataclass(type(part)) or models.is_model(type(part))):
+            yield from layout_of(type(part)).places(part)
 
 
 def _is_same(restored: Any, value: Any) -> bool:

@@ -7,19 +7,32 @@ renamed causes a warning.
 
 The caller uses :func:`claim_positions` when it encodes the arguments, and the receiver uses :func:`check_positions`.
 ``annotated`` always has the classes that the annotations of the function's parameters name, in this process.
+
+A deployment may also annotate one argument or field with another class, and keep the old class for other uses. So the
+claims say which *place*, an argument or a field, holds which class: see :func:`claim_places` and :func:`check_places`.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Callable, Collection, Iterable, Mapping
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum, Flag
-from typing import Any
+from typing import Any, NamedTuple
 
 from .claims import Claims, EnumClaim, TupleClaim
 from .header import checksum
 from .remarks import Remarks
-from .values import Objects, imported_class, is_named_tuple, name_of
+from .values import Objects, imported_class, is_named_tuple, name_of, parts_of
+
+
+class Place(NamedTuple):
+    """An argument, or a field of an object in an argument."""
+
+    #: The position or the name of the argument, or ``Class.field``.
+    key: str
+    #: The classes that its annotation names.
+    classes: Sequence[type]
+    value: Any
 
 
 def claim_positions(objects: Objects, annotated: Collection[type], claims: Claims) -> None:
@@ -45,6 +58,37 @@ def check_positions(claims: Claims, annotated: Collection[type], remarks: Remark
     for name, named_tuple in tuples.items():
         classes = _counterparts(name, named_tuple["fields"], named_tuple["is_annotated"], annotated, tuples, _fields_of)
         _check_any(_check_tuple, named_tuple, classes, remarks)
+
+
+def claim_places(places: Iterable[Place], claims: Claims) -> None:
+    """Add the places of the classes that :func:`claim_positions` has claimed."""
+    claimed = {*claims.get("enums", ()), *claims.get("tuples", ())}
+    for key, classes, value in places:
+        for cls in (it for it in classes if name_of(it) in claimed):
+            if parts := [part for part in parts_of(value) if isinstance(part, cls)]:
+                held = claims.setdefault("places", {}).setdefault(key, {})
+                members = (name for part in parts if isinstance(part, Enum) for name in _numbered(part))
+                held[name_of(cls)] = sorted({*held.get(name_of(cls), ()), *members})
+
+
+def check_places(places: Iterable[Place], claims: Claims, remarks: Remarks) -> None:
+    """Raise :class:`ValueError` if a place is annotated with another class, in which its value means something else."""
+    enums, tuples = claims.get("enums", {}), claims.get("tuples", {})
+    for key, classes, _ in places:
+        held = claims.get("places", {}).get(key, {})
+        for name in sorted(held.keys() - {*map(name_of, classes)}):
+            others = [cls for cls in classes if name_of(cls) not in held]
+            if name in enums:
+                claim = enums[name].copy()
+                claim["members"] = {it: number for it, number in claim["members"].items() if it in held[name]}
+                _check_any(_check_enum, claim, _closest(others, claim["members"], _members_of), remarks)
+            elif name in tuples:
+                _check_any(_check_tuple, tuples[name], _closest(others, tuples[name]["fields"], _fields_of), remarks)
+
+
+def _closest(classes: list[type], names: Collection[str], names_of: Callable[[Any], Collection[str]]) -> list[type]:
+    """Return the classes that have one of these members or fields, or else all classes that have any."""
+    return [cls for cls in classes if {*names} & {*names_of(cls)}] or [cls for cls in classes if names_of(cls)]
 
 
 def _numbered(member: Enum) -> dict[str, int]:

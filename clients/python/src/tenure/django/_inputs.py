@@ -10,6 +10,7 @@ knows nothing of Django, and passes only the *bare* argument ``7``. The worker m
 
 from __future__ import annotations
 
+import json
 from collections.abc import Mapping, Sequence
 from copy import deepcopy
 from functools import cache, partial
@@ -19,10 +20,10 @@ from .._base.text import json_text
 from .._forms.arguments import Parameters, is_from_code
 from .._forms.claims import Claims
 from .._forms.expected import Expected
-from .._forms.header import Header
+from .._forms.header import Header, checksum
 from .._forms.marks import MARK, Input, Origin
 from .._forms.remarks import Remarks, log, warn
-from .._forms.values import TAG, Exact, Objects, to_json
+from .._forms.values import TAG, Exact, Objects, dumps, to_json
 from ..batch.hooks import Failure
 from ..tasks import Call
 from ._interfaces import interface_of
@@ -46,11 +47,17 @@ class Inputs(Parameters):
         return super().write(args, kwargs)._replace(claims=None)
 
     def _encode(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:
-        return super()._encode(args, kwargs) if envelope_in(args) else _as_call(args, kwargs)
+        if (envelope := envelope_in(args)) is None:
+            return _as_call(args, kwargs)
+        if "claims" in envelope:
+            args = [{**envelope, "checksum": _checksum_of_arguments(dumps(envelope))}]
+        return super()._encode(args, kwargs)
 
     def decode(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
         args, kwargs = super().decode(payload, header)
-        if envelope_in(args):
+        if envelope := envelope_in(args):
+            if "checksum" in envelope and envelope.pop("checksum") != _checksum_of_arguments(payload):
+                envelope.pop("claims", None)
             return args, kwargs
         if len(args) == 1 and not is_from_code(payload, header) and self._names_arguments(args[0]):
             args, kwargs = [], args[0]
@@ -96,7 +103,7 @@ def sent_arguments(
         raise TypeError(str(error)) from None
     warn(remarks)
     objects.add([args, kwargs])
-    return sent_args, sent_kwargs, parameters.claims(unchecked, objects)
+    return sent_args, sent_kwargs, parameters.claims(args, kwargs, unchecked, objects)
 
 
 def received_arguments(
@@ -162,6 +169,12 @@ def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]
     """Return the arguments that the caller has passed, given the decoded arguments of an input."""
     envelope = envelope_in(args)
     return (tuple(envelope["args"]), envelope["kwargs"]) if envelope else (args, kwargs)
+
+
+def _checksum_of_arguments(envelope: str | bytes) -> str:
+    """Return the checksum of the arguments in the JSON of an envelope. Decoded arguments would depend on the code."""
+    data = json.loads(envelope)
+    return checksum(json.dumps([data.get("args"), data.get("kwargs")], sort_keys=True).encode())
 
 
 def _as_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> str:

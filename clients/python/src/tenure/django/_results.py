@@ -31,6 +31,8 @@ class _OptionalKeys(TypedDict, total=False):
     is_mistaken: bool
     #: The caller's statements about which arguments match their annotations (see ``_forms/claims.py``).
     claims: Claims
+    #: The checksum of the arguments to which the claims apply. An operator may edit the arguments.
+    checksum: str
 
 
 class Envelope(_OptionalKeys):
