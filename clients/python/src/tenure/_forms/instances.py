@@ -185,8 +185,9 @@ def annotated_classes(cls: type) -> list[type]:
 def places_in(value: Any) -> Iterator[Place]:
     """Yield the places in all dataclasses and models of a value."""
     for part in parts_of(value):
-        if type(part) not in PLAIN and (dataclasses.is_dataclass(type(part)) or models.is_model(type(part))):
-            yield from layout_of(type(part)).places(part)
+        cls: Any = type(part)
+        if cls not in PLAIN and (models.is_model(cls) or dataclasses.is_dataclass(cls)):
+            yield from layout_of(cls).places(part)
 
 
 def _is_same(restored: Any, value: Any) -> bool:
