@@ -13,6 +13,10 @@
 //! An undamaged log is read as it is. If there is none, or if it is damaged or belongs to no cluster, the damaged logs
 //! in the directory are read as far as possible (see [`super::salvage`]). A normal start of a node never does that.
 //!
+//! `Recovery::read` is step 1. `Recovery::finish` calls `begin_anew` for step 2, which works in the *draft* directory
+//! `recovery.new` and renames it to `recovery`. `complete` is step 3, and finally renames that directory to
+//! `before-recovery-N`. A *log* on disk is a redb database (`FILE`) together with its journal (`JOURNAL`).
+//!
 //! # Invariants
 //!
 //! * A process that locks the directory finds only old files or only new ones, never a mixture.
@@ -110,8 +114,8 @@ impl Recovery {
     pub fn finish(&self, new: RecoveredIdentity, name: &str, unix_ms: u64) -> Result<PathBuf, StoreError> {
         let Self { directory, remembered, .. } = self;
         // The first durable state of the new cluster, and its cluster version.
-        let new = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
-        begin_anew(directory, new, None, name, unix_ms)
+        let successor = (remembered.succeeded_by(new, unix_ms), remembered.state.successor_version());
+        begin_anew(directory, successor, None, name, unix_ms)
     }
 }
 
@@ -208,7 +212,7 @@ impl RecoveredLog {
     fn read(directory: &LockedDirectory, damaged: Option<PathBuf>, unix_ms: u64) -> Result<Self, RecoveryError> {
         let draft = new_draft(directory)?;
         let database = damaged.clone().unwrap_or_else(|| directory.file(FILE));
-        let read = || {
+        let read_copy = || {
             copy(&database, &draft.join(FILE))?;
             let journal = if damaged.is_some() {
                 salvage::mend(&draft, directory.path())?
@@ -218,10 +222,10 @@ impl RecoveredLog {
             };
             Ok((DiskStore::open(&draft, unix_ms, PLACEHOLDER_NODE)?.load()?, journal))
         };
-        let read = read();
+        let result = read_copy();
         remove(&draft)?;
         // Errors name the original file, because the operator does not know the copy.
-        let (durable, journal) = read.map_err(|error| match error {
+        let (durable, journal) = result.map_err(|error| match error {
             StoreError::Corrupt { what, .. } => StoreError::Corrupt { path: database.clone(), what },
             StoreError::Retired { node, .. } => StoreError::Retired { path: database.clone(), node },
             StoreError::Format { found, known, .. } => StoreError::Format { path: database.clone(), found, known },
@@ -283,6 +287,7 @@ fn copy(from: &Path, to: &Path) -> Result<(), StoreError> {
 fn write_store(path: &Path, new: Durable, version: Version, unix_ms: u64) -> Result<(), StoreError> {
     let mut store = DiskStore::open(path, unix_ms, new.node)?;
     let Snapshot { meta, chunks } = new.snapshot.as_ref().expect("a recovered node begins with a snapshot");
+    // Each chunk of the snapshot is staged under its position. The last commit below installs the snapshot.
     let stage =
         |(place, chunk): (u32, &bytes::Bytes)| StoreChange::Stage { last: meta.last, place, chunk: chunk.clone() };
     let changes: Vec<StoreChange> = (0..).zip(chunks).map(stage).collect();

@@ -11,6 +11,14 @@
 //! A member's *generation* is foca's counter of its refutations, which foca itself calls the incarnation. A suspicion
 //! applies to one generation.
 //!
+//! So there are two ways to be declared down:
+//!
+//! * `accuse` starts the repeated probes of `recheck`. When foca's timer for the suspicion expires, `on_suspicion_over`
+//!   drops the suspicion, delays it, or hands the timer to foca (`pass_on`), which declares the member down.
+//! * `doubt` tells the member about the report. `on_doubt_over` declares it down if it has stayed silent.
+//!
+//! A parameter `name` is the identity of a member. `hears_others` implements the contact rule below.
+//!
 //! # Invariants
 //!
 //! * A suspicion is dropped if it was refuted, or if the member has answered a probe since. The node that suspects a
@@ -42,9 +50,9 @@ impl Engine {
         }
     }
 
-    /// Probes a suspected member with packets that carry the suspicion. `left` is the number of probes that follow this
-    /// one.
-    pub(super) fn recheck(&mut self, now: Nanos, name: Identity, left: u32, effects: &mut GossipEffects) {
+    /// Probes a suspected member with packets that carry the suspicion. `probes_left` is the number of probes that
+    /// follow this one.
+    pub(super) fn recheck(&mut self, now: Nanos, name: Identity, probes_left: u32, effects: &mut GossipEffects) {
         let accused = self.peers.get(name.node).filter(|peer| *peer.id == name && self.accused.contains(&name.node));
         let Some(row) = accused.map(MemberRecord::row) else { return };
         let rows = [row];
@@ -54,12 +62,12 @@ impl Engine {
         let mut relays = self.relays();
         relays.retain(|relay| relay.node != name.node);
         // The member's id chooses the first relay, and each further probe takes the next one.
-        let turn = (name.node.0 % 64) as usize + left as usize;
-        if let Some(&relay) = relays.iter().cycle().nth(turn) {
+        let relay_index = (name.node.0 % 64) as usize + probes_left as usize;
+        if let Some(&relay) = relays.iter().cycle().nth(relay_index) {
             self.send_packet(relay, FocaMessage::PingReq { target: name, probe_number: 0 }, &rows, effects);
         }
-        if left > 0 {
-            self.timers.set(now + self.suspicion_time() / RECHECKS, DueTimer::Recheck { name, left: left - 1 });
+        if probes_left > 0 {
+            self.timers.set(now + self.suspicion_time() / RECHECKS, DueTimer::Recheck { name, left: probes_left - 1 });
         }
     }
 
@@ -73,8 +81,8 @@ impl Engine {
         }
     }
 
-    /// Handles the end of the time in which a suspected member can refute. `held` is the number of times that this end
-    /// was already delayed because of the contact rule.
+    /// Handles the end of the time in which a suspected member can refute. `delays` is the number of times that this
+    /// end was already delayed because of the contact rule.
     pub(super) fn on_suspicion_over(
         &mut self,
         now: Nanos,
@@ -104,6 +112,7 @@ impl Engine {
         if !self.is_present(&name) || self.doubted.contains_key(&name.node) {
             return;
         }
+        // The value says if the member was heard since it was told. `mark_heard` sets it.
         self.doubted.insert(name.node, false);
         self.timers.set(now + self.doubt_time(), DueTimer::Doubt { name, tries: 1 });
         self.send_message(name.addr, &Message::SeenDown { name }, effects);

@@ -7,6 +7,16 @@
 //!
 //! `KnownMaster` is this node's view of the master and of its own role. The role `Part::Outside` means that the node
 //! stores no log, and so needs no history.
+//!
+//! `HistoryHandle` gives access to the history files of this node. Its method `wanted` lists the gaps, and a *source*
+//! is a voter that is up and may fill them. The three activities are:
+//!
+//! * Filling: `run` calls `keep_filled`, which calls `fill_from` for each source.
+//! * Searching: `complete` calls `search_voters`, and merges the pages of the voters into the local page.
+//! * Leaving: `hand_over` sends `Fill` to all voters, which then call `fill_from` with the leaving node as the source.
+//!
+//! `answer` handles the requests of all three from other nodes. No gaps are filled or handed over until the cluster
+//! version supports the exchange of files between nodes (`exchanges_files`).
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -72,7 +82,7 @@ impl ClusterHistory {
             (Err(why), _) => Err(why),
             (Ok(handle), HistoryRequest::Fetch(wanted)) => handle.fetch(wanted).await,
             (Ok(handle), HistoryRequest::Search(search)) => handle.search(search, SEARCH_MAX).await,
-            (Ok(handle), HistoryRequest::Fill) => match timeout(FILL_SLICE, self.fill_from(handle, from)).await {
+            (Ok(handle), HistoryRequest::Fill) => match timeout(FILL_TIME_PER_REQUEST, self.fill_from(handle, from)).await {
                 Ok(result) => result.map(|()| HistoryReply::Filled),
                 Err(_) => Ok(HistoryReply::Filling),
             },
@@ -93,13 +103,13 @@ impl ClusterHistory {
         &self,
         asker: Option<NodeId>,
         search: &HistorySearch,
-        mut own: HistoryPage,
+        mut page: HistoryPage,
     ) -> HistoryPage {
-        if !is_complete(&own) {
+        if !is_complete(&page) {
             // If the voters are too slow, the results keep their gap.
-            let _ = timeout(SEARCH_MAX, self.search_voters(asker, search, &mut own)).await;
+            let _ = timeout(SEARCH_MAX, self.search_voters(asker, search, &mut page)).await;
         }
-        own
+        page
     }
 
     /// Returns when a voter has filled its gaps from this node.
@@ -158,8 +168,8 @@ impl ClusterHistory {
     /// snapshot has left.
     async fn has_caught_up(&self) -> bool {
         let Ok(Answer::Summary(cluster)) = self.peers.client.read(Query::Summary).await else { return false };
-        let own = self.peers.client.read_stale(Query::Summary).await;
-        matches!(own, Ok(Answer::Summary(own)) if own.revision >= cluster.revision)
+        let local = self.peers.client.read_stale(Query::Summary).await;
+        matches!(local, Ok(Answer::Summary(local)) if local.revision >= cluster.revision)
     }
 
     async fn gaps_to_fill(&self, handle: &HistoryHandle) -> GapsToFill {
@@ -191,6 +201,8 @@ impl ClusterHistory {
     async fn fill_from(&self, handle: &HistoryHandle, source: NodeId) -> Result<(), String> {
         let mut asked = HashSet::new();
         loop {
+            // `insert` returns false for a gap that was requested before, so the loop ends even if the source cannot
+            // fill it.
             let next = handle.wanted().await?.into_iter().find(|gap| asked.insert(*gap));
             let Some(gap) = next else { return Ok(()) };
             let reply = self.ask(source, HistoryRequest::Fetch(gap)).await?;
@@ -224,6 +236,7 @@ impl ClusterHistory {
         }
     }
 
+    /// Repeats the request `Fill` until the voter has finished. A voter that needs more time replies with `Filling`.
     async fn hand_over_to(&self, voter: NodeId) -> Result<(), String> {
         for _ in 0..FILL_REQUESTS_MAX {
             if self.ask(voter, HistoryRequest::Fill).await? == HistoryReply::Filled {
@@ -279,7 +292,7 @@ const SEARCH_MAX: Duration = Duration::from_secs(1);
 
 /// The time for which a voter fills its gaps before it responds to a leaving node. The request times out after five
 /// seconds.
-const FILL_SLICE: Duration = Duration::from_secs(3);
+const FILL_TIME_PER_REQUEST: Duration = Duration::from_secs(3);
 
 /// The number of such requests after which a leaving node gives up: ten minutes in all.
 const FILL_REQUESTS_MAX: usize = 200;

@@ -7,6 +7,13 @@
 //! A reader never requests bytes beyond the end of a file. An empty part therefore means that the file is damaged, and
 //! the other locations are tried.
 //!
+//! There are three entry points for reads. `answer_stored` serves a client's request for an output, `failed_log` reads
+//! the log of a failed attempt, and `read_here` serves another node. The first two continue with `read_elsewhere` if
+//! this disk lacks the file. Separately, `copies` counts the locations of files without reading them.
+//!
+//! The *store* is the output store. The *machine* is this node's state machine for files, which knows the files that
+//! are needed or damaged: `self.machine()` locks it for a query, and `self.step` gives it an input.
+//!
 //! # Invariants
 //!
 //! * A file is reported as lost only if all of these locations have responded.
@@ -71,18 +78,19 @@ impl Files {
         let answer = match question {
             StoredQuestion::Part { attempt, stream, offset } => {
                 let id = FileId { attempt, kind: stream.into() };
-                let own = self.read_disk(id, offset).await;
-                if is_part(&own) {
-                    stored_answer(own)
+                let local_result = self.read_disk(id, offset).await;
+                if has_bytes(&local_result) {
+                    stored_answer(local_result)
                 } else if self.peers.exchanges_files().await {
-                    let found = self.read_elsewhere(Some(named), id, offset, own).await;
-                    if !is_part(&found) && !is_store_outage(&found) {
+                    let found = self.read_elsewhere(Some(named), id, offset, local_result).await;
+                    if !has_bytes(&found) && !is_store_outage(&found) {
                         // Tells the machine that no location has supplied the output.
                         self.step(Input::Missed(attempt.task));
                     }
                     stored_answer(found)
                 } else if named == self.peers.me {
-                    stored_answer(own)
+                    // The cluster version is not known to support copies of files, so only the writer is asked.
+                    stored_answer(local_result)
                 } else {
                     self.forward(named, question).await
                 }
@@ -117,33 +125,33 @@ impl Files {
     /// Returns the whole file with the end of a failed attempt's log, from this node or from a voter.
     pub(crate) async fn failed_log(&self, attempt: Attempt) -> Option<Bytes> {
         let id = FileId { attempt, kind: FileKind::Log };
-        let own = self.read_disk(id, 0).await;
-        let found = if is_part(&own) { own } else { self.read_elsewhere(None, id, 0, own).await };
+        let local_result = self.read_disk(id, 0).await;
+        let found = if has_bytes(&local_result) { local_result } else { self.read_elsewhere(None, id, 0, local_result).await };
         found.ok().flatten().filter(|file| !file.is_empty())
     }
 
     /// Reads a part for another node, from this node's disk or from its output store.
     pub(super) async fn read_here(&self, id: FileId, offset: u64) -> ReadResult {
-        let own = self.read_disk(id, offset).await;
-        if is_part(&own) {
-            return own;
+        let local_result = self.read_disk(id, offset).await;
+        if has_bytes(&local_result) {
+            return local_result;
         }
         let stored = timeout(RELAYED_STORE_TIMEOUT, self.read_store(id, offset)).await;
-        best_of(own, stored.unwrap_or_else(|_| Err(self.no_response_message(ReadLocation::Store))))
+        best_of(local_result, stored.unwrap_or_else(|_| Err(self.no_response_message(ReadLocation::Store))))
     }
 
     /// Tries the other locations in turn, until one returns the part. If a location is slow, the next one is tried
-    /// concurrently. `own` is the result from this node's disk.
+    /// concurrently. `local_result` is the result from this node's disk.
     pub(super) async fn read_elsewhere(
         &self,
         named: Option<NodeId>,
         id: FileId,
         offset: u64,
-        own: ReadResult,
+        local_result: ReadResult,
     ) -> ReadResult {
         let deadline = Instant::now() + READ_TIMEOUT;
         let voters = self.peers.known_voters().await;
-        let own = if voters.is_some() { own } else { best_of(own, Err("the voters are not known yet".into())) };
+        let local_result = if voters.is_some() { local_result } else { best_of(local_result, Err("the voters are not known yet".into())) };
         let mut sources = self.sources(named, voters.unwrap_or_default()).into_iter();
         let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<ReadLocation, ReadResult>::new());
         loop {
@@ -156,7 +164,7 @@ impl Files {
             let until = if next.is_some() { deadline.min(Instant::now() + SLOW_AFTER) } else { deadline };
             // The last three arms mean that no further result has arrived. The search ends only if no location is left.
             match (timeout_at(until, pending.next()).await, next) {
-                (Ok(Some((_, found))), _) if is_part(&found) => return found,
+                (Ok(Some((_, found))), _) if has_bytes(&found) => return found,
                 (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
                 (_, Some(ReadLocation::Named(node) | ReadLocation::Voter(node))) => self.peers.note_failure(node),
                 (_, Some(ReadLocation::Store)) => {}
@@ -168,7 +176,7 @@ impl Files {
         {
             answers.retain(|_, found| !is_store_outage(found));
         }
-        answers.into_values().fold(own, best_of)
+        answers.into_values().fold(local_result, best_of)
     }
 
     /// Returns the locations other than this disk. Locations that have recently failed come last.
@@ -221,9 +229,10 @@ impl Files {
             Err(error) => return Err(format!("its node cannot read the file: {error}")),
         };
         if offset == 0
-            && let Ok(Some(file)) = self.expected(id).await
+            && let Ok(Some(file)) = self.expected_file(id).await
             && file.bytes <= COPY_MAX
         {
+            // The result is read from the machine below, which records a damaged file.
             let _ = self.verify(file).await;
         }
         Ok(Some(if self.machine().is_damaged(id) { Bytes::new() } else { part }))
@@ -231,14 +240,14 @@ impl Files {
 
     async fn read_store(&self, id: FileId, offset: u64) -> ReadResult {
         let Some(store) = self.store.as_ref().filter(|_| id.kind != FileKind::Log) else { return Ok(None) };
-        let expected = self.expected(id).await.map_err(|why| StoredAnswer::store_outage(&why))?;
+        let expected = self.expected_file(id).await.map_err(|why| StoredAnswer::store_outage(&why))?;
         let Some(file) = expected else { return Ok(None) };
         let part = Box::pin(store.read(self.cluster(), file, offset)).await;
         part.map_err(|fault| StoredAnswer::store_outage(fault.as_str()))
     }
 
     /// Returns the length and the hash that a file should have.
-    async fn expected(&self, id: FileId) -> Result<Option<FileRef>, String> {
+    async fn expected_file(&self, id: FileId) -> Result<Option<FileRef>, String> {
         let known = self.machine().needed_file(id);
         if known.is_some() || id.kind == FileKind::Log {
             return Ok(known);
@@ -273,6 +282,7 @@ impl Files {
     async fn locate_at(&self, node: NodeId, files: Vec<FileRef>) -> BTreeMap<FileId, FileLocation> {
         let (mut found, counts_store_failures) = (BTreeMap::new(), node == self.peers.me || self.store.is_none());
         for batch in files.chunks(BATCH) {
+            // `have` asks the node which of these files it has.
             let Ok(places) = self.have(node, batch.to_vec(), Intent::Look).await else { break };
             let responses = batch.iter().map(|file| file.id).zip(places);
             found.extend(responses.filter(|(_, held)| counts_store_failures || *held != FileLocation::Unknown));
@@ -281,7 +291,7 @@ impl Files {
     }
 }
 
-fn is_part(found: &ReadResult) -> bool {
+fn has_bytes(found: &ReadResult) -> bool {
     matches!(found, Ok(Some(part)) if !part.is_empty())
 }
 
@@ -294,7 +304,7 @@ fn is_store_outage(found: &ReadResult) -> bool {
 fn best_of(first: ReadResult, second: ReadResult) -> ReadResult {
     // Tuples compare from left to right, and true is greater than false.
     let rank =
-        |found: &ReadResult| (is_part(found), is_store_outage(found), found.is_err(), matches!(found, Ok(Some(_))));
+        |found: &ReadResult| (has_bytes(found), is_store_outage(found), found.is_err(), matches!(found, Ok(Some(_))));
     if rank(&second) > rank(&first) { second } else { first }
 }
 

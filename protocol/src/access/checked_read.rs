@@ -8,6 +8,10 @@
 //! * Lists in the order of names begin at the prefix, and end after its last name.
 //! * Tasks and sessions are in the order of their ids, so the rows of other teams are read and left out.
 //!
+//! `narrow` adapts the first query, and chooses the `Goal` that says when the read is complete. `judge` checks a
+//! request against the client's `Access`, its role and prefix. `Access::visible` removes from a response what the
+//! client may not see.
+//!
 //! # Invariants
 //!
 //! * Filtering never makes a page shorter, so a client that takes a short page for the end of the list misses nothing.
@@ -75,7 +79,8 @@ impl<'a> CheckedRead<'a> {
     /// client can only continue after a key that it has seen.
     fn take_answer(&mut self, mut answer: Answer) -> Option<Answer> {
         if let (Answer::Found { next, .. }, Query::NewestWithKey(_)) = (&mut answer, &self.query) {
-            // A task without a record has no task type that shows which team it belongs to.
+            // The answer may name a task in `next` although the task has no record. No task type then shows which team
+            // it belongs to, so a client with a prefix does not get its id.
             next.take_if(|_| !self.access.prefix.is_empty());
         }
         if let (Answer::Keys(page), Query::List(list)) = (&answer, &mut self.query)
@@ -109,7 +114,8 @@ impl<'a> CheckedRead<'a> {
         let Answer::Nodes(all) = &answer else { return Some(self.access.visible(answer)) };
         self.query = Query::AwaitNodes { known: WorkerView::sum(all) };
         let visible = self.access.visible(answer);
-        (!matches!(&visible, Answer::Nodes(nodes) if WorkerView::sum(nodes) == known)).then_some(visible)
+        let is_unchanged = matches!(&visible, Answer::Nodes(nodes) if WorkerView::sum(nodes) == known);
+        (!is_unchanged).then_some(visible)
     }
 }
 
@@ -117,7 +123,7 @@ impl<'a> CheckedRead<'a> {
 /// [`judge`].
 fn narrow(query: &mut Query, prefix: &str) -> Goal {
     // Asks the cluster for a full page, and makes the client's own limit the goal.
-    let page = |limit: &mut u32| Goal::Rows(std::mem::replace(limit, PAGE).min(PAGE) as usize);
+    let request_full_page = |limit: &mut u32| Goal::Rows(std::mem::replace(limit, PAGE).min(PAGE) as usize);
     match query {
         // These guards hold if the query's prefix is wider than the token's. It is then narrowed to the token's.
         Query::List(list) if prefix.starts_with(&*list.prefix) => list.prefix = prefix.into(),
@@ -144,12 +150,12 @@ fn narrow(query: &mut Query, prefix: &str) -> Goal {
         {
             prefix.clone_into(asked);
         }
-        Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return page(limit),
+        Query::FindTasks { filter, limit, .. } if filter.kind.is_none() => return request_full_page(limit),
         Query::Schedules { after, limit } | Query::Limits { after, limit } | Query::Kinds { after, limit } => {
             *after = after.take().max(Some(just_before(prefix)));
-            return page(limit);
+            return request_full_page(limit);
         }
-        Query::Rights { limit, .. } | Query::Sessions { limit, .. } => return page(limit),
+        Query::Rights { limit, .. } | Query::Sessions { limit, .. } => return request_full_page(limit),
         // `OLDEST_NODE` is a special value of this query, which asks for the cluster version and does not wait.
         &mut Query::AwaitNodes { known } if (Query::AwaitNodes { known }) != Query::OLDEST_NODE => {
             *query = Query::Nodes;
@@ -190,7 +196,7 @@ fn right_after(last: &RightId, prefix: &str) -> Option<RightId> {
 }
 
 /// Returns a name that comes shortly before the prefix. A list begins after a given name, and the prefix itself may be
-/// a name that must be listed.
+/// a name that must be listed. For `photos/`, this is `photos.` followed by the greatest character.
 fn just_before(prefix: &str) -> String {
     let mut name = prefix.to_owned();
     if let Some(earlier) = name.pop().and_then(|last| ('\0'..last).next_back()) {
@@ -199,6 +205,7 @@ fn just_before(prefix: &str) -> String {
     name
 }
 
+/// Returns the number of rows in a page of one of the lists that `query_after` can continue, and zero otherwise.
 fn rows(page: &Answer) -> usize {
     match page {
         Answer::Schedules(page) => page.len(),

@@ -11,11 +11,20 @@
 //! Nodes that start later join the cluster. They accept the genesis from an elected leader, so from a cluster that
 //! works, and they are not initial voters. A leader offers the genesis to every node that it has a link to.
 //!
-//! # Invariants
+//! A *bid* is one attempt of a founder to collect the promises for a ballot. A node *confirms* a genesis by replying
+//! that it has accepted it. A `place` is a position in the join list, and a *guest* is a linked node that has not
+//! confirmed the genesis. The steps use these functions and messages:
 //!
-//! A *bid* is one attempt of a founder to collect the promises for a ballot. The message `Found` requests a promise,
-//! and the answer `Clean` gives it. A `place` is a position in the join list, and a *guest* is a linked node that has
-//! not confirmed the genesis.
+//! * `bid_again` sends `Found`, which requests a promise. `on_promise_request` gives the promise with the answer
+//!   `Clean`.
+//! * Once all promises have arrived, `propose` and `spread_genesis` send `Genesis`. An elected leader sends
+//!   `Established` instead. `on_genesis` handles both, and confirms with `GenesisReply`.
+//! * `on_confirmed` counts the confirmations, and `accept_if_it_decides` carries out step 4.
+//!
+//! A node that must never vote takes no part in a bootstrap that might make it a voter: `declines` checks for that.
+//! `mutants::is_on` enables a deliberate bug, and is false except in mutation tests.
+//!
+//! # Invariants
 //!
 //! * Two geneses never both reach a majority, if fewer than a majority of the initial voters lose their disk or are
 //!   replaced at their address. The length of the rest of the list does not matter. With the promises of a majority
@@ -88,7 +97,9 @@ pub enum Effect {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Founding {
     config: Config,
+    /// The highest ballot that this node has promised. An outbid founder raises its round to the round of the rival.
     promised: Ballot,
+    /// The genesis that this node has accepted.
     genesis: Option<Genesis>,
     /// The nodes at the positions of the join list, as links have found them.
     resolved: LiteMap<usize, NodeId>,
@@ -111,7 +122,7 @@ pub struct Founding {
     /// The time at which a waiting node asks the founder if their join lists are equal.
     compares_at: Nanos,
     /// True if the operator was told that a cluster exists of which this node is no initial voter.
-    told: bool,
+    has_noted_existing_cluster: bool,
     /// This node must not be an initial voter.
     never_votes: bool,
 }
@@ -144,7 +155,7 @@ impl Founding {
             without: BTreeSet::new(),
             deadline: now,
             compares_at,
-            told: false,
+            has_noted_existing_cluster: false,
             never_votes: false,
         }
     }
@@ -327,13 +338,13 @@ impl Founding {
     /// this node. This node passes on exactly that genesis.
     fn on_member(&mut self, now: Nanos, from: NodeId, genesis: Genesis, effects: &mut Vec<Effect>) {
         match &self.genesis {
-            Some(own) if own.cluster == genesis.cluster => return self.on_promise(now, from, effects),
+            Some(accepted) if accepted.cluster == genesis.cluster => return self.on_promise(now, from, effects),
             Some(_) => return,
             None if mutants::is_on(Bug::FoundsBesideMember) => return self.on_promise(now, from, effects),
             None => {}
         }
         // The leader of that cluster, if there is one, will send the genesis to this node.
-        if !genesis.voters.contains(&self.config.node) && !std::mem::replace(&mut self.told, true) {
+        if !genesis.voters.contains(&self.config.node) && !std::mem::replace(&mut self.has_noted_existing_cluster, true) {
             effects.push(Effect::Note(format!(
                 "cluster {:?} ({}) exists already: this node joins it as soon as it has a master",
                 self.config.name, genesis.cluster,
@@ -342,6 +353,7 @@ impl Founding {
         self.propose(now, genesis, Some(from), effects);
     }
 
+    /// Stops this node, because another node was started with a different cluster name, join list or number of voters.
     fn on_mismatch(
         &mut self,
         from: NodeId,
@@ -351,6 +363,7 @@ impl Founding {
         voters: u8,
         effects: &mut Vec<Effect>,
     ) {
+        // The answer belongs to the current bid, or to the request of `compare_lists`, which has the default ballot.
         let is_asked = self.bid.as_ref().is_some_and(|bid| bid.ballot == ballot) || ballot == Ballot::default();
         // After the creation of a cluster, the lists may differ.
         if !is_asked || self.genesis.is_some() || self.exists {
@@ -386,10 +399,10 @@ impl Founding {
     /// the offer comes from an elected leader.
     fn on_genesis(&mut self, from: NodeId, genesis: Genesis, is_established: bool, effects: &mut Vec<Effect>) {
         if self.genesis.is_none() {
-            let is_initial = genesis.voters.contains(&self.config.node);
-            let is_promised = genesis.ballot >= self.promised || mutants::is_on(Bug::AcceptsBelowPromise);
-            let accepts = is_established || is_initial && is_promised;
-            if !accepts && is_initial {
+            let is_initial_voter = genesis.voters.contains(&self.config.node);
+            let meets_promise = genesis.ballot >= self.promised || mutants::is_on(Bug::AcceptsBelowPromise);
+            let accepts = is_established || is_initial_voter && meets_promise;
+            if !accepts && is_initial_voter {
                 // The founder must try again with a higher ballot, even if the rival that this node has promised
                 // disappeared long ago.
                 let answer = FoundAnswer::Promised(self.promised);
@@ -411,7 +424,7 @@ impl Founding {
     /// now instead of after a timeout. Only the founder does so: if every node that holds the genesis did the same,
     /// they would interrupt each other's elections.
     fn on_confirmed(&mut self, now: Nanos, from: NodeId, genesis: &Genesis, effects: &mut Vec<Effect>) {
-        let is_ours = self.genesis_to_spread().is_some_and(|own| own.cluster == genesis.cluster);
+        let is_ours = self.genesis_to_spread().is_some_and(|spread| spread.cluster == genesis.cluster);
         if !is_ours {
             return;
         }
@@ -426,6 +439,7 @@ impl Founding {
         }
     }
 
+    /// Creates a cluster whose only voter is this node. This is the case of an empty join list.
     fn found_alone(&mut self, effects: &mut Vec<Effect>) {
         if self.declines(effects) {
             self.deadline = Nanos::NEVER;
@@ -491,7 +505,7 @@ impl Founding {
             return self.yield_to_rival(now, self.promised.node);
         }
         let genesis = match &self.genesis {
-            Some(own) => own.clone(),
+            Some(accepted) => accepted.clone(),
             None if self.exists || self.declines(effects) => return,
             None => {
                 let mut voters: Vec<NodeId> = self.initial_voters().flatten().copied().collect();
@@ -510,7 +524,8 @@ impl Founding {
         self.is_outbid = false;
         self.confirmed = holder.into_iter().chain([self.config.node]).collect();
         self.accept_if_it_decides(now, effects);
-        self.spread_genesis(now, false, effects);
+        let leads = false;
+        self.spread_genesis(now, leads, effects);
     }
 
     /// Accepts the proposal of this founder if that completes a majority of its initial voters, and starts an election.
@@ -532,8 +547,8 @@ impl Founding {
     fn spread_genesis(&mut self, now: Nanos, leads: bool, effects: &mut Vec<Effect>) {
         let Some(genesis) = self.genesis_to_spread() else { return };
         let mut has_unconfirmed_voter = false;
-        let is_initial = self.proposal.is_some() || genesis.voters.contains(&self.config.node);
-        let voters = genesis.voters.iter().filter(|_| is_initial || leads);
+        let is_initial_voter = self.proposal.is_some() || genesis.voters.contains(&self.config.node);
+        let voters = genesis.voters.iter().filter(|_| is_initial_voter || leads);
         for &node in voters.filter(|node| !self.confirmed.contains(node)) {
             has_unconfirmed_voter = true;
             let message = if leads { Message::Established(genesis.clone()) } else { Message::Genesis(genesis.clone()) };
@@ -619,6 +634,7 @@ impl Founding {
         Genesis { cluster, ballot, voters, target: self.config.voters.max(1) }
     }
 
+    /// Makes the next `tick` due immediately.
     fn wake(&mut self, now: Nanos) {
         self.deadline = self.deadline.min(now);
     }

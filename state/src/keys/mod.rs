@@ -9,6 +9,11 @@
 //! Three functions write a key: `set` only updates the map and its indexes, `store` also reports the change to watches,
 //! and `put` checks a client's request before it calls `store`.
 //!
+//! The *owner* of a key is a session, and the key is removed when that session ends. `require_open` refuses a plain
+//! request unless the key's access list gives the needed permission to anyone. `PathWrite` bundles the revision and the
+//! time of a write with the list that collects its changes for watches. `Step` is the context of the log entry that is
+//! being applied, and `step.grant()` takes the next revision.
+//!
 //! # Invariants
 //!
 //! * `created <= modified`, and both are revisions. A key that was deleted and created again never has an old revision.
@@ -66,6 +71,7 @@ pub struct Keys {
     bytes: u64,
     /// The sizes of the keys under the prefixes that have a quota.
     by_prefix: PrefixBytes,
+    /// The sum of the hashes of all keys. It is updated with each change.
     digest: Sum,
 }
 
@@ -177,6 +183,7 @@ impl Keys {
     pub(super) fn end_session(&mut self, session: SessionId, step: &mut Step<'_>) {
         let writing = &mut PathWrite { revision: step.grant(), time: step.time, changes: step.changes };
         let Some(owned) = self.owned.get(&session).cloned() else { return };
+        // `spared` is zero, except in the mutation test that deliberately leaves one key behind.
         let spared = usize::from(is_on(Bug::EphemeralOutlivesSession));
         for key in owned.keys.iter().skip(spared) {
             self.remove(key, KeyEnd::SessionEnded, writing);
@@ -214,12 +221,12 @@ impl Keys {
         newest: Revision,
         clients: &Clients,
     ) -> bool {
-        let fits = |attributes: &Attributes| {
+        let are_valid_attributes = |attributes: &Attributes| {
             let has_valid_life = !matches!(attributes.life, Life::Idle(ttl) if ttl > MAX_IDLE);
             self.has_tree() && key.len() <= MAX_PATH && attributes.access.size() <= MAX_ACCESS_BYTES && has_valid_life
         };
         let limits = TreeLimits::of(Version::NEWEST);
-        let is_sound = attributes.as_ref().map_or_else(|| check_key(&key).is_ok(), fits)
+        let is_sound = attributes.as_ref().map_or_else(|| check_key(&key).is_ok(), are_valid_attributes)
             && value.value.len() <= limits.value
             && value.created <= value.modified
             && value.modified <= newest
@@ -334,6 +341,7 @@ impl Keys {
     fn check_room(&self, key: &str, bytes: u64, context: &WriteContext<'_>) -> Result<(), Refused> {
         let freed = || self.values.get(key).map_or(0, |old| weight(key, &old.value, old.attributes.as_deref()));
         let growth = || bytes.saturating_sub(freed());
+        // First the quotas of the prefixes of this key, and then the limit for all keys.
         context.ceilings.check(self, std::iter::once_with(|| (key, growth())))?;
         let left = context.limit.saturating_sub(self.bytes);
         if bytes <= left || growth() <= left { Ok(()) } else { Err(full()) }
@@ -347,12 +355,14 @@ impl Keys {
             return writing.changes.push(ClusterChange::Key(change));
         };
         let was_readable = self.readable(&key).is_some();
+        // Updates the tree: the child count of the parent, and the reports of the key and of new directories above it.
         self.before_store(&key, &attributes.access, writing);
         self.set(key.clone(), value, Some(attributes));
         self.report(key, was_readable, KeyEnd::Deleted, writing);
     }
 
-    /// Reports the present value of a key to plain watches, or its end if they could see it and no longer can.
+    /// Reports the current value of a key to plain watches. If the key was readable before the write, and is deleted or
+    /// hidden after it, this reports a deletion with the cause `why`.
     fn report(&self, key: Arc<str>, was_readable: bool, why: KeyEnd, writing: &mut PathWrite<'_>) {
         let what = self.readable(&key).cloned().map(KeyEvent::Put).or(was_readable.then_some(KeyEvent::Deleted(why)));
         let change = what.map(|what| KeyChange { revision: writing.revision, key, what });

@@ -4,6 +4,10 @@
 //! changes. The gateway answers reads from its own copy of the *tree*, the cluster's keys seen as znodes. The replica
 //! sends it each newer copy as `TreeNews`, together with the changes that lead to that copy. *Ensemble* is ZooKeeper's
 //! word for the cluster, and a *zxid* is a revision.
+//!
+//! The methods `on_news` and `on_ensemble` receive the changes, and send their events through `fire`. Watches are set
+//! by `watch_after`, `add_watch` and `restore_watches`. To *hang up* is to close a client's connection. A *reserved*
+//! key belongs to `/zookeeper`, which the gateway provides itself.
 
 use std::fmt::Write as _;
 
@@ -49,6 +53,8 @@ impl Gateway {
     pub(super) fn on_ensemble(&mut self, ensemble: EnsembleView) {
         let service = ensemble.service;
         if service != self.ensemble.service {
+            // Returns the level for which a connection was opened. A session without `current`, its connection in the
+            // replicated state, is read-only. A connection that is still in its handshake fits any level.
             let service_of = |connection: &GatewayConnection| match &connection.session {
                 Some(session) if session.current.is_none() => Service::ReadOnly,
                 _ if matches!(connection.phase, ConnectionPhase::Greeting) => service,
@@ -96,6 +102,7 @@ impl Gateway {
         Ok(Reply::Number(0))
     }
 
+    /// Removes the watches of one kind from a path. With `only_checks`, it only checks that such a watch exists.
     pub(super) fn remove_watches(
         &mut self,
         id: ConnectionId,
@@ -121,6 +128,8 @@ impl Gateway {
     ) -> Result<Reply, Code> {
         let Watches { zxid, data, absent, children, persistent, recursive } = watches;
         let Self { znodes, watches: table, .. } = self;
+        // `missed` returns the event that the client has missed for a key, if any. That event is sent in place of
+        // setting the watch.
         let mut restore = |paths: &[String], kinds: WatchKinds, missed: &dyn Fn(&str) -> Option<EventKind>| {
             for key in paths.iter().filter_map(|path| key_of(path)) {
                 match missed(key) {
@@ -136,10 +145,10 @@ impl Gateway {
         });
         restore(absent, WatchKinds::DATA, &|key| znodes.stat(key).map(|_| EventKind::Created));
         // Some znodes, such as those that exist only as the prefix of other keys, do not record when they lost a child.
-        let is_unknown = |key: &str| !is_reserved(key) && !znodes.tree.counts_children(key);
+        let may_have_lost_child = |key: &str| !is_reserved(key) && !znodes.tree.counts_children(key);
         restore(children, WatchKinds::CHILDREN, &|key| match znodes.stat(key) {
             None => Some(EventKind::Deleted),
-            Some(stat) => (stat.pzxid > *zxid || is_unknown(key)).then_some(EventKind::ChildrenChanged),
+            Some(stat) => (stat.pzxid > *zxid || may_have_lost_child(key)).then_some(EventKind::ChildrenChanged),
         });
         restore(persistent, WatchKinds::PERSISTENT, &|_| None);
         restore(recursive, WatchKinds::RECURSIVE, &|_| None);
@@ -155,10 +164,11 @@ impl Gateway {
             return;
         }
         let znodes = self.znodes.with(tree);
-        let watching = connection.batch.reach(znodes.clone());
+        // `reach` records the tree for the reads at this point, and returns those of them that set a watch.
+        let watching_reads = connection.batch.reach(znodes.clone());
         let access = |read: &Request| znodes.check(watched_path(read).unwrap_or_default(), &connection.caller);
-        let results: Vec<_> = watching.iter().map(access).collect();
-        for (read, result) in watching.iter().zip(results) {
+        let results: Vec<_> = watching_reads.iter().map(access).collect();
+        for (read, result) in watching_reads.iter().zip(results) {
             self.watch_after(id, read, result.map(|()| &Reply::Empty));
         }
         self.touched.insert(id);
@@ -186,6 +196,7 @@ impl Gateway {
         for id in fired {
             let Some(connection) = self.connections.get_mut(&id) else { continue };
             self.touched.insert(id);
+            // `notify` buffers the event, and returns the size of the buffered events.
             if access.allows(&connection.caller, Permissions::READ) && connection.notify(&event) > EVENTS_MAX {
                 self.flush();
             }

@@ -15,6 +15,11 @@
 //! A `deaf` master receives no packets from other nodes, a `mute` master's packets are lost, and `cut_off` is both. The
 //! clients run in the router's namespace. None of their packets is dropped, and they can ask any node.
 //!
+//! `measure` builds two networks in turn. With three nodes it runs `failovers`, `outages` and `losses`, and with five
+//! nodes `partial_cuts`. The `Network` connects the namespaces through a router: `allow` takes a function that says for
+//! each sender and receiver if packets pass, and `heal` lets all packets pass again. Nodes are identified by their
+//! index.
+//!
 //! # Invariants
 //!
 //! * Every cut is undone and every namespace removed, also after an error or Ctrl-C.
@@ -99,6 +104,8 @@ impl NetnsPart {
 
 /// A cluster on a network.
 struct NetworkCluster {
+    /// The node processes and a client. `own` and `own_mut` return the processes, and `mend` restarts the killed nodes
+    /// and waits until the cluster is complete and idle.
     rig: Rig,
     network: Arc<Network>,
 }
@@ -126,6 +133,7 @@ enum Outage {
 struct FaultOutcome {
     /// Time until the next acknowledged write.
     gap: Duration,
+    /// The number of writes that the affected node acknowledged while it had no quorum.
     minority_acks: usize,
     /// Time from the end of the freeze or cut, if there was one, to an acknowledged write through the node.
     healed: Option<Duration>,
@@ -222,7 +230,7 @@ async fn partial_cuts(network_cluster: &mut NetworkCluster, output: &Output) -> 
         let (mut gap, mut changes) = (Duration::ZERO, 0);
         for round in 1..=PARTIAL_ROUNDS {
             network_cluster.rig.mend().await?;
-            let (master, before) = network_cluster.leader_and_epoch().await?;
+            let (master, epoch_before) = network_cluster.leader_and_epoch().await?;
             // For `bridge`, the master and one more node form one pair (`is_in_master_pair`), and only `bridge_node`
             // reaches both pairs.
             let bridge_node = (master + 1) % 5;
@@ -236,11 +244,11 @@ async fn partial_cuts(network_cluster: &mut NetworkCluster, output: &Output) -> 
             cut_result?;
             let acks = write_repeatedly(&network_cluster.rig.client, 1, PARTIAL_LENGTH).await;
             let longest = acks.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(PARTIAL_LENGTH);
-            let (_, after) = network_cluster.leader_and_epoch().await?;
+            let (_, epoch_after) = network_cluster.leader_and_epoch().await?;
             network_cluster.network.heal()?;
             output.note(format!("{name} {round}/{PARTIAL_ROUNDS}: longest gap {:.0} ms", ms(longest)));
             gap = gap.max(longest);
-            changes = changes.max(after - before);
+            changes = changes.max(epoch_after - epoch_before);
         }
         figures.push(Figure::new(format!("failover.netns.{name}.longest_gap"), ms(gap), "ms"));
         figures.push(Figure::new(format!("failover.netns.{name}.leader_changes"), changes as f64, ""));
@@ -254,13 +262,13 @@ async fn losses(network_cluster: &mut NetworkCluster, output: &Output) -> Result
     let mut lossless = f64::NAN;
     for percent in [0, 5, 10, 20] {
         network_cluster.rig.mend().await?;
-        let (_, before) = network_cluster.leader_and_epoch().await?;
+        let (_, epoch_before) = network_cluster.leader_and_epoch().await?;
         network_cluster.network.lose(percent)?;
         let acks = write_repeatedly(&network_cluster.rig.client, LOSS_CONCURRENCY, LOSS_LENGTH).await;
         network_cluster.network.lose(0)?;
         let rate = acks.len() as f64 / LOSS_LENGTH.as_secs_f64();
-        let (_, after) = network_cluster.leader_and_epoch().await?;
-        output.note(format!("{percent} % packet loss: {rate:.0} writes per second, {} leader changes", after - before));
+        let (_, epoch_after) = network_cluster.leader_and_epoch().await?;
+        output.note(format!("{percent} % packet loss: {rate:.0} writes per second, {} leader changes", epoch_after - epoch_before));
         if percent == 0 {
             lossless = rate;
             figures.push(Figure::new("failover.netns.loss_0.per_s", rate, "1/s"));
@@ -268,7 +276,7 @@ async fn losses(network_cluster: &mut NetworkCluster, output: &Output) -> Result
         }
         let name = format!("failover.netns.loss_{percent}");
         figures.push(Figure::new(format!("{name}.rate_share"), 100.0 * rate / lossless, "%"));
-        figures.push(Figure::new(format!("{name}.leader_changes"), (after - before) as f64, ""));
+        figures.push(Figure::new(format!("{name}.leader_changes"), (epoch_after - epoch_before) as f64, ""));
     }
     Ok(figures)
 }
@@ -309,7 +317,7 @@ impl NetworkCluster {
             return Ok(outcome);
         }
         tokio::time::sleep(FAULT_DURATION).await;
-        let (_, before) = self.leader_and_epoch().await?;
+        let (_, epoch_before) = self.leader_and_epoch().await?;
         let heal = Instant::now();
         match fault {
             NetworkFault::Frozen => self.rig.own_mut()?.resume(victim),
@@ -320,8 +328,10 @@ impl NetworkCluster {
         // A write that both began and was acknowledged while the victim was isolated cannot have reached a quorum.
         outcome.minority_acks = acks.iter().filter(|ack| ack.begin >= cut && ack.end <= heal).count();
         self.rig.mend().await?;
-        let (_, after) = self.leader_and_epoch().await?;
-        outcome.healed_epochs = after - before;
+        let (_, epoch_after) = self.leader_and_epoch().await?;
+        outcome.healed_epochs = epoch_after - epoch_before;
+        // The client has written increasing numbers. If the key holds less than the last acknowledged number, a write
+        // was lost.
         let last = acks.last().map_or(0, |ack| ack.number);
         let found = client.kv().get(SINGLE_NODE_KEY).await?;
         let found = found.and_then(|found| std::str::from_utf8(&found.value).ok()?.parse::<u64>().ok());

@@ -8,8 +8,15 @@
 //! client follows the claim with further requests. Any other claim is answered when it is granted, or fails after
 //! `wait_ms`.
 //!
-//! `explained` converts the result of a call like `HttpState::answer`, and adds the name and the holder of the
-//! primitive to an error. `long` sends a query that the cluster answers only when its condition is met.
+//! The handlers share these helpers from other modules:
+//!
+//! * `state.answer` awaits a call to the cluster, and converts its error for HTTP. `state.await_change` does the same
+//!   for a call that waits for a change, and ends that wait with an error during an outage.
+//! * `explained` converts a result, too, and adds the name and the holder of the primitive to an error.
+//! * `long` sends a query that the cluster answers only when its condition is met.
+//! * `page` reads a primitive with the holders whose fencing tokens exceed a given one, so `Fence(0)` selects the first
+//!   page. `changed_page` waits for a change, and then reads the first page.
+//! * `ClaimHandle::enter` sends a claim, and `ClaimHandle::take` also waits for its grant.
 //!
 //! # Invariants
 //!
@@ -117,8 +124,10 @@ async fn claim_with_key(
         return not_granted(state, client, &right).await;
     }
     let Claimed { claim, fence } = explained(state, client, &right, result).await?.try_into().map_err(Error::from)?;
+    // `fence` is `Some` if the claim was granted immediately.
     let response = match (fence, timeout) {
-        // The response does not contain the item of a queue or the round of a barrier.
+        // For most primitives, the fencing token describes the whole grant. The item of a queue and the round of a
+        // barrier are not in the response, so the last arm reads them.
         (Some(fence), _) if !matches!(right.kind, RightKind::Queue | RightKind::Barrier) => {
             return Ok((claim, ClaimState::Held(Grant { fence, round: fence, item: None })));
         }
@@ -186,7 +195,7 @@ async fn show(
     let client = state.client(&headers);
     let RightQuery { after, after_fence, .. } = query;
     let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
-    let first = page(&client, &right, after_fence.unwrap_or(Fence(0)));
+    let current_page = page(&client, &right, after_fence.unwrap_or(Fence(0)));
     let view = match (after, after_fence) {
         (Some(_), Some(_)) => {
             return Err(Diagnostic::new(Code::Usage, "`after` and `after_fence` cannot be combined")
@@ -197,10 +206,10 @@ async fn show(
             let changes = state.await_change(&headers, changed_page(&client, &right, after));
             match tokio::time::timeout(wait, changes).await {
                 Ok(view) => view?,
-                Err(_) => state.answer(first).await?,
+                Err(_) => state.answer(current_page).await?,
             }
         }
-        _ => state.answer(first).await?,
+        _ => state.answer(current_page).await?,
     };
     let mut answer = right_answer(&right, view);
     if query.waiters && answer.waiting > 0 {
@@ -236,6 +245,7 @@ async fn follow(
         // The query is answered only when the claim has ended.
         let question = Question::AwaitEnd { session: session(holder)?, claims: vec![claim] };
         match tokio::time::timeout(wait, state.await_change(&headers, long(&client, question))).await {
+            // The claim has ended or the time is up. Either way, its state is read below without a further wait.
             Ok(Ok(_)) | Err(_) => wait = Duration::ZERO,
             Ok(Err(error)) => return Err(error),
         }

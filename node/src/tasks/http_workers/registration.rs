@@ -1,8 +1,17 @@
 //! The registration of an external worker at this node, the renewal of its lease, and its removal. Each request of the
-//! worker is a *sign of life*, which renews the lease. The parent module defines *share* and *stay*.
+//! worker is a *sign of life*, which renews the lease.
 //!
 //! A worker's *defaults* are its retry settings and time limits for each task type. Its secret id identifies it in its
 //! requests, and its public id names it in the cluster.
+//!
+//! A worker normally has a session in the cluster, and can *move* to another node with its running attempts. Its *stay*
+//! is the time for which it is connected to one node. An `Address` identifies a stay by the public id and the number of
+//! moves. In cluster version 3, a worker has no session, and its slots are offered as a part of the node's own slots, a
+//! *share*.
+//!
+//! The lease is decided by the node's worker state machine. `tell` sends an input to that machine, and `hear` handles
+//! its events. For example, `record_sign_of_life` sends `Heard(7)` for the seventh request of a worker, and
+//! `await_renewal` delays the response until the machine has replied with `Renewed(7)` or a higher number.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -102,8 +111,10 @@ impl HttpWorkers {
         }
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
         let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
-        // No attempt may be granted before the first poll has declared the defaults.
-        let intake = PollFacts::new(offer.slots, gets_session && !defaults.is_empty());
+        // `intake` holds the facts that determine how many slots the worker offers. No attempt may be granted before
+        // the first poll has declared the defaults, so a worker with defaults begins as if it were away.
+        let is_away = gets_session && !defaults.is_empty();
+        let intake = PollFacts::new(offer.slots, is_away);
         offer.slots = intake.offered_slots();
         let stay = gets_session.then(|| WorkerStay {
             address,
@@ -133,8 +144,9 @@ impl HttpWorkers {
             if offer.label.is_empty() {
                 offer.label = api::types::short(address.worker);
             }
-            // This comes before the end of the handlers of an earlier stay, which would otherwise count as failures.
             let registration = Box::new(worker::WorkerRegistration { program, offer, gpu_ids, moved });
+            // The state machine must learn of the new stay before the handlers of an earlier stay end below. Their ends
+            // would otherwise count as failures.
             self.tell(Input::Outside(address, OutsideInput::Register(registration)));
         }
         if let Some(earlier) = earlier {
@@ -193,11 +205,11 @@ impl HttpWorkers {
         }
     }
 
-    /// Handles news from the state machine.
-    pub(crate) fn hear(&self, address: Address, news: ExternalWorkerEvent) {
+    /// Handles an event of the state machine. `Ended` and `Silent` remove the worker from the table.
+    pub(crate) fn hear(&self, address: Address, event: ExternalWorkerEvent) {
         let mut table = self.table.lock();
         let Some((id, HttpWorkerRecord { stay: Some(stay), .. })) = table.at(address) else { return };
-        match news {
+        match event {
             ExternalWorkerEvent::Renewed(number) => return drop(stay.renewed.send_replace(Ok(number))),
             ExternalWorkerEvent::Ended(Some(why)) => drop(stay.renewed.send_replace(Err(why))),
             ExternalWorkerEvent::Silent => {
@@ -281,14 +293,14 @@ impl HttpWorkers {
 
     /// Watches a worker until its registration ends, and drains it if its token is revoked. A share has no session that
     /// could expire, so this also removes a share that was silent for too long.
-    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, stay: Option<RenewalReceiver>) {
+    async fn watch(self: Arc<Self>, id: String, revocation: BoxFuture<'static, ()>, renewals: Option<RenewalReceiver>) {
         // This future never resolves, so that the watch continues after the revocation.
         let revoked = revocation.map(|()| self.drain(&id)).then(|()| std::future::pending());
         let time_left =
             || self.table.lock().workers.get(&id).map(|worker| worker.ttl.saturating_sub(worker.seen.elapsed()));
         let ended = async {
-            if let Some(mut stay) = stay {
-                return drop(stay.wait_for(Result::is_err).await);
+            if let Some(mut renewals) = renewals {
+                return drop(renewals.wait_for(Result::is_err).await);
             }
             while let Some(left) = time_left() {
                 if left.is_zero() {

@@ -4,6 +4,17 @@
 //! counts copies, `Pair` makes the two nodes each other's partner, and `Leave` hands the file over to this node because
 //! the caller is leaving. This node *confirms* a file by responding that it has the file.
 //!
+//! `FileConfirmation` is a `Procedure`: it returns one request for I/O at a time (`Next::Ask`), and is resumed with the
+//! response. It makes these requests in order:
+//!
+//! * `Find` looks for the files on this disk.
+//! * `FindInStore` looks for the remaining files in the output store.
+//! * `Change` moves confirmed files out of the directory `Spare`, whose files may be evicted, and deletes erased files.
+//! * `Sync` makes the confirmed files durable, if the caller is leaving.
+//!
+//! The *ledger* is this node's record of its files and their partners. The codes O3, O4 and O9 refer to
+//! `docs/internals/rules.md`.
+//!
 //! # Invariants
 //!
 //! * A leaving node is no partner: it takes no file and confirms none (O3).
@@ -39,6 +50,7 @@ pub(in crate::files) fn admit(
     if knowledge.departure.is_leaving(environment) {
         Err(LEAVING.into())
     } else if environment.part() == Part::Outside {
+        // This node stores no log.
         Err("it is not a voter".into())
     } else if knowledge.erasures.contains(file.id.task()) {
         Err(format!("{} is erased", file.id.task()))
@@ -104,7 +116,8 @@ impl FileConfirmation {
         self.on_disk.iter().find(|local| is_usable && local.id == file.id).copied()
     }
 
-    /// Decides the location of each file, and returns the changes that the disk needs before the reply.
+    /// Decides the location of each file, and returns the changes that the disk needs before the reply. `stored` has
+    /// the files that were found in the store, and `unknown` those whose lookup there has failed.
     fn confirm(&mut self, stored: &[FileRef], unknown: &[FileRef], cx: &mut StepContext<'_>) -> Next {
         let (mut moves, mut deletions) = (Vec::new(), Vec::new());
         for file in std::mem::take(&mut self.files) {
@@ -126,7 +139,8 @@ impl FileConfirmation {
                     FileLocation::Here
                 }
                 None if stored.contains(&file) => FileLocation::Stored,
-                // Any other caller responds to `No` by sending a copy, which is safe.
+                // Only a caller that counts copies is told of a failed lookup. Any other caller gets `No`, and then
+                // sends a copy, which is safe.
                 None if self.intent == Intent::Look && unknown.contains(&file) => FileLocation::Unknown,
                 None => FileLocation::No,
             };

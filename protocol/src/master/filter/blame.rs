@@ -14,6 +14,15 @@
 //! * A failing place gets only probes, as long as another place exists (M11 in `docs/internals/rules.md`).
 //! * While its work is running at a better place, a retry returns to the place of its failure only as a probe. If
 //!   several tasks have failed there, then for a limited time it is enough that a better place exists (M12).
+//!
+//! A `Blame` is built for one *class*, a set of waiting tasks that the scheduler treats alike. `check` is the filter
+//! itself: it asks `bar` about each free place of a worker, and lets `choose` pick the best allowed ones. `end` and
+//! `barred_gpus` explain a rejection, and `probes` lists the workers that should get a probe.
+//!
+//! A `FaultRecord` has the failures of the work at one place, and decides if that place counts as *failing*. To
+//! *collect* means to set a worker's resources aside for a waiting task as they become free, which is an earmark. A
+//! parameter `gpus` is `None` if the grant would name no GPUs, and `Some(GpuSet::NONE)` if it would, but none is
+//! available.
 
 use std::collections::BTreeSet;
 
@@ -110,6 +119,7 @@ impl<'a> Blame<'a> {
         };
         let running = blame.faults.filter(|_| !class.avoids.is_empty()).into_iter().flat_map(|it| &it.running);
         let running = running.filter(|(site, _)| may_serve(site.worker)).map(|(site, &task)| {
+            // A site is as suspect as its worst place, and at least as suspect as its worker would be when idle.
             (site.places().map(|place| blame.suspicion(place)).fold(blame.when_idle(site.worker), Ord::max), task)
         });
         Some(Self { best, running: least(running), ..blame })
@@ -215,10 +225,12 @@ impl<'a> Blame<'a> {
     /// worst chosen place and the chosen GPUs, or `None` if too few places are allowed.
     fn choose(&self, node: NodeId, gpus: Option<GpuSet>, allows: impl Fn(Site) -> bool) -> Option<(Suspicion, GpuSet)> {
         let allowed = places(node, gpus).filter(|&place| allows(place));
+        // Among equally suspect places, one without any recorded failure comes first.
         let mut ranked: Vec<_> = allowed.map(|it| (self.suspicion(it), self.fault(it).is_some(), it.gpus)).collect();
         ranked.sort_unstable();
         let chosen = ranked.get(..gpus.map_or(1, |_| self.class.requirements.resources.gpus as usize))?;
-        Some((chosen.last()?.0, chosen.iter().fold(GpuSet::NONE, |all, it| all | it.2)))
+        let &(worst, ..) = chosen.last()?;
+        Some((worst, chosen.iter().fold(GpuSet::NONE, |all, &(_, _, gpu)| all | gpu)))
     }
 
     /// Returns the suspicion of the best places of a worker, as if all its GPUs were free.
@@ -231,6 +243,8 @@ impl<'a> Blame<'a> {
         self.cluster.gpus_for(node, self.class.requirements).map(|offer| offer.all)
     }
 
+    /// Returns the GPUs of a worker that are neither in use nor granted earlier in this placement, if the grant would
+    /// name some.
     fn free_gpus(&self, worker: &Candidate<'_>) -> Option<GpuSet> {
         let offer = self.cluster.gpus_for(worker.node, self.class.requirements)?;
         Some(offer.all - offer.taken - self.cluster.workers[&worker.node].ledger.gpus() - worker.new_gpus)

@@ -6,6 +6,13 @@
 //!
 //! The archive's index stores *runs* of consecutive ids that have the same stage and are in the same bundle, so a
 //! search can skip a whole run without reading its file.
+//!
+//! The `ArchiveReader` holds that copy of the state. It has a *budget* that limits how much it reads for one page:
+//! `has_read_enough` checks it, and `renew_budget` starts it afresh. The `Catalog` describes the archive's bundles, and
+//! contains the index. A *stage* is a task's state without its data, such as `Done`.
+//!
+//! The caller first answers a query from memory, and asks `needs_archive` if that is enough. If not, it calls `answer`,
+//! which builds each page with `load`, the ordinary search, and `truncate_after`.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -95,8 +102,8 @@ impl ArchiveListing {
         Ok(self.truncate_after(found, last_visited))
     }
 
-    /// Loads the first of these tasks that match the search. Returns the last task that it has visited, if there are
-    /// more.
+    /// Visits these tasks in the direction of the range, and loads those that match the search, until the page is full
+    /// or the reader's budget is used up. Returns the last visited task if it has stopped early, and `None` otherwise.
     fn load(
         &self,
         reader: &mut ArchiveReader<'_>,
@@ -109,7 +116,8 @@ impl ArchiveListing {
             }
             match reader.load(task, |record| self.matches_record(record)) {
                 Ok(is_loaded) => found += usize::from(is_loaded),
-                // If a file is missing, this page ends before it. Only a page without any progress fails.
+                // If a file is missing, this page ends before it. The page fails only if it has not visited any task
+                // yet.
                 Err(unavailable) => return last.map(Some).ok_or(unavailable),
             }
             last = Some(task);

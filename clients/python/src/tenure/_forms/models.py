@@ -117,7 +117,10 @@ def validated_field(cls: Any, name: str, value: Any) -> Any:
 
 
 def set_fields_of(model: Any) -> list[Any]:
-    """Return the path and the set fields of a model and of each model inside it, unless all of its fields are set."""
+    """Return ``[path, set fields]`` for a model and for each model inside it, except for those with all fields set.
+
+    For example, ``[["address"], ["city"]]`` says that only ``city`` is set in the model in the field ``address``.
+    """
     partly_set = ((path, it) for path, it in _models_in(model, ()) if not it.model_fields_set >= fields_of(it).keys())
     return [[list(path), sorted(it.model_fields_set)] for path, it in partly_set]
 
@@ -137,7 +140,10 @@ def ignored_fields(model: Any, text: str) -> Iterator[tuple[str, str]]:
 
 
 def restored(cls: Any, fields: dict[str, Any], given: set[str], private: dict[str, Any] | None) -> Any:
-    """Return the model for the parts of :func:`state_of`. Newer fields get their defaults."""
+    """Return the model for the parts of :func:`state_of`. Newer fields get their defaults.
+
+    ``given`` has the names of the set fields, and ``private`` has the private attributes.
+    """
     for name, field in cls.model_fields.items():
         if name not in fields and field.is_required():
             raise ValueError(f"the field `{name}` of `{cls.__name__}` is missing")
@@ -146,8 +152,8 @@ def restored(cls: Any, fields: dict[str, Any], given: set[str], private: dict[st
     vars(model).update({name: fields[name] for name in cls.model_fields if name in fields})
     for name, field in cls.model_fields.items():
         # The field's own setting overrides the model's.
-        own = field.validate_default
-        if name not in fields and (cls.model_config.get("validate_default") if own is None else own):
+        field_setting = field.validate_default
+        if name not in fields and (cls.model_config.get("validate_default") if field_setting is None else field_setting):
             with suppress(ValueError):  # Only a validator of the model may understand the default.
                 vars(model)[name] = validated_field(cls, name, getattr(model, name))
     if model.__pydantic_private__ is not None:
@@ -192,7 +198,10 @@ def is_validation_error(cls: type) -> bool:
 
 
 def error_args(error: Any) -> tuple[Any, ...]:
-    """Return the title and the first entries of a validation error. Their inputs may be large or secret."""
+    """Return the title of a validation error, followed by ``[type, message, *path]`` for each of its first entries.
+
+    The invalid values themselves are left out, because they may be large or secret.
+    """
     return error.title, *([it["type"], it["msg"], *it["loc"]] for it in error.errors()[:ENTRIES_MAX])
 
 
@@ -216,6 +225,7 @@ def _json_of_field(cls: Any, name: str, value: Any) -> str | None:
 
 @lru_cache(maxsize=1024)
 def _adapter(cls: Any, name: str) -> Any:
+    """Return pydantic's converter for the type of one field, which validates and dumps values of that type."""
     return sys.modules["pydantic"].TypeAdapter(_declared(cls)[name].annotation)
 
 
@@ -252,6 +262,7 @@ def _models_in(value: Any, path: tuple[str | int, ...]) -> Iterator[tuple[tuple[
 
 
 def _ignored_in(value: Any, data: Any) -> Iterator[tuple[str, str]]:
+    """Walk a parsed value and its JSON ``data`` in parallel, and yield the keys that parsing has dropped."""
     parts: Iterable[tuple[Any, Any]] = ()
     if getattr(type(value), "__pydantic_root_model__", False):
         parts = [(value.root, data)]

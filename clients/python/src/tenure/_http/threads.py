@@ -2,6 +2,11 @@
 
 Short requests share a pool. A wait without a bound gets its own thread, so that it delays no other request. If its
 coroutine is cancelled, the request that was sent with :func:`own_hangup` raises ``HungUp``, which ends the thread.
+
+A ``Hangup`` lets one thread end the request of another thread, by shutting down its socket. ``in_own_thread`` creates
+one for each thread, and the blocking code passes it to the transport. ``Pool`` has the threads for short requests, and
+``Acquisition`` makes a blocking acquisition, such as of a lock, usable in ``async with``. A ``PerProcess`` value is
+created anew after a fork.
 """
 
 from __future__ import annotations
@@ -83,6 +88,7 @@ class Pool:
         except asyncio.CancelledError:
             result.cancel()
             raise
+        # `cancel` succeeds only if the function has not started. Once it runs, its own timeout applies.
         if queued.cancel():
             message = "the request was not sent, because earlier ones have occupied the client until its timeout"
             raise Unavailable(message, code="deadline", hint="make fewer concurrent calls, or raise the timeout")
@@ -94,9 +100,9 @@ class Pool:
         def call() -> T:
             if earlier:
                 wait(earlier)
-            QUEUED_FOR.set(
-                time.monotonic() - (max(queued_at, self._responded_at) if counts_from_last_response else queued_at)
-            )
+            # The transport subtracts this time from the timeout of the function's first request.
+            waiting_since = max(queued_at, self._responded_at) if counts_from_last_response else queued_at
+            QUEUED_FOR.set(time.monotonic() - waiting_since)
             try:
                 result = function()
             except TenureError as error:
@@ -190,6 +196,7 @@ async def release_in_own_thread(release: Callable[[], object]) -> None:
 
 async def each_in_own_thread(items: Iterator[T]) -> AsyncIterator[T]:
     """Yield the items of an iterator that blocks."""
+    # Each step returns a list of at most one item, because a future cannot carry `StopIteration`.
     while item := await in_own_thread(lambda: list(islice(items, 1))):
         yield item[0]
 

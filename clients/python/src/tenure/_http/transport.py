@@ -6,6 +6,18 @@ idempotency key.
 A *try* sends the request once to one node, and a *round* tries each node in turn. ``end`` is the monotonic time at
 which the whole request times out, and ``try_limit`` is the time limit of one try, in seconds. The ``Follower`` tracks
 ``tenure dev`` through its restarts, and ``Place`` has the addresses and credentials of the cluster.
+
+``Transport.send`` runs the rounds, and ``_ask`` makes one try. The outcome of a try determines what follows:
+
+* ``Unreached`` means that the node did not respond, and ``Unavailable`` is a node's response that it cannot serve the
+  request at the moment. In both cases the next node is tried, unless the request may have been executed and is not safe
+  to repeat.
+* Any other response, whether a success or an error, ends the request.
+
+Two kinds of writes need a preliminary read. ``_ask_with_idempotency_key`` sends a write with a ``WriteIdentity``, the
+object that holds the idempotency key of all its tries, and ``_ask_with_more_time`` retries a write that has failed with
+``no-quorum``. Before a request that cannot be repeated goes to one of several nodes, ``_probe`` checks that this node
+is alive, unless it has responded to the last request.
 """
 
 from __future__ import annotations
@@ -92,7 +104,7 @@ class Hangup:
                 socket.socket.shutdown(self._socket, socket.SHUT_RDWR)
 
     def withdraw(self) -> None:
-        """Ask the node to drop the request. A response that it has already sent is still read."""
+        """Ask the node to drop the request, by closing the sending side. A response that was sent is still read."""
         with self._lock, suppress(OSError):
             self.is_withdrawn = True
             if self._socket is not None:
@@ -170,7 +182,7 @@ class Transport:
         self._first_index = 0
         #: The node that responded to the last request.
         self._last_responder: str | None = None
-        #: The revisions that nodes have returned for idempotency keys, each with the time of its request.
+        #: The cache of :meth:`_recent_revision`: the result for each node, and the time at which it was requested.
         self._revisions: dict[str, tuple[int | None, float]] = {}
         #: True if any node has ever responded. The addresses and the CA certificate are then known to be correct.
         self.has_responded = False
@@ -211,20 +223,20 @@ class Transport:
 
     def close(self) -> None:
         """End the running watches. Close the idle connections now, and the others after their requests."""
-        own = self._connections.get()
-        with own.lock:
+        pool = self._connections.get()
+        with pool.lock:
             self._is_closed = True
             if self._pinned is not None:
                 self._pinned._is_closed = True
-            _close_all(own.idle, process())
-            for watch in own.watches:
+            _close_all(pool.idle, process())
+            for watch in pool.watches:
                 watch.hang_up()
 
     def hang_up_on_close(self, watch: Hangup) -> None:
         """Let :meth:`close` end the requests of a watch."""
-        own = self._connections.get()
-        with own.lock:
-            own.watches.add(watch)
+        pool = self._connections.get()
+        with pool.lock:
+            pool.watches.add(watch)
 
     def check_guards(self) -> None:
         """Raise an error if this process must not give work to the cluster."""
@@ -391,21 +403,21 @@ class Transport:
         return None
 
     def _ask_with_idempotency_key(
-        self, node: str, request: _Request, identity: WriteIdentity, end: float, nodes: int, hangup: Hangup
+        self, node: str, request: _Request, identity: WriteIdentity, end: float, node_count: int, hangup: Hangup
     ) -> Reply:
         """Send one try of a write to one node, with an idempotency key if the node supports that."""
         method, path, body, headers = request
         try:
-            recent = self._recent_revision(node, _time_per_node(end - time.monotonic(), 0.0, nodes), hangup)
-            if recent is None and nodes > 1 and self._last_responder != node:
-                self._probe(node, max(_time_per_node(end - time.monotonic(), 0.0, nodes), 0.001), hangup)
-            key = identity.begin_try(recent)
+            recent = self._recent_revision(node, _time_per_node(end - time.monotonic(), 0.0, node_count), hangup)
+            if recent is None and node_count > 1 and self._last_responder != node:
+                self._probe(node, max(_time_per_node(end - time.monotonic(), 0.0, node_count), 0.001), hangup)
+            key_headers = identity.begin_try(recent)
             left = max(end - time.monotonic(), 0.001)
-            try_limit = _time_per_node(left, 0.0, nodes) if key else left
+            # Without a key, the write cannot be repeated at another node, so this try gets all the time that is left.
+            try_limit = _time_per_node(left, 0.0, node_count) if key_headers else left
+            all_headers, longest = {**headers, **key_headers}, left if key_headers else 0.0
             try:
-                return self._ask(
-                    node, method, path, body, {**headers, **key}, try_limit, 0.0, hangup, left if key else 0.0
-                )
+                return self._ask(node, method, path, body, all_headers, try_limit, 0.0, hangup, longest)
             except Unreached as unreached:
                 identity.end_try(maybe_applied=unreached.sent)
                 raise
@@ -415,7 +427,7 @@ class Transport:
             self._revisions.pop(node, None)
             raise
 
-    def _ask_with_more_time(self, node: str, request: _Request, end: float, nodes: int, hangup: Hangup) -> Reply:
+    def _ask_with_more_time(self, node: str, request: _Request, end: float, node_count: int, hangup: Hangup) -> Reply:
         """Retry a write that has failed with ``no-quorum``, which may only mean that the commit needed more time.
 
         A node that proves with a read that it reaches the master may use all the time that is left.
@@ -423,14 +435,14 @@ class Transport:
         self._revisions.pop(node, None)
         try:
             has_master = (
-                self._recent_revision(node, _time_per_node(end - time.monotonic(), 0.0, nodes), hangup) is not None
+                self._recent_revision(node, _time_per_node(end - time.monotonic(), 0.0, node_count), hangup) is not None
             )
         except Unavailable:
             raise
         except TenureError:  # The token may not be allowed to read.
             has_master = False
         left = max(end - time.monotonic(), 0.001)
-        return self._ask(node, *request, _time_per_node(left, 0.0, nodes), 0.0, hangup, left if has_master else 0.0)
+        return self._ask(node, *request, _time_per_node(left, 0.0, node_count), 0.0, hangup, left if has_master else 0.0)
 
     def _has_master(self, node: str, try_limit: float) -> bool:
         """Return true if a node responds to a read, which needs the master but no disk."""
@@ -452,6 +464,7 @@ class Transport:
                 reply = self._ask(node, "GET", "/v1/idempotency", None, {}, max(try_limit, 0.001), 0.0, hangup)
                 since = reply.json().get("since")
         except Unreached as unreached:
+            # Only this read was sent, and not the write that it prepares.
             unreached.sent = False
             raise
         self._revisions[node] = (since, sent_at)
@@ -516,6 +529,7 @@ class Transport:
         except (OSError, http.client.HTTPException) as error:
             connection.close()
             raise Unreached(str(error) or type(error).__name__, sent=False, hint=_certificate_hint(error)) from None
+        # `Line` wraps the socket, and fails after `try_limit` seconds without progress. It gets two checks of the node.
         line = Line(connection.sock, try_limit, partial(self._is_alive, node), partial(self._has_master, node), longest)
         try:
             try:
@@ -533,13 +547,14 @@ class Transport:
         except BaseException:
             connection.close()  # Its response would be mistaken for the response to the next request.
             raise
-        own, is_from_node = self._connections.get(), proxies.is_from_node(path, response)
-        with own.lock:
+        pool, is_from_node = self._connections.get(), proxies.is_from_node(path, response)
+        with pool.lock:
             is_pooled = response.is_reusable and is_from_node and not self._is_closed and not hangup.is_withdrawn
             if is_pooled:
-                own.idle.setdefault(node, []).append((connection, now()))
+                pool.idle.setdefault(node, []).append((connection, now()))
         if not is_pooled:
             connection.close()
+        # A proxy in front of the node has produced this response.
         if not is_from_node:
             raise proxies.failure(node, response)
         reply = Reply(response.status, response.headers, response.body, node, sent_at)
@@ -557,11 +572,11 @@ class Transport:
     def _connection(self, node: str, try_limit: float) -> tuple[http.client.HTTPConnection, bool]:
         """Return a connection, and true if no other machine can read what is sent through it."""
         is_local = node.startswith("unix:") or _is_local(node)
-        own = self._connections.get()
-        is_encrypted = node.startswith("https://") or (own.tls is not None and not is_local)
+        pool = self._connections.get()
+        is_encrypted = node.startswith("https://") or (pool.tls is not None and not is_local)
         while True:
-            with own.lock:
-                idle = own.idle.get(node)
+            with pool.lock:
+                idle = pool.idle.get(node)
                 if not idle:
                     break
                 # The newest one is reused, so the extra connections from a burst grow old, and are closed.
@@ -572,12 +587,12 @@ class Transport:
         if node.startswith("unix:"):
             return _UnixConnection(node[len("unix:") :], try_limit), True
         if is_encrypted:
-            own.reload_ca()
-            if own.tls is None:
+            pool.reload_ca()
+            if pool.tls is None:
                 hint = "set `ca` or TENURE_CA to the path of the cluster's CA certificate"
                 raise TenureError(f"{node} uses HTTPS, and no CA certificate is set", code="config", hint=hint)
             address = node[len("https://") :] if node.startswith("https://") else node
-            return http.client.HTTPSConnection(address, timeout=try_limit, context=own.tls), True
+            return http.client.HTTPSConnection(address, timeout=try_limit, context=pool.tls), True
         return http.client.HTTPConnection(node, timeout=try_limit), is_local
 
 
@@ -617,9 +632,9 @@ def _is_local(node: str) -> bool:
         return False
 
 
-def _time_per_node(left: float, wait: float, nodes: int) -> float:
+def _time_per_node(left: float, wait: float, node_count: int) -> float:
     """Return the time that a repeatable request gets at one node. It may be frozen, so half is kept for others."""
-    share = max((left - wait) / 2, SHARE_MIN) if nodes > 1 else left
+    share = max((left - wait) / 2, SHARE_MIN) if node_count > 1 else left
     return min(left, wait + min(share, SHARE_MAX))
 
 

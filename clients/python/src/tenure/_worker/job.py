@@ -2,6 +2,13 @@
 
 A *child* is a process or thread that runs task functions. It sends the outcome to the *supervisor*, which talks to the
 cluster. The *hooks* are the context managers that the application has registered to run around each attempt.
+
+``Job.call`` runs an ordinary function, and ``Job.call_async`` an ``async`` one. Both enter the hooks (``around``),
+decode the arguments, call the function and encode its result. The outcome is ``Done``, ``Failed``, or a ``Suspension``
+if the task must wait or pause.
+
+A step can end the attempt early, for example for a long sleep. It raises an exception, which is also recorded in
+``state.ending``, so that it determines the outcome even if the function catches it.
 """
 
 from __future__ import annotations
@@ -40,8 +47,10 @@ from .work import Work
 class Job:
     """An attempt that runs in this child. It is unrelated to the jobs of ``tenure.Job``."""
 
+    #: The supervisor's message that has started the attempt.
     start: Start
     attempt: Attempt
+    #: ``None`` if the imported modules have no function for the task type.
     function: TaskFunction[Any, Any] | None
     #: The thread that is running the function, unless the function is ``async``.
     thread: int | None = None
@@ -135,6 +144,7 @@ class Job:
 
     def _warn_of_shared_threads(self) -> None:
         """Warn of each thread that has used the attempt and outlives the function, since it may serve other tasks."""
+        # `state.users` has the ids of the threads that the attempt has started and that have called `tenure.current`.
         for thread in Work.of(self.attempt).threads() if self.state.users else ():
             if thread.ident in self.state.users:
                 logging.getLogger("tenure").warning(
@@ -172,6 +182,8 @@ class Job:
 
         ended: Future[asyncio.Future[Any]] = Future()
         loop.call_soon_threadsafe(self.spawn, call(), ended.set_result)
+        # The first `result` blocks until the asyncio task has ended, and the second returns its value or raises its
+        # error.
         return ended.result().result()
 
     def _outcome(self, output: bytes) -> Outcome:

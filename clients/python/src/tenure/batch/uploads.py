@@ -2,6 +2,10 @@
 
 A program that is run again must send exactly the same requests, so that the cluster recognises its job and resumes it.
 This module is unrelated to the uploads of files for commands.
+
+``calls_of`` turns the arguments of ``Job.add`` into calls, ``describe_member`` turns each call into the JSON of a new
+task, and ``parts_of`` divides these tasks into *parts*, one for each request. ``sample_of`` and ``announced`` estimate
+the size of the whole job, so that the cluster can reserve quota for it.
 """
 
 from __future__ import annotations
@@ -50,6 +54,7 @@ def describe_dependencies(options: AddOptions) -> dict[str, Any]:
     after, after_any = (_names_of(names) for names in (options.get("after"), options.get("after_any")))
     if after and after_any:
         raise ValueError("give only one of `after` and `after_any`")
+    # `any_end` is true for `after_any`: the job then waits for the others to end, with or without success.
     return {"after": after or after_any, "any_end": not after} if after or after_any else {}
 
 
@@ -84,7 +89,10 @@ def signature_of(options: Mapping[str, Any]) -> str:
 
 
 def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
-    """Yield the calls for the positional arguments of :meth:`tenure.Job.add`."""
+    """Yield the calls for the positional arguments of :meth:`tenure.Job.add`.
+
+    In ``add(function, inputs)``, ``kind`` is the function or task type. In ``add(calls)``, it holds the calls.
+    """
     items = kind if inputs is None else inputs
     if isinstance(items, (set, frozenset)):
         raise TypeError("a set's order differs between runs, so the job could not be resumed; use sorted(…)")
@@ -122,6 +130,7 @@ def earlier_forms(part: list[NewTask]) -> Iterator[list[NewTask]]:
 
 
 def _as_released(task: NewTask) -> NewTask:
+    """Return a task with the input that release 0.9.0 sends for the same arguments."""
     try:
         return {**task, "payload_text": as_released(task["payload_text"])}
     except (TypeError, ValueError):  # This process cannot decode its own input, such as one of a registered type.
@@ -133,12 +142,12 @@ def parts_of(tasks: Iterable[NewTask]) -> Iterator[list[NewTask]]:
     part: list[NewTask] = []
     size = 0
     for task in tasks:
-        own = len(json_text(task).encode())
-        if part and (len(part) == PART_TASKS or size + own > PART_BYTES):
+        task_size = len(json_text(task).encode())
+        if part and (len(part) == PART_TASKS or size + task_size > PART_BYTES):
             yield part
             part, size = [], 0
         part.append(task)
-        size += own
+        size += task_size
     if part:
         yield part
 
@@ -158,17 +167,17 @@ def sample_of(tasks: Iterator[NewTask], options: AddOptions) -> tuple[list[NewTa
 
 def announced(sample: Sequence[NewTask], total: int) -> dict[str, int]:
     """Return the fields by which the cluster reserves quota for ``total`` tasks like these."""
-    return {"expected_tasks": total, "expected_bytes": sum(map(_weight, sample)) * total // max(len(sample), 1)}
+    return {"expected_tasks": total, "expected_bytes": sum(map(_quota_bytes, sample)) * total // max(len(sample), 1)}
 
 
-def _weight(task: NewTask) -> int:
+def _quota_bytes(task: NewTask) -> int:
     """Return the bytes that a task needs beyond what every task needs, rounded up. See ``JobTask::weight``."""
     size = len(task["payload_text"].encode())
     names = ("kind", "needs", "tenant", "headers", "resources", "on_failure")
-    texts = len(json.dumps([task[name] for name in names if name in task]))
+    option_bytes = len(json.dumps([task[name] for name in names if name in task]))
     limits = [*task.get("limits", ()), *filter(None, [task.get("one_per")])]
     permits = sum(PERMIT_BYTES + 2 * len(name.encode()) for name in limits) + (LIMITED_BYTES if limits else 0)
-    return size + min(size, SUMMARY_MAX) + (UNPACKED_BYTES if size > PACKED_MAX else 0) + texts + permits
+    return size + min(size, SUMMARY_MAX) + (UNPACKED_BYTES if size > PACKED_MAX else 0) + option_bytes + permits
 
 
 _USAGE = "`add` takes a function and a list of inputs, or a list of calls"

@@ -5,6 +5,9 @@ Django's ``TaskResult`` shows a call's arguments, its attempts and its return va
 
 ``enqueue`` submits the arguments in an :class:`Envelope`, together with Django's facts about the call. The task's
 output repeats the envelope beside the return value, because the cluster drops the input of a task that is done.
+
+Django and its backport ``django-tasks`` each have their own classes for results, states and errors. ``interface_of``
+returns the classes of the package that a task belongs to, as an ``Interface``.
 """
 
 from __future__ import annotations
@@ -73,6 +76,7 @@ def split_output(output: Any) -> tuple[Envelope | None, Any]:
     """Return the envelope of an output, if it has one, and the return value."""
     envelope = envelope_in([output.get("envelope")]) if isinstance(output, dict) else None
     value = output["value"] if envelope else output
+    # `Exact` wraps a value whose tuples, enums and keys keep their types in the encoding.
     return envelope, value.value if isinstance(value, Exact) else value
 
 
@@ -106,10 +110,12 @@ def stored_result(task: Any, envelope: Envelope, view: Mapping[str, Any]) -> Any
     """Return the result for the status of a task in the cluster."""
     interface, result = interface_of(task), new_result(task, envelope)
     states = {"pending": interface.Status.READY, "assigned": interface.Status.RUNNING, "done": interface.SUCCESSFUL}
+    # An attempt that a worker has handed back never ran, so it does not count as an attempt for Django.
     not_begun = {event["attempt"] for event in view["history"] if event.get("cause") == "handed-back"}
     starts = [event for event in view["history"] if event["event"] == "assigned" and event["attempt"] not in not_begun]
     workers = [event.get("worker_name") or "" for event in _without_waits(starts, view)]
-    # A long history lacks its oldest events. In a task with steps, those events may belong to waits.
+    # A long history lacks its oldest events, so the attempts without an event are counted here. In a task with steps,
+    # they may only have ended in a wait, such as a sleep, which is no new attempt for Django, so they are left out.
     unlisted_attempts = 0 if view.get("step_count") else view["attempts"] - len(not_begun) - len(starts)
     update(
         result,
@@ -173,6 +179,7 @@ def _errors(interface: Interface, view: Mapping[str, Any]) -> list[Any]:
 
 def _error(interface: Interface, message: str, traceback: str = "") -> Any:
     """Return the error for a message. The message of a timeout, a crash or a cancellation names no class."""
+    # The message of an exception begins with its class, as in `builtins.ValueError: …`.
     named = re.match(r"(\w+\.[\w.<>]+): ", message)
     path = named[1] if named else "tenure.errors.TaskFailed"
     return interface.Error(exception_class_path=path, traceback=traceback or message)

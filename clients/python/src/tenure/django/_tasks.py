@@ -7,6 +7,11 @@ registers a Django task, and ``function_of`` wraps it in such a function. The wr
 The input of a task from ``enqueue`` is an *envelope*: the arguments together with Django's data about the call (see
 ``_results.py``). Other submissions, such as the runs of a schedule, have *bare* arguments. *Claims* are the caller's
 statements about which arguments match their annotations.
+
+In each attempt, the wrapper calls ``_accept`` to check and convert the input, ``_start``, ``_call`` for the task's own
+function, and finally ``_succeed`` or ``_fail``. If a step suspends the attempt, for example for a sleep, neither is
+called, because the task continues later. ``current()`` is the running attempt, and ``state_of`` returns its internal
+state. ``interface_of`` returns the classes of the package that defines a task: Django or a backport.
 """
 
 from __future__ import annotations
@@ -118,8 +123,8 @@ def labels_of(*queues: str) -> dict[str, str]:
 def options_of(task: Any) -> dict[str, Any]:
     """Return the options for the priority, the date and the queue of a task."""
     needs = configured().options_of(task.module_path).get("needs") or {}
-    own = {"priority": int(task.priority), "start": task.run_after, "needs": {**needs, **labels_of(task.queue_name)}}
-    return {name: value for name, value in own.items() if value}
+    options = {"priority": int(task.priority), "start": task.run_after, "needs": {**needs, **labels_of(task.queue_name)}}
+    return {name: value for name, value in options.items() if value}
 
 
 def adapt(task: Any) -> Adapted | None:
@@ -144,11 +149,11 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
     task = DECLARED[path]
 
     def run(*args: Any, **kwargs: Any) -> Any:
-        envelope, call = _accept(task, args, kwargs)
+        envelope, arguments = _accept(task, args, kwargs)
         result = _start(task, envelope)
         try:
             with Settling(current()):
-                value = _sendable(task, sent_result, _call(result, *call))
+                value = _sendable(task, sent_result, _call(result, *arguments))
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
@@ -160,11 +165,12 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
 
     # The receivers of signals may use the database, which Django does not allow in an event loop.
     async def run_async(*args: Any, **kwargs: Any) -> Any:
-        envelope, call = _accept(task, args, kwargs)
+        envelope, arguments = _accept(task, args, kwargs)
         result = await sync_to_async(_start)(task, envelope)
         try:
             with Settling(current()):
-                value = _sendable(task, sent_result, await state_of(current()).steps.run_async(_call(result, *call)))
+                returned = await state_of(current()).steps.run_async(_call(result, *arguments))
+                value = _sendable(task, sent_result, returned)
                 output = _checked_output(envelope_in(args), value)
         except Suspended:
             raise
@@ -178,6 +184,8 @@ def function_of(path: str) -> TaskFunction[Any, Any]:
     function = TaskFunction(
         chosen, name=configured().PREFIX + path, **_with_imported_hook(configured().options_of(path))
     )
+    # The wrapper's own signature says nothing, so these describe the parameters of the Django task, and show its calls
+    # and results without the envelope.
     function._parameters = Inputs(task)
     function._shown_call, function._shown_result = bare_call, lambda output: split_output(output)[1]
     return function
@@ -189,6 +197,7 @@ def _accept(task: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[
     The task pauses if it was enqueued by code with other parameters.
     """
     attempt, envelope = current(), envelope_in(args)
+    # Error messages then begin with the full path of the exception class, which Django needs.
     state_of(attempt).qualifies_errors = True
     if envelope is None:
         return envelope_of(task, attempt.task, args, kwargs), _received(task, args, kwargs, None, is_from_code=False)

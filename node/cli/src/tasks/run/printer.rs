@@ -4,6 +4,10 @@
 //! task logs of stdout and stderr, which may have gaps or be out of reach. When the task has finished, it prints
 //! whatever is still missing from the task's result, which is the authoritative output.
 //!
+//! `print` waits for the end of the task while `follow` prints the logs. It then calls `print_rest`, and fetches the
+//! files that the command returns. A `PrintPosition` passes from `follow` to `print_rest`, so that nothing is printed
+//! twice.
+//!
 //! # Invariants
 //!
 //! * Stdout gets each byte of an attempt once and in order. After a gap in the log, printing stops until the task's
@@ -58,6 +62,7 @@ pub(super) struct PrintedTask {
 #[derive(Default)]
 struct PrintPosition {
     attempt: u32,
+    /// The length and the hash of the printed beginning of stdout, by which it is compared with the result.
     stdout: CopiedPrefix,
     stderr_bytes: u64,
     /// True if stdout has output of an earlier attempt, too.
@@ -121,8 +126,8 @@ impl TaskPrinter {
     /// Prints the logs of all attempts, as far as they can be read.
     async fn follow(&self, cluster: &Cluster) -> Result<PrintPosition, Exit> {
         let (reader, mut printed) = (LogReader::quiet(cluster.clone(), self.id), PrintPosition::default());
-        let known = if self.is_fresh { None } else { reader.task(Duration::ZERO).await.ok() };
-        let mut attempt = known.map_or(1, |task| task.attempts.max(1));
+        let existing_task = if self.is_fresh { None } else { reader.task(Duration::ZERO).await.ok() };
+        let mut attempt = existing_task.map_or(1, |task| task.attempts.max(1));
         while reader.begins(attempt).await == Ok(true) {
             let known = if printed.attempt > 0 { reader.task(Duration::ZERO).await.ok() } else { None };
             self.move_to(attempt, known.as_ref(), &mut printed);
@@ -138,6 +143,7 @@ impl TaskPrinter {
 
     async fn follow_stdout(&self, mut log: LogCursor<'_>, copied: &mut CopiedPrefix) -> Result<(), Exit> {
         let output = &self.frame.output;
+        // The loop ends at an error, at the end of the log, or at the first part that follows missing bytes (`gap`).
         while let Ok(Some(LogPart { gap: 0, bytes, .. })) = log.next().await {
             output.try_bytes(&bytes).map_err(|error| output.unwritten(&error))?;
             copied.add(&bytes);
@@ -174,6 +180,8 @@ impl TaskPrinter {
         let fetched = OutputFetcher::new(cluster, output, None).print_stdout(&result, &mut printed.stdout).await;
         let (offset, bytes) = result.stderr_end();
         self.print_stderr(offset, bytes, &mut printed.stderr_bytes);
+        // `Cut` counts the bytes that were truncated from the result. Those of stderr are left out of the check,
+        // because `print_stderr` reports missing bytes where they occur.
         let mut lacking = result.cut().unwrap_or_default();
         lacking.stderr_bytes = 0;
         cut::check_with(task, (lacking != Cut::default()).then_some(lacking), output);

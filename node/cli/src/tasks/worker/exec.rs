@@ -8,6 +8,16 @@
 //! An attempt whose program waits for other tasks is a *parent*. It takes no slot while it waits, and a worker that is
 //! exiting still accepts child tasks, so that its parents can finish.
 //!
+//! `run` registers the worker, and calls `ExecWorker::serve` once for each registration. The `WorkerLink` is that
+//! registration, and sends all its requests. `link.drain()` tells the node to send no more attempts, except for child
+//! tasks. `serve` stops taking tasks in three cases, and returns when its attempts have ended:
+//!
+//! * A signal has arrived (`is_exiting`). The process then exits.
+//! * The lease is lost. The attempts are stopped, and the process registers anew.
+//! * The registration is of no further use (`is_unregistering`), and the process registers anew. This happens if the
+//!   node does not know the worker, has missed a report, or is leaving while the worker cannot move to another node. It
+//!   also happens if the polls of an idle worker keep failing.
+//!
 //! # Invariants
 //!
 //! * The program starts once for each fencing token, even if a node of an older release sends the attempt again.
@@ -128,11 +138,13 @@ impl ExecWorker {
         let (link, running) = (self.link.clone(), self.running.clone());
         // This future renews the lease, so `lease.is_terminated()` means that the lease is lost.
         let mut lease = pin!(link.keep_lease(&running).fuse());
-        // A poll is never cancelled for another event, because a response with attempts may be in flight.
+        // The poll in flight. `polling.is_terminated()` means that there is none. A poll is never cancelled for another
+        // event, because a response with attempts may be in flight.
         let mut polling = pin!(Fuse::terminated());
         // `is_exiting`: a signal has asked this process to exit. `is_unregistering`: this registration ends, and the
         // process registers anew unless it is also exiting.
-        let (mut is_exiting, mut is_unregistering, mut has_told_of_parents) = (false, false, false);
+        let (mut is_exiting, mut is_unregistering, mut has_noted_parents) = (false, false, false);
+        // The pause before the next poll, and the time since which all polls have failed.
         let (mut pause, mut failing_since) = (Duration::ZERO, None);
         loop {
             let takes_tasks = !is_exiting && !is_unregistering && !lease.is_terminated();
@@ -141,7 +153,7 @@ impl ExecWorker {
             }
             let parents = running.waiting().len();
             let needs_children = is_exiting && parents > 0 && !is_unregistering && !lease.is_terminated();
-            if needs_children && !std::mem::replace(&mut has_told_of_parents, true) {
+            if needs_children && !std::mem::replace(&mut has_noted_parents, true) {
                 link.output.note(if link.knows_parents() { TAKES_CHILDREN } else { TAKES_NO_CHILDREN });
             }
             if (takes_tasks || needs_children) && self.attempts.len() < slots + parents && polling.is_terminated() {
@@ -198,16 +210,16 @@ impl ExecWorker {
     /// Starts the attempts of a response. Returns true if this process should end its registration.
     async fn accept(&mut self, polled: PolledTasks) -> bool {
         self.responses += 1;
-        let mut is_stuck = false;
+        let mut has_lost_report = false;
         for task in polled.tasks {
-            is_stuck |= !self.start(task);
+            has_lost_report |= !self.start(task);
         }
-        if is_stuck {
+        if has_lost_report {
             // The node has sent a finished attempt again, so its report was lost. The node takes that attempt back when
             // this registration ends.
             self.link.drain().await;
         }
-        is_stuck || (polled.is_leaving && !self.link.can_move())
+        has_lost_report || (polled.is_leaving && !self.link.can_move())
     }
 
     /// Gives up the attempts that failing polls have not delivered, because the node would leave them with this worker

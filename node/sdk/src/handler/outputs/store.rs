@@ -10,6 +10,12 @@
 //! `Worth` ranks files for eviction: `spare::make_room` evicts the files up to a given worth. The *headroom* is the
 //! space that outputs leave free for the task history and the growth of the replicated log. A *draft* is a temporary
 //! file that gets its name when it is complete.
+//!
+//! Files are written by four methods: `create` for an output of this node, `keep_log` for the log of a failed attempt,
+//! `receive` for a file from another node, and `cache` for a file that this node has fetched for itself. The last two
+//! share `write_part`. Two separate checks can refuse a file: `check_space` looks at the free space of the disk, and
+//! `admit` at the size limit of the directory for copies or logs. The `age` of a file is the time since it was first
+//! written, which a copy keeps.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
@@ -131,15 +137,15 @@ impl OutputStore {
 
     /// Makes files and their names durable. Fails if one is missing.
     pub fn sync(&self, ids: &[FileId]) -> io::Result<()> {
-        let mut used = Vec::new();
+        let mut dirs_to_sync = Vec::new();
         for &id in ids {
             let (dir, file) = self.dirs.open(id)?;
             if self.dirs.is_persistent() {
                 file.sync_data()?;
-                used.push(dir);
+                dirs_to_sync.push(dir);
             }
         }
-        OutputDir::ALL.into_iter().filter(|dir| used.contains(dir)).try_for_each(|dir| self.dirs.sync(dir))
+        OutputDir::ALL.into_iter().filter(|dir| dirs_to_sync.contains(dir)).try_for_each(|dir| self.dirs.sync(dir))
     }
 
     /// Stores the end of a failed attempt's log, without a sync. [`log_part`] decodes the file.
@@ -277,21 +283,22 @@ impl OutputStore {
             (FileKind::Log, _) => (0, Worth::Log),
             // A leaving node may hold the last copy of an output, so it gets as much space as an original.
             (_, Intent::Leave) => (spare::headroom(&root), Worth::Log),
+            // An ordinary copy must leave twice the headroom free, and may evict only spare outputs.
             _ => (2 * spare::headroom(&root), Worth::SpareOutput),
         };
-        full_unless(spare::make_room_if_enough(&root, file.bytes.saturating_sub(offset) + headroom, up_to))
+        require_space(spare::make_room_if_enough(&root, file.bytes.saturating_sub(offset) + headroom, up_to))
     }
 
     /// Counts a new copy or log against the limit of its directory. The limits never refuse a file from a leaving node.
     fn admit(&self, file: FileRef, age: Duration, intent: Intent) -> io::Result<()> {
-        let size = spare::disk_size(&self.dirs.root()?).unwrap_or(u64::MAX);
+        let disk_size = spare::disk_size(&self.dirs.root()?).unwrap_or(u64::MAX);
         if file.id.kind == FileKind::Log {
             let mut logs = self.logs.lock();
-            full_unless(intent == Intent::Leave || !logs.is_too_old(age))?;
-            logs.add(&self.dirs, file.bytes, FAILED_LOGS_MAX.min(size / 10));
+            require_space(intent == Intent::Leave || !logs.is_too_old(age))?;
+            logs.add(&self.dirs, file.bytes, FAILED_LOGS_MAX.min(disk_size / 10));
         } else {
             let mut copies = self.copies.lock();
-            full_unless(intent == Intent::Leave || copies.admits(&self.dirs, file.bytes, size / 4))?;
+            require_space(intent == Intent::Leave || copies.admits(&self.dirs, file.bytes, disk_size / 4))?;
             copies.add(file.bytes);
         }
         Ok(())
@@ -306,10 +313,11 @@ pub fn log_part(file: Bytes, offset: u64) -> Option<Part> {
     let (start, text) = file.split_first_chunk::<8>()?;
     let start = u64::from_le_bytes(*start);
     let (offset, end) = (offset.max(start), start.checked_add(text.len() as u64)?);
-    Some(Part { offset, bytes: file.slice(file.len() - end.saturating_sub(offset) as usize..), is_last: true })
+    let remaining = end.saturating_sub(offset) as usize;
+    Some(Part { offset, bytes: file.slice(file.len() - remaining..), is_last: true })
 }
 
-fn full_unless(has_space: bool) -> io::Result<()> {
+fn require_space(has_space: bool) -> io::Result<()> {
     if has_space { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
 }
 

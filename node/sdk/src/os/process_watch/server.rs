@@ -3,6 +3,11 @@
 //! Suppose that a client on this machine holds a lock and is killed. The client has told this node the ids of its
 //! sessions. When the kernel reports that the process has ended, the node ends these sessions, so the lock is free long
 //! before they would expire. The parent module describes the protocol and why it is safe.
+//!
+//! `serve` calls `watch` for each connection. `watch` identifies the process, verifies it with `greet`, and records its
+//! messages with `listen`. `Mine` adds a session, `NotMine` removes one, and `With` names another process that must
+//! end, too. When all these processes have ended, `watch` calls `end_sessions`. If a process closes its socket and
+//! keeps running, its sessions are left alone.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -52,7 +57,8 @@ enum ProcessHandle {
 struct Registrations {
     /// Its sessions. They are counted in the metrics.
     sessions: BTreeSet<SessionId>,
-    /// Other processes that must also have ended before the sessions are ended, such as the guardian of a command.
+    /// Other processes that must also have ended before the sessions are ended, such as the helper process (the
+    /// *guardian*) that watches over a command.
     others: Vec<WatchedProcess>,
 }
 
@@ -139,7 +145,7 @@ async fn listen(stream: &mut UnixStream, registered: &mut Registrations) -> io::
         stream.read_exact(&mut message).await?;
         match WatchMessage::decode(message) {
             Some(WatchMessage::Mine(session)) => registered.insert(session),
-            Some(WatchMessage::With(other)) => registered.add(other)?,
+            Some(WatchMessage::With(other)) => registered.add_process(other)?,
             Some(WatchMessage::NotMine(session)) => registered.remove(session),
             None => return Err(io::Error::other("invalid message")),
         }
@@ -219,6 +225,8 @@ impl WatchedProcess {
     }
 
     fn has_ended(&self) -> bool {
+        // Checks a child without blocking (`NOHANG`), and without reaping it (`NOWAIT`), so its exit code stays
+        // available.
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOWAIT | WaitIdOptions::NOHANG;
         match rustix::process::Pid::from_raw(self.id).map(|id| waitid(WaitId::Pid(id), options)) {
             // macOS may also report a child that was only stopped.
@@ -258,7 +266,7 @@ impl Registrations {
 
     /// Adds another process that must also end before the sessions are ended. If no process has this id, the other
     /// process has ended already, and is ignored.
-    fn add(&mut self, other: u32) -> io::Result<()> {
+    fn add_process(&mut self, other: u32) -> io::Result<()> {
         if self.others.len() >= OTHERS_MAX {
             return Err(io::Error::other("the process registered too many other processes to watch"));
         }

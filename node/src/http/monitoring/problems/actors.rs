@@ -1,4 +1,9 @@
 //! Checks of durable actors and singletons: messages without a host, full mailboxes, and dead letters.
+//!
+//! These checks are a part of the cluster's list of problems. `all` reads the counts of every singleton and every kind
+//! of actor, and adds its findings to the `ProblemReport`. `stuck` only describes an actor that the cluster has already
+//! found to be stuck. A *host* is a node that can run a kind of actor, and a *dead letter* is a message that was set
+//! aside because it has failed.
 
 use api::text::counted;
 use api::types::{ClusterProblem, ProblemCode};

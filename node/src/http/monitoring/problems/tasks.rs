@@ -2,6 +2,10 @@
 //!
 //! These checks are a part of the cluster's list of problems. Each adds its findings to the `ProblemReport`. *Dead*
 //! tasks have failed permanently or were lost, and *held* tasks wait for an operator after a restore or a recovery.
+//!
+//! The entry points are `stuck`, `held` and `dead`. `stuck` relies on the *survey*, a summary that the replicated state
+//! computes. It lists the schedules that skip, and the *demands*: groups of waiting tasks with the same type, labels
+//! and resources. A survey or a search that *is cut* is incomplete.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -25,10 +29,10 @@ use crate::http::monitoring::workers::CachedWorkers;
 pub(super) async fn stuck(
     client: &Client,
     master: Option<&Client>,
-    workers: &CachedWorkers,
+    cached_workers: &CachedWorkers,
     report: &ProblemReport,
 ) -> Result<(), Error> {
-    let (worker_views, pauses) = workers.with_pauses(client).await?;
+    let (worker_views, pauses) = cached_workers.with_pauses(client).await?;
     let mut workers = WorkersByKind::new();
     for view in worker_views {
         let worker = (view.node, &view.offer, pauses.workers.contains(&view.node));
@@ -38,6 +42,7 @@ pub(super) async fn stuck(
     workers.retain(|_, workers| workers.iter().any(|&(_, offer, is_drained)| offer.slots > 0 && !is_drained));
     let survey = survey(client, report).await?;
     survey.skipping.iter().for_each(|schedule| report.add(skipping(schedule)));
+    // Reports the demands whose task type has workers, none of which can take the tasks.
     unfit::tasks(client, master, &survey.demands, &workers, report).await?;
 
     let kinds_with_due_tasks: BTreeSet<&str> = survey.demands.iter().map(|demand| &*demand.kind).collect_tree();
@@ -152,7 +157,8 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
             break;
         }
     }
-    if let Some(message) = counts.message(before.is_some()) {
+    let is_cut = before.is_some();
+    if let Some(message) = counts.message(is_cut) {
         let hint = "`tenure task dead ls --by-error` shows why; replay or drop them";
         report.add(warning(ProblemCode::DeadTasks, "", message, hint));
     }

@@ -4,6 +4,10 @@
 //! are its *related* tasks, which are erased with it. A task that cannot be erased yet, for example because it is still
 //! running, is *kept*. The *runs* of an idempotency key are all tasks that were submitted with it, and their replays.
 //!
+//! `erase_work` handles a key with `erase_key`, and ids with `erase_ids`. Both search for the related tasks, and then
+//! call `erase_named` and `erase_related`. The erasure is recorded in the log. If the request has `wait_ms`, `erase`
+//! then asks all nodes to remove the files of the erased tasks, and reports the nodes that it has not reached.
+//!
 //! # Invariants
 //!
 //! * The search for related tasks precedes the erasure, which removes the links to them.
@@ -39,9 +43,11 @@ struct ErasureProgress<'a> {
     search: RelatedSearch<'a>,
     /// The name of the client, for the audit log.
     by: Option<String>,
+    /// The named tasks that were handled so far, whether erased or kept.
     named: BTreeSet<TaskId>,
     /// The number of erased named tasks.
     count: u64,
+    /// The named tasks that are kept.
     kept: BTreeSet<TaskId>,
     /// The number of erased related tasks.
     related: u64,
@@ -125,9 +131,9 @@ impl<'a> ErasureProgress<'a> {
     }
 
     async fn erase_named(&mut self, tasks: &[TaskId]) -> Result<(), Error> {
-        for part in tasks.chunks(PART) {
-            let Erased { count, kept, .. } = erase_with_children(self.client, part.to_vec()).await?;
-            self.named.extend(part);
+        for batch in tasks.chunks(PART) {
+            let Erased { count, kept, .. } = erase_with_children(self.client, batch.to_vec()).await?;
+            self.named.extend(batch);
             self.count += count;
             self.kept.extend(kept);
         }
@@ -138,6 +144,8 @@ impl<'a> ErasureProgress<'a> {
     /// detached it from its erased parent, which happens in batches. So this repeats the erasure for as long as it
     /// makes progress.
     async fn erase_related(&mut self, Related { parts, replays }: Related) -> Result<(), Error> {
+        // `parts` has the children, hooks and undo tasks, and `replays` has the replays of the named tasks. Both map
+        // each task to the named task that it belongs to.
         let belonging_to_erased = |tasks: BTreeMap<TaskId, TaskId>| -> Vec<TaskId> {
             tasks.into_iter().filter(|(_, named)| !self.kept.contains(named)).map(|(task, _)| task).collect()
         };
@@ -146,8 +154,8 @@ impl<'a> ErasureProgress<'a> {
         self.replays.extend(replays);
         loop {
             let tasks = std::mem::take(&mut remaining);
-            for part in tasks.chunks(PART) {
-                let erased = Erased::try_from(self.client.write(Operation::Erase(part.to_vec())).await?)?;
+            for batch in tasks.chunks(PART) {
+                let erased = Erased::try_from(self.client.write(Operation::Erase(batch.to_vec())).await?)?;
                 self.related += erased.count;
                 remaining.extend(erased.kept);
             }
@@ -168,6 +176,7 @@ impl<'a> ErasureProgress<'a> {
         (answer.related, answer.kept_related) = (self.related, id_strings(&self.kept_related));
         answer.replays = id_strings(&self.replays);
         answer.gaps = self.search.gaps.iter().copied().map(HistoryGap::from).collect();
+        // `lacks_sources` means that the cluster is too old to record which task has caused another one.
         let before_upgrade = self.search.lacks_sources.then_some(REMAINS_BEFORE_UPGRADE);
         let outside_prefix = (!admission::name_prefix().is_empty()).then_some(REMAINS_OUTSIDE_PREFIX);
         answer.remains = before_upgrade.into_iter().chain(outside_prefix).chain(REMAINS).map(str::to_owned).collect();

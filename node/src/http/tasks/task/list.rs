@@ -2,6 +2,11 @@
 //!
 //! The cluster finds the tasks, and one further read brings the details of all of them. The node applies the conditions
 //! that need these details: `dead` and `command`.
+//!
+//! `ListRequest::page` builds a page in two steps. `find` chooses the query and returns a `TaskView`, the basic state,
+//! of each task. `with_details` then reads their `TaskDetails`. With the condition `command`, `page_with_command`
+//! repeats a search and the read of the details until enough tasks match. A *stage* is a task's state without its data,
+//! such as `Failed`.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -36,6 +41,7 @@ pub(super) async fn list(
     query: TasksQuery,
 ) -> HandlerResult<CustomResponse<Tasks>> {
     check_key_is_alone(&query)?;
+    // `ended` makes this a different request, which asks which of the given tasks have finished.
     if let Some(ids) = query.ended.as_deref() {
         let wait = query.wait.unwrap_or_default().min(WAIT_MAX);
         return ended::show(&state, &headers, ids, wait).await.map(CustomResponse::other);
@@ -81,6 +87,8 @@ impl ListRequest {
     async fn new(state: &HttpState, headers: &HeaderMap, query: TasksQuery) -> HandlerResult<Self> {
         let non_empty = |text: Option<String>| text.filter(|text| !text.is_empty());
         let (stages, client, reader) = (stages_of(&query)?, state.client(headers), state.report_reader(headers));
+        // `since` is a duration before now, and `since_date` is a date. Both are converted to cluster time, and the
+        // later one counts.
         let mut since = state.answer(search::begin_of(&client, query.since)).await?;
         if let Some(text) = non_empty(query.since_date) {
             let date = parse::past(&text).map_err(|why| Diagnostic::new(Code::Usage, why))?;
@@ -107,10 +115,13 @@ impl ListRequest {
         }
     }
 
-    /// Finds a page of tasks. The queries for this were added in different cluster versions. An older cluster gets the
-    /// oldest query that supports all conditions, so that as many lists as possible work during an upgrade. A cluster
-    /// with an archive (`knows_sources`) gets the newest query, `find_by_origin`. That query carries the token's
-    /// prefix, so the search skips the archive files of other teams.
+    /// Finds a page of tasks.
+    ///
+    /// The queries for this were added in different cluster versions. An older cluster gets the oldest query that
+    /// supports all conditions, so that as many lists as possible work during an upgrade. The newest query is
+    /// `find_by_origin`, which can also select by job, schedule or parent. A cluster that is new enough to have an
+    /// archive (`knows_sources`) always gets it for an ordinary list, because it carries the token's prefix, so the
+    /// search skips the archive files of other teams.
     async fn find(&self, range: TaskRange, limit: u32) -> Result<SearchResult, Error> {
         let (client, filter) = (&self.client, self.search.filter.clone());
         let TaskSearch { job, schedule, parent, roots, held, .. } = &self.search;
@@ -133,9 +144,9 @@ impl ListRequest {
     /// until the time limit of a search has passed.
     async fn page_with_command(&self, text: &str, mut range: TaskRange, limit: usize) -> Result<RowPage, Error> {
         // The role `observer` may not see commands, so it must not be able to search them either.
-        let (needed, found) = (ClientRole::Submitter, admission::own()?.role);
-        if found < needed {
-            return Err(Error::Denied(Forbidden::Role { needed, found }.to_string()));
+        let (needed, caller_role) = (ClientRole::Submitter, admission::own()?.role);
+        if caller_role < needed {
+            return Err(Error::Denied(Forbidden::Role { needed, found: caller_role }.to_string()));
         }
         let (begin, mut rows) = (Instant::now(), Vec::<TaskRow>::new());
         loop {
@@ -151,6 +162,7 @@ impl ListRequest {
                 let last = rows.last().map(|row| row.view.id);
                 return Ok((rows, last));
             }
+            // `fill_page` is true if the outcomes of these tasks are so large that the page takes no further task.
             let is_full = rows.len() == limit || search::fill_page(rows.iter().map(|row| &row.view));
             let continues = !is_full && begin.elapsed() < search_time(&self.client);
             let Some(last) = next.filter(|_| continues) else { return Ok((rows, next)) };

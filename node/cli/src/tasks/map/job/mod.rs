@@ -195,8 +195,9 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
     Ok(Exit::OK)
 }
 
-/// Creates or resumes the job of `tenure map`. All lines share the options of `task`, and `new_job` has the settings
-/// and the dependencies of the job. Attaches if there is a printer.
+/// Runs `tenure map --job`: reads the input, creates or resumes the job, and sends its lines. `task` is the template
+/// with the options that all lines share, and `new_job` has the settings and the dependencies of the job. With a
+/// `printer`, the process then attaches. Without one, it exits as soon as the cluster has all lines.
 pub(super) async fn map(
     name: &str,
     input: Input,
@@ -215,7 +216,8 @@ pub(super) async fn map(
         let (handle, job) = JobInput::read(name, input, task, frame).await?.send(new_job).await?;
         is_uploaded.set(true);
         if let Some(printer) = &printer {
-            return Attachment::new(&handle, printer, if_missing, 1).run().await;
+            let first_line = 1;
+            return Attachment::new(&handle, printer, if_missing, first_line).run().await;
         }
         let (lines, name) = (counted(job.total, "line"), quoted(name));
         let done = format!("the cluster has all {lines}; `tenure job attach {name}` prints their outputs");
@@ -234,6 +236,7 @@ pub(super) async fn map(
 
 async fn wait(name: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let handle = JobHandle::find(name, frame).await?;
+    // `progress::follow` reports on the tasks in `awaited` while `handle.ended` waits for the job.
     let (awaited, reported) = (OpenTasks::default(), RefCell::new(None));
     let job = tokio::select! {
         job = handle.ended(&awaited) => job?,

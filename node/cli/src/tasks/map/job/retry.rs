@@ -57,9 +57,10 @@ pub(super) async fn run(args: Retry, frame: &CommandFrame) -> Result<(), Diagnos
     let (job, output) = (frame.cluster()?.fetch(jobs::GET.at(&args.name)).await?, &frame.output);
     let handle = JobHandle::new(&job, frame)?;
     let files = FileOptions { send: args.send, ..FileOptions::default() };
-    let named = numbering::tasks_of(&handle, &args.lines, files.is_used()).await?;
-    let numbers = numbers_to_retry(&named, args.lost)?;
-    let send = sent_files::upload_replacements(&files, &named, &handle).await?;
+    let named_tasks = numbering::tasks_of(&handle, &args.lines, files.is_used()).await?;
+    let numbers = numbers_to_retry(&named_tasks, args.lost)?;
+    // Uploads the files of `--send`, which replace the versions that the job has sent.
+    let send = sent_files::upload_replacements(&files, &named_tasks, &handle).await?;
     let request = RetryJob { lost: args.lost, resources, changes, send, ..RetryJob::default() };
     let mut response = RetriedJob { job, ..RetriedJob::default() };
     // `left_out` is the number of at-most-once tasks that are not retried, because `--lost` was not given.
@@ -130,6 +131,7 @@ async fn retry_missing(
     total: &mut RetriedJob,
 ) -> Result<u64, Diagnostic> {
     let outputs = OutputFetcher::new(job.cluster.clone(), &job.output, Some(TIMEOUT));
+    // Receipts record which returned files were already written for this job, so that they need not be fetched again.
     outputs.keep_receipts(job.identity());
     let (mut next, mut left_out) = (Some(1), 0);
     while let Some(from) = next {
@@ -143,15 +145,16 @@ async fn retry_missing(
             }
         }
         if !tasks.is_empty() {
-            let part = job.retry(naming(&tasks, request.clone())).await?;
-            *total = RetriedJob { retried: total.retried + part.retried, ..part };
+            let retried_page = job.retry(naming(&tasks, request.clone())).await?;
+            *total = RetriedJob { retried: total.retried + retried_page.retried, ..retried_page };
         }
         next = page.next;
     }
     Ok(left_out)
 }
 
-/// Returns a retry of exactly these tasks. It leaves out a line that another client has retried meanwhile.
+/// Returns `request`, restricted to exactly these tasks. Each task is named by its id as well as by its number, so the
+/// retry leaves out a line that another client has retried meanwhile, which has a new id.
 pub(super) fn naming(tasks: &[&Task], request: RetryJob) -> RetryJob {
     let (numbers, ids) = tasks.iter().filter_map(|task| Some((task.number?, task.id.clone()))).unzip();
     RetryJob { numbers: Some(numbers), tasks: Some(ids), ..request }
