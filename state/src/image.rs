@@ -3,7 +3,22 @@
 //! A node writes an image when it takes a snapshot, and restores one when it restarts or receives the leader's
 //! snapshot. `State::image` produces the chunks, and `ImageRestorer` takes them.
 //!
-//! An image is a sequence of records, each after its length. The order is:
+//! An image is a sequence of records, each after its length. `Item` describes each kind of record. These terms occur in
+//! their names:
+//!
+//! * The *calendar* and the *date* convert cluster time to wall-clock time. The dates of tokens are their expiry times.
+//! * *Unmet needs* are the tasks for which a dead task was still waiting.
+//! * A *runner* is the external worker of an attempt. *Reports* are checkpoints, progress and warnings.
+//! * An *in-doubt mark* makes a task a held task.
+//! * An *acknowledgement* allows the early eviction of a finished task's record. A *spent key* is the idempotency key
+//!   that remains after the eviction.
+//! * A *pin* keeps a task's record for another task that depends on it.
+//! * The *tree* is the keys as ZooKeeper clients see them.
+//! * A counter's *marks* are the idempotency keys of its additions.
+//! * A schedule's *tally* records its skipped ticks.
+//! * A *floor* is the revision below which idempotency keys may have been forgotten.
+//!
+//! Some records refer to earlier ones, so their order is fixed:
 //!
 //! 1. the head, with all counters and the digest;
 //! 2. the roster, the cluster version unless it is the first one, the quota unless it is the standard one, the quotas
@@ -25,17 +40,6 @@
 //!
 //! Records of one kind are ordered by id. Chunks are split between records. Indexes, counts and hashes are not stored,
 //! because they are computed from the records. The digest in the head shows whether the restored state is correct.
-//!
-//! `Item` describes each kind of record. Some names in the list need a translation. The *calendar* and the *date*
-//! convert cluster time to wall-clock time, and the dates of tokens are their expiry times. *Unmet needs* are the tasks
-//! for which a dead task was still waiting. A *runner* is the external worker of an attempt. *Reports* are checkpoints,
-//! progress and warnings. An *in-doubt mark* makes a task a held task. An *acknowledgement* allows the early eviction
-//! of a finished task's record, and a *spent key* is the idempotency key that remains of it. A *pin* keeps a record for
-//! a task that depends on it.
-//!
-//! The *tree* is the keys as ZooKeeper clients see them. A counter's *marks* are the idempotency keys of its additions.
-//! A schedule's *tally* records its skipped ticks. A *floor* is the revision below which idempotency keys may have been
-//! forgotten.
 //!
 //! # Invariants
 //!
@@ -86,7 +90,7 @@ impl State {
     /// Returns the chunks of the snapshot image of this state. The iterator has its own copy, which is cheap, so the
     /// state can change meanwhile.
     pub fn image(&self) -> impl Iterator<Item = Bytes> + use<> {
-        ImageChunks { entries: self.entries(), next: None }
+        ImageChunks { entries: self.entries(), carried_over: None }
     }
 
     fn entries(&self) -> impl Iterator<Item = ImageEntry> + use<> {
@@ -406,6 +410,7 @@ impl ImageRestorer {
         if !self.state.actors.is_complete() {
             return Err(ImageError::Misplaced("a message without its mailbox"));
         }
+        // The remaining data is not stored in the image, and is derived from the restored records.
         self.state.review_offers();
         self.state.next_expiry = self.state.upcoming();
         match self.state.digest() {
@@ -575,7 +580,7 @@ impl ImageRestorer {
 struct ImageChunks<I> {
     entries: I,
     /// A record that did not fit into the previous chunk.
-    next: Option<Vec<u8>>,
+    carried_over: Option<Vec<u8>>,
 }
 
 impl<I: Iterator<Item = ImageEntry>> Iterator for ImageChunks<I> {
@@ -583,9 +588,10 @@ impl<I: Iterator<Item = ImageEntry>> Iterator for ImageChunks<I> {
 
     fn next(&mut self) -> Option<Bytes> {
         let mut chunk = BytesMut::new();
-        while let Some(record) = self.next.take().or_else(|| self.entries.next().map(|entry| encode(&entry))) {
+        while let Some(record) = self.carried_over.take().or_else(|| self.entries.next().map(|entry| encode(&entry))) {
+            // Each record is preceded by four bytes with its length.
             if !chunk.is_empty() && chunk.len() + record.len() + 4 > CHUNK_BYTES {
-                self.next = Some(record);
+                self.carried_over = Some(record);
                 break;
             }
             chunk.put_u32_le(u32::try_from(record.len()).expect("no record is larger than a message"));

@@ -3,6 +3,10 @@
 //! ZooKeeper stores its data in a tree of *znodes*, each with a value, an access list and a `Stat` with its metadata.
 //! The znode `/app/x` is the key `app/x`. The znodes `/zookeeper`, `/zookeeper/config` and `/zookeeper/quota` are not
 //! keys. They exist only here, cannot be changed, and hide keys with the same names.
+//!
+//! These three are the *system* znodes, and all keys from `zookeeper` down are *reserved*. The `Tree` is a copy of the
+//! cluster's keys at one revision, in which the root has the empty key. The gateway calls `Znodes::read` for each read
+//! of a client.
 
 use std::cell::Cell;
 use std::sync::LazyLock;
@@ -35,35 +39,37 @@ impl Znodes {
     /// Answers a request that only reads znodes. A reply that is too large is [`Code::MARSHALLING`]. That is detected
     /// while the reply is built, so an oversized reply is never held in memory.
     pub(crate) fn read(&self, request: &Request, reading: &mut ReadContext<'_>) -> Result<Reply, Code> {
-        reading.take(REPLY_BYTES)?;
+        reading.spend(REPLY_BYTES)?;
         match request {
             Request::Sync { path } => Ok(Reply::Path(path.clone(), None)),
             // ZooKeeper asks for this permission since 3.8.4. Without it, the client could set a watch, but would never
             // get its event.
             Request::Exists { path, .. } => {
-                self.open(path, reading.caller, Permissions::READ).map(|(_, stat)| Reply::Stat(stat))
+                self.find_permitted(path, reading.caller, Permissions::READ).map(|(_, stat)| Reply::Stat(stat))
             }
             Request::GetData { path, .. } => {
-                let (key, stat) = self.open(path, reading.caller, Permissions::READ)?;
+                let (key, stat) = self.find_permitted(path, reading.caller, Permissions::READ)?;
                 let data = self.data(key);
-                reading.take(data.as_ref().map_or(0, Bytes::len)).map(|()| Reply::Data(data, stat))
+                reading.spend(data.as_ref().map_or(0, Bytes::len)).map(|()| Reply::Data(data, stat))
             }
             Request::GetChildren { path, with_stat, .. } => {
-                let (key, stat) = self.open(path, reading.caller, Permissions::READ)?;
+                let (key, stat) = self.find_permitted(path, reading.caller, Permissions::READ)?;
                 Ok(Reply::Names(reading.collect(self.children(key).map(str::to_owned))?, with_stat.then_some(stat)))
             }
             Request::GetAcl { path } => {
-                let (key, stat) = self.open(path, reading.caller, Permissions::READ | Permissions::ADMIN)?;
+                let (key, stat) = self.find_permitted(path, reading.caller, Permissions::READ | Permissions::ADMIN)?;
                 Ok(Reply::Acl(acl::from_list(self.access(key), reading.caller), stat))
             }
             Request::GetEphemerals { prefix } => {
                 let paths = self.tree.owned_by(reading.session).map(path_of);
                 Ok(Reply::Names(reading.collect(paths.filter(|path| path.starts_with(prefix.trim())))?, None))
             }
-            Request::GetAllChildrenNumber { path } => {
-                self.open(path, reading.caller, Permissions::READ).map(|(key, _)| Reply::Number(self.count_below(key)))
-            }
+            Request::GetAllChildrenNumber { path } => self
+                .find_permitted(path, reading.caller, Permissions::READ)
+                .map(|(key, _)| Reply::Number(self.count_below(key))),
             Request::MultiRead(parts) => {
+                // The error of one part becomes that part's result. Only a reply that is too large fails the whole
+                // request.
                 let read = |part: &Request| match self.read(part, reading) {
                     Err(Code::MARSHALLING) => Err(Code::MARSHALLING),
                     result => Ok(result.map(|reply| (part.op(), reply))),
@@ -81,7 +87,7 @@ impl Znodes {
 
     /// Returns the error with which a read of this path fails, if it does.
     pub(crate) fn check(&self, path: &str, caller: &Caller) -> Result<(), Code> {
-        self.open(path, caller, Permissions::READ).map(drop)
+        self.find_permitted(path, caller, Permissions::READ).map(drop)
     }
 
     /// Returns the number of znodes that reads have visited since the last call.
@@ -112,7 +118,7 @@ impl Znodes {
     /// Converts the metadata that the tree records for a key into ZooKeeper's `Stat`.
     pub(crate) fn stat_of(&self, stat: &state::Stat, is_root: bool) -> Stat {
         // The root also has the child `zookeeper`, unless the tree counts a key of that name already.
-        let has_system = is_root && self.tree.stat(SYSTEM).is_none();
+        let has_extra_child = is_root && self.tree.stat(SYSTEM).is_none();
         Stat {
             czxid: stat.created.0.cast_signed(),
             mzxid: stat.modified.0.cast_signed(),
@@ -124,7 +130,7 @@ impl Znodes {
             aversion: stat.access_version.cast_signed(),
             ephemeral_owner: if let Life::Session(owner) = stat.life { owner.0.cast_signed() } else { 0 },
             data_length: stat.len.cast_signed(),
-            num_children: stat.children.cast_signed().saturating_add(has_system.into()),
+            num_children: stat.children.cast_signed().saturating_add(has_extra_child.into()),
             pzxid: stat.children_modified.0.cast_signed(),
         }
     }
@@ -142,7 +148,7 @@ impl Znodes {
     }
 
     /// Finds a znode at which the caller has at least one of these permissions.
-    fn open<'a>(&self, path: &'a str, caller: &Caller, any_of: Permissions) -> Result<(&'a str, Stat), Code> {
+    fn find_permitted<'a>(&self, path: &'a str, caller: &Caller, any_of: Permissions) -> Result<(&'a str, Stat), Code> {
         let (key, stat) = self.find(path)?;
         if self.access(key).allows(caller, any_of) { Ok((key, stat)) } else { Err(Code::NO_AUTH) }
     }
@@ -188,13 +194,13 @@ impl Znodes {
 
 impl ReadContext<'_> {
     /// Counts bytes of the reply, and fails if the reply becomes too large.
-    fn take(&mut self, bytes: usize) -> Result<(), Code> {
+    fn spend(&mut self, bytes: usize) -> Result<(), Code> {
         self.room.checked_sub(bytes).map(|left| self.room = left).ok_or(Code::MARSHALLING)
     }
 
     /// Collects strings for the reply, and counts each with its length prefix of four bytes.
     fn collect(&mut self, texts: impl Iterator<Item = String>) -> Result<Vec<String>, Code> {
-        texts.map(|text| self.take(4 + text.len()).map(|()| text)).collect()
+        texts.map(|text| self.spend(4 + text.len()).map(|()| text)).collect()
     }
 }
 

@@ -6,7 +6,8 @@
 //! "The log" is the replicated log. A *task log* is what an attempt has printed, and an *output* is a stored stdout,
 //! stderr or archive of returned files that the result of a command names. `data` is always the data directory.
 //!
-//! Files are evicted in the order of their [`Worth`]. The occasion determines up to which worth:
+//! Files are evicted in the order of their [`Worth`]: first spare outputs, which are not needed on this node, then task
+//! logs, and last the task history. The occasion determines up to which worth:
 //!
 //! 1. A writer of such files calls [`make_room`], and writes nothing if that fails.
 //! 2. Before the log is opened, and while the node runs, a [`DiskShortage`] evicts files up to and including the task
@@ -133,7 +134,7 @@ pub fn disk_size(data: &Path) -> Option<u64> {
 /// lengths, so the commands can continue to write. Empties the other files in a command's directory if
 /// together they exceed `DRAFTS_MAX`.
 pub fn trim_reports(data: &Path) {
-    for directory in reports(data) {
+    for directory in command_directories(data) {
         let report_files = [EFFECTS, PROGRESS].map(|name| directory.join(name));
         for path in &report_files {
             // If the file system cannot do this, the space is free when the command has ended.
@@ -157,8 +158,10 @@ fn files_below(directory: &Path) -> Vec<(PathBuf, u64)> {
     while let Some(path) = pending.pop() {
         match fs::symlink_metadata(&path) {
             Ok(metadata) if metadata.is_dir() => {
+                // The two calls of `flatten` skip a directory or an entry that cannot be read.
                 pending.extend(fs::read_dir(path).into_iter().flatten().flatten().map(|entry| entry.path()))
             }
+            // A file with a second hard link is left alone, because its other name may be anywhere.
             Ok(metadata) if metadata.is_file() && metadata.nlink() == 1 => {
                 files.push((path, metadata.blocks() * BLOCK))
             }
@@ -181,7 +184,7 @@ fn trim(path: &Path) -> io::Result<()> {
 /// Removes the reports of an earlier process, and as many other files as the reserve needs. The caller has locked the
 /// directory.
 pub(super) fn clear(data: &Path) {
-    for path in reports(data) {
+    for path in command_directories(data) {
         let _ = fs::remove_dir_all(&path).or_else(|_| fs::remove_file(&path));
     }
     make_room(data, 0, Worth::History);
@@ -215,7 +218,7 @@ fn is_full(error: &io::Error) -> bool {
 }
 
 /// Returns the directories of the running commands.
-fn reports(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
+fn command_directories(data: &Path) -> impl Iterator<Item = PathBuf> + use<> {
     named(&data.join(REPORTS), |name| name.starts_with(REPORT_PREFIX))
 }
 

@@ -5,6 +5,11 @@
 //! The extent is in `log`, after the entries, because a commit rewrites the page of the newest entry anyway. So an
 //! append changes one page of one table.
 //!
+//! The *extent* says where the log begins and ends. `TableReader` reads one committed state of the file, and
+//! `TableWriter` changes it within one `transaction`. A `Persist` is a *batch* of changes that consensus wants to make
+//! durable. To *sweep* is to remove a limited number of rows that are not needed any more. The *journal* is a separate
+//! file with the changes since the last commit of this one, and its *round* numbers the times that it was begun anew.
+//!
 //! # Invariants
 //!
 //! * Every row of `meta` except [`CLOSED`] exists from the first commit on. If one is missing, the file is damaged.
@@ -108,7 +113,7 @@ impl<'a> TableReader<'a> {
         let rows = log.range(0..END).map_err(|error| self.engine(error))?.rev().map_while(Result::ok);
         let entries = rows.filter_map(|(key, row)| record::read::<u64, Entry>(&key.value(), row.value()).ok());
         // The rows are read backwards, so the first configuration among them is the newest.
-        let changed = entries.filter_map(|entry| match entry.payload {
+        let log_confs = entries.filter_map(|entry| match entry.payload {
             Payload::Config(conf) => Some((entry.id.index, conf)),
             Payload::Noop | Payload::Commands(_) => None,
         });
@@ -117,8 +122,9 @@ impl<'a> TableReader<'a> {
         let genesis = self.row::<Option<Genesis>>(GENESIS_ROW).ok().flatten();
         let first_conf =
             genesis.map(|genesis| (GENESIS.index, ConfState { voters: genesis.voters, ..ConfState::default() }));
-        let all = changed.take(1).chain(snapshot).chain(first_conf).filter(|(_, conf)| !conf.voters.is_empty());
-        Ok(all.max_by_key(|(index, _)| *index).map(|(_, conf)| conf))
+        let candidates =
+            log_confs.take(1).chain(snapshot).chain(first_conf).filter(|(_, conf)| !conf.voters.is_empty());
+        Ok(candidates.max_by_key(|(index, _)| *index).map(|(_, conf)| conf))
     }
 
     /// Turns an error of redb into one with the path.
@@ -297,6 +303,7 @@ pub(super) fn transaction<T>(
     let mut txn = db.begin_write().map_err(|error| StoreError::engine("write", path, error))?;
     txn.set_durability(Durability::Immediate).map_err(|error| StoreError::engine("write", path, error))?;
     let result = run(&TableWriter { txn: &txn, path })?;
+    // Simulates a slow disk, if a test has asked for that.
     platform::conditions::delay_log_sync();
     txn.commit().map_err(|error| StoreError::engine("write", path, error))?;
     Ok(result)

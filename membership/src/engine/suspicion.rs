@@ -87,7 +87,7 @@ impl Engine {
         &mut self,
         now: Nanos,
         timer: Timer<Identity>,
-        held: u32,
+        delays: u32,
         effects: &mut GossipEffects,
     ) {
         let Timer::ChangeSuspectToDown { member_id: suspect, incarnation, .. } = &timer else {
@@ -95,11 +95,12 @@ impl Engine {
         };
         if !self.is_suspect(suspect, *incarnation) || !self.accused.contains(&suspect.node) {
             self.stats.stale_suspicions += 1;
-        } else if held < DELAYS_MAX && !self.hears_others(now, suspect) {
-            self.stats.held_suspicions += u64::from(held == 0);
-            self.timers.set(now + self.suspicion_time() / 4, DueTimer::Suspicion { timer, held: held + 1 });
+        } else if delays < DELAYS_MAX && !self.hears_others(now, suspect) {
+            self.stats.held_suspicions += u64::from(delays == 0);
+            self.timers.set(now + self.suspicion_time() / 4, DueTimer::Suspicion { timer, held: delays + 1 });
         } else {
             self.accused.remove(&suspect.node);
+            // Copies the member into foca's table, where foca looks for it when it handles the timer.
             self.load(suspect.node);
             self.pass_on(now, timer, effects);
         }

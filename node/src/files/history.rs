@@ -82,10 +82,12 @@ impl ClusterHistory {
             (Err(why), _) => Err(why),
             (Ok(handle), HistoryRequest::Fetch(wanted)) => handle.fetch(wanted).await,
             (Ok(handle), HistoryRequest::Search(search)) => handle.search(search, SEARCH_MAX).await,
-            (Ok(handle), HistoryRequest::Fill) => match timeout(FILL_TIME_PER_REQUEST, self.fill_from(handle, from)).await {
-                Ok(result) => result.map(|()| HistoryReply::Filled),
-                Err(_) => Ok(HistoryReply::Filling),
-            },
+            (Ok(handle), HistoryRequest::Fill) => {
+                match timeout(FILL_TIME_PER_REQUEST, self.fill_from(handle, from)).await {
+                    Ok(result) => result.map(|()| HistoryReply::Filled),
+                    Err(_) => Ok(HistoryReply::Filling),
+                }
+            }
         };
         result.unwrap_or_else(HistoryReply::Failed)
     }

@@ -1,4 +1,9 @@
 //! The other nodes as locations for files: which are up, which are voters, and how to send them requests.
+//!
+//! A node keeps second copies of its files at voters, and reads files from other nodes. The code in `files` does both
+//! through `Peers`. The `Directory` supplies the names, addresses and liveness of the members, whereas the list of
+//! voters is read from the replicated state and cached. `ask` remembers which nodes have failed to respond, so that
+//! readers can try them last (`has_failed`).
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -174,6 +179,7 @@ impl Peers {
     }
 }
 
+/// Reads which workers are drained, and the zone of each voter. Returns `None` if a read fails.
 async fn read_details(client: Client) -> Option<VoterDetails> {
     let (pauses, voters) = tokio::join!(client.pauses(), client.read_if_known::<Vec<WorkerView>>(Query::VoterNodes));
     let voters = voters.ok()?.unwrap_or_default();

@@ -126,7 +126,8 @@ impl Files {
     pub(crate) async fn failed_log(&self, attempt: Attempt) -> Option<Bytes> {
         let id = FileId { attempt, kind: FileKind::Log };
         let local_result = self.read_disk(id, 0).await;
-        let found = if has_bytes(&local_result) { local_result } else { self.read_elsewhere(None, id, 0, local_result).await };
+        let found =
+            if has_bytes(&local_result) { local_result } else { self.read_elsewhere(None, id, 0, local_result).await };
         found.ok().flatten().filter(|file| !file.is_empty())
     }
 
@@ -151,7 +152,11 @@ impl Files {
     ) -> ReadResult {
         let deadline = Instant::now() + READ_TIMEOUT;
         let voters = self.peers.known_voters().await;
-        let local_result = if voters.is_some() { local_result } else { best_of(local_result, Err("the voters are not known yet".into())) };
+        let local_result = if voters.is_some() {
+            local_result
+        } else {
+            best_of(local_result, Err("the voters are not known yet".into()))
+        };
         let mut sources = self.sources(named, voters.unwrap_or_default()).into_iter();
         let (mut pending, mut answers) = (FuturesUnordered::new(), BTreeMap::<ReadLocation, ReadResult>::new());
         loop {

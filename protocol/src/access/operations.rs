@@ -8,6 +8,11 @@
 //! token's prefix must cover, `Common` for something without a name, or `Everything` for the whole cluster. A task or
 //! session that is named only by its id is collected, so that the caller can look up its name and check it. A *command*
 //! is a task that runs a shell command.
+//!
+//! The roles, from lowest to highest, are `Observer`, `Submitter`, `Operator` and `Admin`. `operation` is the entry
+//! point, and each other method checks one part of an operation. `self.task`, `self.tasks` and `self.session`, from the
+//! parent module, collect existing objects by their ids. In contrast, `task_spec` and `stored_task` check the
+//! description of a task that does not exist yet.
 
 use super::{AccessScope, ClientRole, EXEC, Forbidden, Judge, judge_effects};
 use crate::state::compat::{attached_to, schedule_of};
@@ -73,8 +78,8 @@ impl Judge<'_> {
             Operation::Idempotent(request) => {
                 // Idempotency keys are stored in scopes, and all scopes get equal shares of memory. So a team may use
                 // only the scope that equals its prefix. Otherwise it could take more than its share.
-                let is_own = *request.scope == *self.access.prefix;
-                self.need(Submitter, if is_own { AccessScope::Common } else { AccessScope::Everything })?;
+                let is_own_scope = *request.scope == *self.access.prefix;
+                self.need(Submitter, if is_own_scope { AccessScope::Common } else { AccessScope::Everything })?;
                 self.operation(&request.write.clone().into())
             }
             Operation::Shards(operation) => {
@@ -207,7 +212,8 @@ impl Judge<'_> {
         // An idempotency key may name the session to which its task is attached, or the schedule that submits it.
         match attached_to(key) {
             Some(session) => self.session(session),
-            // This key belongs to another team's schedule, which would submit nothing if the key were already used.
+            // The key has the form that another team's schedule uses for its ticks. That schedule would submit nothing
+            // if its key were already used, so only a token without a prefix may use it.
             None if schedule_of(key).is_some_and(|name| !self.access.covers(name)) => {
                 self.need(role, AccessScope::Name(key)).and(self.need(role, AccessScope::Everything))
             }
@@ -229,11 +235,13 @@ impl Judge<'_> {
     }
 
     fn task_options(&mut self, options: &Options) -> Result<(), Forbidden> {
-        // The failure of a run starts the hook of its schedule, which may be any task.
+        // This option marks the task as a run of a schedule. Its failure would start the hook of that schedule, which
+        // may be any task.
         if options.schedule.is_some() {
             self.need(ClientRole::Operator, AccessScope::Everything)?;
         }
-        // A hook's notice can name any task, and lets the hook read it.
+        // A hook's *notice* describes the failure for which the hook was submitted. It can name any task, and with
+        // `may_read` it lets the hook read that task.
         if options.hook_for.as_ref().is_some_and(|notice| notice.may_read) {
             self.need(ClientRole::Submitter, AccessScope::Everything)?;
         }

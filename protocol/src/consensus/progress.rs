@@ -6,6 +6,10 @@
 //! appends without waiting. An append is *in flight* until it is acknowledged or counts as lost. The *base* of the
 //! leader's log is the last entry that it has discarded after a snapshot.
 //!
+//! Three fields describe what the leader has observed. `acked` shows that the follower responds, and supports the
+//! lease. `took` shows that its disk takes new entries. `acknowledged` is the highest value that `matched` has had,
+//! from which `lose_link` restores the committed part.
+//!
 //! # Invariants
 //!
 //! * `matched < next`. `matched` falls only when the link to the follower breaks, or when the follower denies an entry
@@ -44,7 +48,7 @@ pub(super) struct FollowerProgress {
     /// A client of the follower waits for commits.
     pub(super) is_eager_for_commits: bool,
     /// The appends in flight, oldest first.
-    flight: VecDeque<InFlight>,
+    in_flight: VecDeque<InFlight>,
     /// The total size of these appends, in bytes.
     bytes: usize,
 }
@@ -85,7 +89,7 @@ impl FollowerProgress {
             took: now,
             told: Index(0),
             is_eager_for_commits: false,
-            flight: VecDeque::new(),
+            in_flight: VecDeque::new(),
             bytes: 0,
         }
     }
@@ -111,10 +115,10 @@ impl FollowerProgress {
         self.lose_flight();
     }
 
-    /// Returns true if a refusal of the entry at `place` proves that the follower has lost data. That is so if the
+    /// Returns true if a refusal of the entry at `index` proves that the follower has lost data. That is so if the
     /// message was sent after the follower had acknowledged the entry.
-    pub(super) fn has_lost(&self, place: Index, sent: Nanos) -> bool {
-        place <= self.matched && sent > self.took
+    pub(super) fn has_lost(&self, index: Index, sent: Nanos) -> bool {
+        index <= self.matched && sent > self.took
     }
 
     /// Notes that the follower has lost data. All entries must be acknowledged again.
@@ -126,7 +130,7 @@ impl FollowerProgress {
     pub(super) fn probe_from(&mut self, next: Index) {
         self.pace = ReplicationMode::Probe;
         self.next = next.max(self.matched.next());
-        self.flight.clear();
+        self.in_flight.clear();
         self.bytes = 0;
     }
 
@@ -134,7 +138,7 @@ impl FollowerProgress {
     pub(super) fn begin_snapshot(&mut self, last: Index, now: Nanos) {
         self.pace = ReplicationMode::Snapshot { since: now };
         self.next = last.next();
-        self.flight.clear();
+        self.in_flight.clear();
         self.bytes = 0;
     }
 
@@ -147,29 +151,31 @@ impl FollowerProgress {
     /// heartbeat is not enough: it proves that the entries before the probe match, but not that the follower takes new
     /// ones.
     pub(super) fn note_matched(&mut self, index: Index, base: Index, now: Nanos) {
-        // Verified: the entry before the probe matches. Taken: the follower also has the probe's first entry.
-        let (is_verified, is_taken) = (index.next() >= self.next, index >= self.next);
+        // During a probe, `next` is the first entry that the probe carries.
+        let (matches_before_probe, has_probed_entry) = (index.next() >= self.next, index >= self.next);
         if index > self.matched {
             (self.matched, self.took) = (index, now);
             self.acknowledged = self.acknowledged.max(index);
         }
         self.next = self.next.max(self.matched.next());
-        while let Some(oldest) = self.flight.front().filter(|oldest| oldest.last <= self.matched) {
+        while let Some(oldest) = self.in_flight.front().filter(|oldest| oldest.last <= self.matched) {
             self.bytes -= oldest.bytes;
-            self.flight.pop_front();
+            self.in_flight.pop_front();
         }
         if matches!(self.pace, ReplicationMode::Snapshot { .. }) && self.matched >= base {
             self.probe_from(self.matched.next());
-        } else if self.pace == ReplicationMode::Probe && (is_taken || (is_verified && self.flight.is_empty())) {
+        } else if self.pace == ReplicationMode::Probe
+            && (has_probed_entry || (matches_before_probe && self.in_flight.is_empty()))
+        {
             self.pace = ReplicationMode::Replicate;
-            self.flight.clear();
+            self.in_flight.clear();
             self.bytes = 0;
         }
     }
 
     /// Notes that an append was sent that ends at `last`.
     pub(super) fn note_sent(&mut self, last: Index, bytes: usize, sent: Nanos) {
-        self.flight.push_back(InFlight { last, sent, bytes });
+        self.in_flight.push_back(InFlight { last, sent, bytes });
         self.bytes += bytes;
         if self.pace == ReplicationMode::Replicate {
             self.next = last.next();
@@ -179,21 +185,21 @@ impl FollowerProgress {
     /// Returns true if one more append of `bytes` may be sent.
     pub(super) fn has_room(&self, bytes: usize) -> bool {
         match self.pace {
-            ReplicationMode::Probe => self.flight.is_empty(),
+            ReplicationMode::Probe => self.in_flight.is_empty(),
             ReplicationMode::Snapshot { .. } => false,
-            ReplicationMode::Replicate if self.flight.is_empty() => true,
-            ReplicationMode::Replicate => self.flight.len() < APPENDS_MAX && self.bytes + bytes <= BYTES_MAX,
+            ReplicationMode::Replicate if self.in_flight.is_empty() => true,
+            ReplicationMode::Replicate => self.in_flight.len() < APPENDS_MAX && self.bytes + bytes <= BYTES_MAX,
         }
     }
 
     /// Returns true if no append is in flight.
     pub(super) fn is_idle(&self) -> bool {
-        self.flight.is_empty()
+        self.in_flight.is_empty()
     }
 
     /// Returns true if so few appends are in flight that a new proposal should be sent immediately.
     pub(super) fn is_eager(&self) -> bool {
-        self.pace == ReplicationMode::Replicate && self.flight.len() < EAGER_MAX
+        self.pace == ReplicationMode::Replicate && self.in_flight.len() < EAGER_MAX
     }
 
     /// Resets the time since which the follower lacks entries, so that it counts as keeping up.
@@ -206,7 +212,7 @@ impl FollowerProgress {
     #[cfg(feature = "mutants")]
     pub(super) fn forget_time(&mut self) {
         self.acked = self.acked.min(Nanos(1));
-        self.flight.iter_mut().for_each(|append| append.sent = Nanos(1));
+        self.in_flight.iter_mut().for_each(|append| append.sent = Nanos(1));
         if let ReplicationMode::Snapshot { since, .. } = &mut self.pace {
             *since = Nanos(1);
         }
@@ -227,7 +233,7 @@ impl FollowerProgress {
 
     /// Returns the time at which the oldest append in flight was sent.
     pub(super) fn oldest(&self) -> Option<Nanos> {
-        self.flight.front().map(|oldest| oldest.sent)
+        self.in_flight.front().map(|oldest| oldest.sent)
     }
 }
 

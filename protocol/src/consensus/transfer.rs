@@ -12,6 +12,11 @@
 //!
 //! In identifiers, a transfer is also called a *hand-over*, and the master *surrenders* when it stops.
 //!
+//! `begin_transfer` is step 1. `on_surrendered` receives the master's response, which is outstanding while
+//! `owes_surrender` is true. `send_timeout_now_if_ready` is step 3, and `on_timeout_now` runs at the target.
+//! `check_transfer` enforces the time limit. `Drop` is the reason why a request is refused, and `peer.matched` is the
+//! last log index that a follower is known to hold.
+//!
 //! # Invariants
 //!
 //! * The leader neither uses nor shows a lease after step 1, even if the transfer fails.
@@ -67,6 +72,7 @@ impl Consensus {
         self.transfer = Some(LeadershipTransfer { to, until, is_surrendered: false, told_at: None });
         self.owes_surrender = true;
         self.is_lease_off = !is_on(Bug::TransferKeepsLease);
+        // Reports the end of the lease to the rest of the node.
         self.tell(effects);
         effects.push(Effect::Surrender { epoch: self.hard.epoch, transfer_target: to, why });
     }
@@ -74,8 +80,8 @@ impl Consensus {
     /// Returns the time that a transfer gets. The target may need two syncs for the rest of the log, and two for its
     /// vote. A leader that gave up meanwhile would choose another target, whose election would spoil the first one.
     fn transfer_timeout(&self) -> Duration {
-        let (timeout, commit) = (self.profile.election_timeout, self.health.last_commit_time);
-        if commit > timeout / 4 { timeout + (commit * 4).min(timeout * 3) } else { timeout }
+        let (timeout, commit_time) = (self.profile.election_timeout, self.health.last_commit_time);
+        if commit_time > timeout / 4 { timeout + (commit_time * 4).min(timeout * 3) } else { timeout }
     }
 
     /// Notes that the master of this epoch has stopped.
@@ -111,6 +117,7 @@ impl Consensus {
     /// election.
     pub(super) fn check_transfer(&mut self, effects: &mut Vec<Effect>) {
         if let Some(given_up) = self.transfer.take_if(|transfer| self.now >= transfer.until) {
+            // `transfer_target` avoids this voter for the rest of the epoch.
             self.unwilling = Some((self.hard.epoch, given_up.to));
             effects.push(Effect::Resume { epoch: self.hard.epoch });
         }
@@ -120,9 +127,11 @@ impl Consensus {
     /// `docs/internals/rules.md`).
     pub(super) fn on_timeout_now(&mut self, from: NodeId, epoch: Epoch, effects: &mut Vec<Effect>) {
         let is_from_leader = self.role == Role::Follower && self.leader == Some(from) && epoch == self.hard.epoch;
+        // `stalls_at` is the time from which the disk of this node counts as stalled.
         let is_fit = self.is_electable(self.log.last()) && self.now < self.stalls_at() && !self.is_leaving;
         if is_from_leader && self.may_campaign() && is_fit {
-            self.campaign(true, effects);
+            let is_transfer = true;
+            self.campaign(is_transfer, effects);
         }
     }
 

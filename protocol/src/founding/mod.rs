@@ -344,7 +344,8 @@ impl Founding {
             None => {}
         }
         // The leader of that cluster, if there is one, will send the genesis to this node.
-        if !genesis.voters.contains(&self.config.node) && !std::mem::replace(&mut self.has_noted_existing_cluster, true) {
+        if !genesis.voters.contains(&self.config.node) && !std::mem::replace(&mut self.has_noted_existing_cluster, true)
+        {
             effects.push(Effect::Note(format!(
                 "cluster {:?} ({}) exists already: this node joins it as soon as it has a master",
                 self.config.name, genesis.cluster,

@@ -4,6 +4,10 @@
 //! [`BatchRun::record`] three times, and each turn sees the state that the previous one has left. [`BatchRun::finish`]
 //! then returns all replies and effects with the final state, for one write to the log.
 //!
+//! The *host* is the node that runs the actor. A message is either a *call*, whose sender waits for a reply, or
+//! one-way. The *effects* of a turn are the messages, tasks and timers that it creates. Two versions occur here: the
+//! version of the actor's code, which is stored with each state that it writes, and the cluster version.
+//!
 //! # Invariants
 //!
 //! * A failed turn leaves no trace: the next turn sees the state from before it (H6 in `docs/internals/rules.md`).
@@ -96,6 +100,8 @@ impl BatchRun {
             Err(_) if !message.is_call && is_on(Bug::SkipsFailedMessages) => Ok(Bytes::new()),
             result => result,
         };
+        // A failure that is not returned as a reply may be retried, and later messages must not overtake it. So the run
+        // ends.
         if result.as_ref().is_err_and(|failure| !self.retry.is_reply(message.is_call, failure)) {
             self.messages.clear();
         }
@@ -105,6 +111,7 @@ impl BatchRun {
 
     /// Returns the recorded turns.
     #[must_use]
+    /// Returns the recorded turns, together with the retry policy unless it is the default.
     pub fn finish(self) -> HostWork {
         match self.retry {
             ActorRetry::DEFAULT => HostWork::Turns(self.turns),

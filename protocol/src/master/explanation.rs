@@ -4,6 +4,12 @@
 //! For example, the result for one task may be that three workers lack its handler, and that a fourth has no free slot
 //! until a certain task ends. A *hold* is a reason that does not depend on a worker, such as the limit of the task's
 //! job.
+//!
+//! `explain` calls `judge_workers` and `with_own_holds` for each task. The filter gets a `PlacementRequest`, which
+//! combines the task's class, the tasks that the scheduler treats alike, with its `Blame`, the record of where such
+//! tasks have failed. It returns an `Unfit` as the reason for a rejection. A `WaitEnd` says when a reason will end: at
+//! a time, or after certain tasks (*blockers*) have ended. A task has *collected* its resources when its earmark at a
+//! worker covers its whole request.
 
 use std::cell::LazyCell;
 
@@ -31,14 +37,16 @@ impl Master {
         placement::isolate(cluster, &mut candidates, 0);
         // A job reserves places under its limit for larger members. That depends on the order of its members, so only a
         // trial placement can find these places.
-        let kept = LazyCell::new(|| placement::place(cluster, &mut self.turns.clone(), UNDER_WAY_MAX).kept_places);
+        let kept_places =
+            LazyCell::new(|| placement::place(cluster, &mut self.turns.clone(), UNDER_WAY_MAX).kept_places);
         let explain = |PendingTask { task, holds }| {
             let class = cluster.live_tasks.class_of(&task, time);
             let time_limit = class.to_ref().requirements.time_limit(&task.spec);
             let mut wait = judge_workers(task.id, TaskClassRef { time_limit, ..class.to_ref() }, &mut candidates);
             wait.holds = with_own_holds(holds, task.id, class.to_ref(), cluster);
             if wait.may_start()
-                && let Some(&(larger, requirements)) = class.to_ref().requirements.job.and_then(|job| kept.get(&job))
+                && let Some(&(larger, requirements)) =
+                    class.to_ref().requirements.job.and_then(|job| kept_places.get(&job))
             {
                 let end = WaitEnd::after([Blocker::new(larger, requirements.kind.clone())]);
                 wait.holds.push(TaskHold::until(HoldCode::JOB_KEPT, end));
@@ -69,13 +77,14 @@ fn judge_workers(id: TaskId, class: TaskClassRef<'_>, candidates: &mut Candidate
     (wait.is_from_master, wait.earmarked) = (true, earmarked);
     for (&node, worker) in workers.iter() {
         let Some(offer) = worker.session.as_ref().map(|session| &session.offer) else { continue };
-        let task = if collected == Some(node) { &collecting } else { &ordinary };
-        let unfit = candidates.admit(task, node).err().filter(|it| it.is_never() || !is_on(Bug::WaitsWithoutReason));
+        let request = if collected == Some(node) { &collecting } else { &ordinary };
+        let unfit = candidates.admit(request, node).err().filter(|it| it.is_never() || !is_on(Bug::WaitsWithoutReason));
         let group = wait.group(unfit, requirements);
+        // `add` returns an entry if the group lists this worker as an example. Only such workers get details.
         if let (Some(example), Some(unfit)) = (group.add(node, offer), unfit) {
-            example.end = candidates.end_of(unfit, id, task, node);
+            example.end = candidates.end_of(unfit, id, request, node);
             if matches!(unfit, Unfit::AVOIDED | Unfit::FAILING) {
-                example.gpus = task.blame.barred_gpus(candidates.examine(node));
+                example.gpus = request.blame.barred_gpus(candidates.examine(node));
             }
         }
         match unfit {

@@ -13,6 +13,11 @@
 //! This file has the struct `Replica`, its `step` function, and the translation of the effects of consensus and
 //! bootstrap. Most submodules add further methods to `Replica`, each for one subject.
 //!
+//! `step` passes each input to its handler, and then runs a fixed series of checks. Consensus and bootstrap are state
+//! machines inside the replica: `step_consensus` and `step_founding` run them, and `carry_out` handles the effects of
+//! consensus. A write moves through three fields. It waits in `batch` for its entry, in `proposed` until consensus has
+//! assigned an index to that entry, and in `placed` until the entry is applied.
+//!
 //! # Invariants
 //!
 //! * The response to a write says what the log decided. It is sent only after the entry at its index was applied with
@@ -162,8 +167,8 @@ impl Compaction {
 
     /// Returns the thresholds for a snapshot of this many bytes.
     fn for_image(self, bytes: u64) -> Self {
-        let times = (bytes / self.bytes.saturating_mul(Self::REWRITTEN).max(1)).max(1);
-        Self { entries: self.entries.saturating_mul(times), bytes: self.bytes.saturating_mul(times), ..self }
+        let factor = (bytes / self.bytes.saturating_mul(Self::REWRITTEN).max(1)).max(1);
+        Self { entries: self.entries.saturating_mul(factor), bytes: self.bytes.saturating_mul(factor), ..self }
     }
 
     /// Returns the thresholds while another node fetches the present snapshot, because a newer one can wait.
@@ -403,6 +408,7 @@ impl Replica {
                 }
                 let leader_commit = voters::catch_up::commit_told(&message);
                 self.step_consensus(now, consensus::Input::Message { from, message }, effects);
+                // The commit index that a leader has sent is the goal of `catch_up`.
                 self.note_goal(from, leader_commit);
             }
             Input::Founding { from, message: founding::Message::Leads { epoch } } => {
@@ -475,9 +481,10 @@ impl Replica {
                 self.step_consensus(now, consensus::Input::Suspected { node }, effects);
             }
         }
-        // Any input can make further work due, so each step ends with these checks. Among them, `install` installs a
-        // received snapshot, `propose_ticks` proposes the due ticks of schedules, `save` writes a snapshot, and
-        // `freeze` copies the state for clients that read all of it.
+        // Any input can make further work due, so each step ends with these checks. Among them, `note_crowd` adapts the
+        // client's retry delays to the size of the cluster, `install` installs a received snapshot, `propose_ticks`
+        // proposes the due ticks of schedules, `save` writes a snapshot, and `freeze` copies the state for clients that
+        // read all of it.
         self.note_crowd(effects);
         self.install(now, effects);
         self.propose_ticks(now);
@@ -485,9 +492,10 @@ impl Replica {
         self.propose_batch(now, effects);
         self.confirm_renewals(effects);
         self.end_stale_waits(now, effects);
+        // While something on this node waits for changes, the node asks the leader to report each commit immediately.
         let tree_wants_commits = self.tree_changes.as_ref().is_some_and(|tree_changes| tree_changes.is_eager);
-        self.consensus
-            .want_commits(self.blocking_queries.wants_commits() || tree_wants_commits || now < self.hosting_until);
+        let wants_commits = self.blocking_queries.wants_commits() || tree_wants_commits || now < self.hosting_until;
+        self.consensus.want_commits(wants_commits);
         self.publish_part(effects);
         self.check_catch_up();
         self.end_roll_calls(now, effects);
@@ -675,6 +683,7 @@ impl Replica {
                     effects.send.push(OutgoingMessage { to, body: message.into(), after });
                 }
                 consensus::Effect::Apply { from, to } => self.apply(from..=to, effects),
+                // The leader has named a snapshot that this node must fetch.
                 consensus::Effect::Fetch { from, meta } => self.local_snapshots.named(self.now, from, meta, effects),
                 consensus::Effect::Installed { meta } => self.installed(&meta, effects),
                 // The read needs an entry that another thread has not finished applying, so it waits.

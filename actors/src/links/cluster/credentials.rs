@@ -5,6 +5,10 @@
 //! 2. The worker sends its join token, or none if it has joined and renews its certificate.
 //! 3. The member asks the cluster, and responds with the credentials or with a refusal.
 //!
+//! `ask_for_credentials` is the worker's side, and `serve` is the member's side. A `Newcomer` is the identity of the
+//! worker that asks. The *hello* is the message with which each side of a new link identifies itself, and this exchange
+//! reuses its stream and its framing.
+//!
 //! # Invariants
 //!
 //! * A worker may repeat a request whose response was lost. It then gets the same credentials.
@@ -87,7 +91,8 @@ pub(super) async fn serve(shared: &SharedLinkState, mut stream: TcpStream, from:
         let (answer, answered) = oneshot::channel();
         let token = token.map(|token| security::token_hash(&token));
         let request = CredentialsRequest { from, key, name, token, answer };
-        // If the request is dropped, the node is stopping, or has too many of them.
+        // The send fails if the node is stopping or has too many requests. That drops the sender `answer`, so the wait
+        // below ends immediately.
         drop(gate.requests.try_send(request));
         answered.await.unwrap_or_else(|_| Err(CredentialsError::NoAnswer("the member is busy".into())))
     } else {

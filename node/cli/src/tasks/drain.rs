@@ -2,6 +2,9 @@
 //!
 //! To *hand over* its files, a node copies the outputs, uploads and logs that it stores to other nodes or to the output
 //! store.
+//!
+//! `drain` repeats a long request until the node runs no more tasks. `finish` then waits for the hand-over, and prints
+//! the result. A `Document` is a parsed response together with its original JSON, which the JSON formats print.
 
 use std::time::{Duration, Instant};
 
@@ -69,6 +72,7 @@ async fn finish(mut node: Document<DrainedNode>, begin: Instant, frame: &Command
     if files_left > 0 {
         frame.output.warning(&format!("{} has not handed over {}: {why}", node.label, counted(files_left, "file")));
     }
+    // The JSON has the count from before the hand-over, so it is updated.
     if let Some(stored) = node.json.get_mut("stored_outputs") {
         *stored = files_left.into();
     }

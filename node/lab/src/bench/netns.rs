@@ -268,7 +268,10 @@ async fn losses(network_cluster: &mut NetworkCluster, output: &Output) -> Result
         network_cluster.network.lose(0)?;
         let rate = acks.len() as f64 / LOSS_LENGTH.as_secs_f64();
         let (_, epoch_after) = network_cluster.leader_and_epoch().await?;
-        output.note(format!("{percent} % packet loss: {rate:.0} writes per second, {} leader changes", epoch_after - epoch_before));
+        output.note(format!(
+            "{percent} % packet loss: {rate:.0} writes per second, {} leader changes",
+            epoch_after - epoch_before
+        ));
         if percent == 0 {
             lossless = rate;
             figures.push(Figure::new("failover.netns.loss_0.per_s", rate, "1/s"));

@@ -6,6 +6,10 @@
 //! TTL. A member that keeps renewing the same session therefore stays listed through the outage, and watchers of the
 //! group see no change.
 //!
+//! A membership is a claim of a session on the group. `Registration` is the application's handle, and
+//! `RegistrationTask` runs in the background. It calls `reconcile` periodically, which opens a session and makes the
+//! claim if either is missing. Its sessions have a random *label*, by which it recognises them.
+//!
 //! # Invariants
 //!
 //! * A new session is opened only when the cluster has reported the end of the previous one. A member is therefore
@@ -114,7 +118,8 @@ impl RegistrationTask {
 
     /// Ensures that a session exists and has exactly one claim. This also repairs a claim whose response was lost.
     async fn reconcile(&mut self) -> Result<(), Error> {
-        match self.renew().await? {
+        let claim_count = self.renew().await?;
+        match claim_count {
             0 => {}
             1 => return Ok(()),
             // The session has several claims: a delayed one has arrived after its replacement. Start over with a new
@@ -144,11 +149,11 @@ impl RegistrationTask {
         }
         // The query lists the sessions after an id, so this asks for the one session with our id.
         let found = client.sessions(SessionId(id.0.saturating_sub(1)), 1).await?;
-        let own = found.first().filter(|view| view.id == id && view.about.label == self.label);
-        if own.is_none() {
+        let our_session = found.first().filter(|view| view.id == id && view.about.label == self.label);
+        if our_session.is_none() {
             self.session = None;
         }
-        Ok(own.map_or(0, |view| view.claims))
+        Ok(our_session.map_or(0, |view| view.claims))
     }
 
     async fn leave(&mut self) -> Result<(), Error> {

@@ -80,8 +80,9 @@ impl LostAttempt {
     /// none, or if it was suspended.
     fn before(current: u32, history: &[HistoryLine], has_steps: bool) -> Option<Self> {
         let earlier = || history.iter().rev().filter(|line| (1..current).contains(&line.attempt));
-        // An open grant is an attempt that was assigned and has no other line, so it was suspended. `recorded_end` then
-        // returns `None` below.
+        // Finds the newest line that either ends an attempt or is an *open grant*: the assignment of an attempt that
+        // has no other line, and so was suspended. For an open grant, `recorded_end` returns `None` below, and so does
+        // this function.
         let Some(last) = earlier().find(|line| recorded_end(line).is_some() || line.is_open_grant(history)) else {
             // The history has no such attempt. That proves nothing if its oldest lines have been removed.
             let is_complete = history.first().is_some_and(|line| line.attempt <= 1);
@@ -93,8 +94,10 @@ impl LostAttempt {
             _ => None,
         });
         let older_lines = earlier().filter(|line| line.attempt < number);
-        // Counts the earlier attempts that have not failed or been lost. A task may pause before it has stored a step,
-        // so an open grant also indicates suspensions.
+        // Counts the earlier attempts that have not failed or been lost. If attempts may have been suspended, these are
+        // all attempts without a recorded end, because a suspension writes no history line. A task may pause before it
+        // has stored a step, so an open grant also indicates suspensions. Otherwise only the attempts that were handed
+        // back count.
         let skipped = if has_steps || earlier().any(|line| line.is_open_grant(history)) {
             (number - 1).saturating_sub(older_lines.filter_map(recorded_end).count() as u32)
         } else {

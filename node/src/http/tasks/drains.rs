@@ -54,6 +54,7 @@ async fn undrain(state: HttpState, headers: HeaderMap, node: Name, (): ()) -> Ha
     let (found, label) = state.find_worker(&node, &headers).await?;
     let client = state.client(&headers);
     state.answer(client.resume_worker(found.node)).await?;
+    // The number of attempts that the worker is running.
     let running = state.answer(outside::assigned(&client, found.node)).await?;
     Ok(drain_response(found, label, false, running))
 }
@@ -69,15 +70,11 @@ impl HttpState {
             Err(error) if error.code == Code::NotFound => error,
             Err(error) => return Err(error),
         };
-        let mut workers =
-            self.answer(outside::all(&self.client(headers))).await?.into_iter().map(|view| view.worker).filter(
-                |worker| {
-                    [worker.node.to_string(), short(worker.node)]
-                        .iter()
-                        .chain([&worker.offer.label])
-                        .any(|name| name == text)
-                },
-            );
+        // An external worker can be named by its full id, its short id or its name (`label`).
+        let external_workers = self.answer(outside::all(&self.client(headers))).await?;
+        let mut workers = external_workers.into_iter().map(|view| view.worker).filter(|worker| {
+            [worker.node.to_string(), short(worker.node)].iter().chain([&worker.offer.label]).any(|name| name == text)
+        });
         match (workers.next(), workers.next()) {
             (None, _) => Err(not_found),
             (Some(worker), None) => Ok((SelectedNode { node: worker.node, note: None }, worker.offer.label)),

@@ -10,6 +10,11 @@
 //! A **suspect** is a task under which so many workers have died that it may be the cause. Suspects have classes of
 //! their own, because they are placed in isolation. The first part of such a run is the suspect's **trial**: if the
 //! worker dies during it, the suspect is blamed. A **site** is a worker, or some of its GPUs.
+//!
+//! A task's `Avoidance` weakens as it waits, so that it does not wait forever, and its class changes with it. An
+//! ordinary retry goes from `Required` to `Preferred`. A suspect goes from `Required` through `Isolated` to
+//! `Preferred`, and needs isolation in the first two stages. `Avoidance::of` computes the stage, and `TaskClass::of`
+//! the resulting class.
 
 use std::cmp::Reverse;
 use std::time::Duration;
@@ -165,12 +170,12 @@ pub(in crate::master) fn trial(failure_history: Option<&FailureHistory>) -> Dura
 
 /// Returns the position of a ready task among the tasks of its class.
 pub(super) fn rank(task: &LiveTask, avoidance: Avoidance) -> TaskRank {
-    let isolated = task
+    let history_if_isolated = task
         .failure_history
         .as_ref()
         .filter(|failure_history| avoidance.waits_for_worker() && is_suspect(failure_history));
-    let ran_ms =
-        isolated.map_or(0, |failure_history| u64::try_from(failure_history.longest.as_millis()).unwrap_or(u64::MAX));
+    let ran_ms = history_if_isolated
+        .map_or(0, |failure_history| u64::try_from(failure_history.longest.as_millis()).unwrap_or(u64::MAX));
     (Reverse(task.spec.priority), ran_ms, task.id)
 }
 

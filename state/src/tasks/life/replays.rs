@@ -3,6 +3,10 @@
 //! Suppose that t2 has failed because t1, which it waited for, has failed. If both are replayed, the replay of t2 waits
 //! for the replay of t1. In general, a replay waits for the unmet dependencies of its dead task, which are called its
 //! *needs*, or for their successors. A task, its replay, the replay of that replay and so on form a *lineage*.
+//!
+//! A task's *successor* is the next task in its lineage. `Tasks::replay` handles a request. It first checks all tasks
+//! with `check_replay`. For each task, `replay_of` then builds the definition of the new task or gives the reason for
+//! leaving it out, and `dependencies_of_replay` decides what the new task waits for.
 
 use std::collections::BTreeSet;
 
@@ -113,6 +117,7 @@ impl Tasks {
         check_size(request.kept_steps.len(), MAX_TASK_STEPS as usize)?;
         let tasks = request.tasks.get(request.answered as usize..).unwrap_or_default();
         tasks.iter().try_for_each(|&dead| self.check_replay(dead, request))?;
+        // The free bytes of the quota, and the part of the quota that tasks may take. `submit_one` updates both.
         let (mut room, mut share) = (allowance.quota.left(allowance.taken), allowance.share);
         let (mut results, mut handled_bytes) = (Vec::new(), 0);
         for &dead in tasks {
@@ -122,6 +127,7 @@ impl Tasks {
             let result = match self.replay_of(dead, &unmet, request) {
                 Ok((task, lacks)) => {
                     handled_bytes += task.size() + self.workflows.bytes_of(dead);
+                    // Checks the quota of the prefix of the task.
                     let fits = self.check_ceiling(&task, allowance.ceilings);
                     fits.and_then(|()| {
                         self.submit_one(task, Some(dead), allowance.pauses, (&mut room, &mut share), step)
@@ -214,11 +220,14 @@ impl Tasks {
         for &need in &unmet.after {
             let is_visible = self.kind_of(need).is_some_and(|kind| kind.starts_with(&request.prefix));
             let last_in_lineage = if is_visible { self.last_of_lineage(need) } else { (need, None) };
+            // The pair is the newest task of the need's lineage and its stage, which is `None` if its record has
+            // expired or the client may not see it.
             match last_in_lineage {
                 (_, Some(TaskStage::Done)) => {}
                 // The replay of a needed task is awaited even if it has failed already, so that the outcome does not
                 // depend on how fast it failed.
                 (last, Some(stage)) if !stage.is_final() || (last != need && stage.is_dead()) => _ = after.insert(last),
+                // The dead task only needed this one to end, with or without a result.
                 _ if unmet.any_end => {}
                 (last, _) if is_obstacle(last) => return Err(Replayed::Needs(last)),
                 (last, _) => lacks = lacks.or(Some(last)),

@@ -1,10 +1,16 @@
 //! The record of one task: its description, its state, and the history of its attempts.
 //!
 //! Replicas compare their states by a hash. Each record has its own hash (`digest`), and the hashes of all records are
-//! added up, so that a change only has to replace one term of the sum (`seal`).
+//! added up, so that a change only has to replace one term of the sum. The methods that change a record update only the
+//! hashes of its parts. The caller then calls `seal`, which updates the record's hash and the sum.
 //!
 //! To save memory, most records are *packed*: they are kept in their encoded form. A `Record` is the unpacked form. One
 //! that was just unpacked can be read, but needs `reopen` before it is changed.
+//!
+//! The *spec* is the task as it was submitted: its type, its input (`payload`), its idempotency key (`once_key`) and
+//! its basic settings. The *options* hold further settings and facts. The *history* is the list of events that users
+//! see, one *line* for each. `past` is a separate list, in which the verdict of a recent attempt is found by its
+//! fencing token. A task of the kind `EXEC` runs a command.
 //!
 //! # Invariants
 //!
@@ -232,6 +238,7 @@ impl Record {
             Arc::make_mut(&mut record.spec).payload = payload;
         }
         record.rehash(record.lines.checked_sub(record.history.len() as u64)?);
+        // The record is not part of the sum yet, so the next `seal` must subtract nothing.
         record.digest = 0;
         let is_sound = (record.state.is_final() || !record.options.is_retained_for_replay())
             && record.history.len() <= MAX_HISTORY
@@ -337,10 +344,9 @@ impl Record {
     /// Returns the time at which the record expires, if the task has ended. For the end of the task itself, see
     /// `ended`.
     pub(in crate::tasks) fn end(&self) -> Option<ClusterTime> {
-        Some(
-            self.ended()?
-                + if self.options.is_retained_for_replay() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) },
-        )
+        let ended = self.ended()?;
+        let retention = if self.options.is_retained_for_replay() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) };
+        Some(ended + retention)
     }
 
     /// Returns true unless its submitter has chosen a retention period.
@@ -437,6 +443,8 @@ impl Record {
 
     /// Returns the failures of earlier attempts, if there were any since the last stored step.
     fn recent_failures(&self, runners: &Runners) -> Option<Box<FailureHistory>> {
+        // A task with steps whose counts are both zero has not failed since its last stored step, so older failures in
+        // its history do not count.
         let has_progressed = self.options.has_steps() && (self.failures, self.deaths) == (0, 0);
         if self.attempts == 0 || has_progressed {
             return None;
@@ -477,8 +485,8 @@ impl Record {
         Arc::new(TaskSpec { retries, timeout, backoff, ..self.spec().clone() })
     }
 
-    /// Copies the beginning of a command line to the options, because the kind of a command does not say what has run
-    /// (D53).
+    /// Copies the beginning of a command line to the options before the input is dropped. All commands have the same
+    /// task type, so lists could otherwise not show what has run (D53).
     fn keep_input_start(&mut self) {
         self.options = Options { input_start: self.input_start(), ..self.options.unpack() }.into();
     }

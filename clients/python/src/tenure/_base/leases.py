@@ -4,6 +4,10 @@ A lease is given as a function that returns the number of seconds for which it i
 
 :func:`run_during` runs a coroutine, called the *work*, and cancels it when the lease is about to end. One such call is
 a *run*.
+
+For example, a coroutine runs while a lock is held. If the lock's session is not renewed in time, the coroutine is
+cancelled just before another client could get the lock. If the coroutine releases the lock itself, the lease ends as
+well, but the coroutine must continue: :func:`give_up` records that case.
 """
 
 from __future__ import annotations
@@ -31,6 +35,7 @@ class Flag(threading.Event):
 
     def set(self) -> None:
         super().set()
+        # A waiter is woken by cancelling its future, which ends `asyncio.wait` without an error.
         for waiter, loop in self._waiters.copy().items():
             with suppress(RuntimeError):  # The loop is closed.
                 loop.call_soon_threadsafe(waiter.cancel)
@@ -76,27 +81,28 @@ class _Run:
 async def run_during(lease: Lease, ended: Flag, work: Awaitable[T], loss: Exception, held: object) -> T:
     """Return the result of ``work``. If the lease is about to end, cancel the work, wait for it, and raise ``loss``.
 
-    ``held`` is the lock or other object that the lease protects. If the work itself releases it (see :func:`give_up`),
-    the work is not cancelled.
+    ``ended`` is set if the lease ends early. ``held`` is the lock or other object that the lease protects. If the work
+    itself releases it (see :func:`give_up`), the work is not cancelled.
     """
     run = _Run(held)
-    outer = _ENCLOSING.set((*_ENCLOSING.get(), run))
+    # The new task copies the current context, so this run is added to it only while the task is created.
+    reset_token = _ENCLOSING.set((*_ENCLOSING.get(), run))
     try:
         task = asyncio.ensure_future(work)
     finally:
-        _ENCLOSING.reset(outer)
+        _ENCLOSING.reset(reset_token)
     _BY_TASK[task] = run
-    watch = asyncio.ensure_future(ended.wait_during_async(lambda: lease() - MARGIN, None))
+    lease_end = asyncio.ensure_future(ended.wait_during_async(lambda: lease() - MARGIN, None))
     try:
         if lease() > MARGIN:
-            await asyncio.wait([task, watch], return_when=asyncio.FIRST_COMPLETED)
+            await asyncio.wait([task, lease_end], return_when=asyncio.FIRST_COMPLETED)
         if run.is_given_up:
             await asyncio.wait([task])
         if task.done():
             return task.result()
     finally:
         _BY_TASK.pop(task, None)
-        watch.cancel()
+        lease_end.cancel()
         if task.cancel():
             await asyncio.wait([task])
     raise loss from (None if task.cancelled() else task.exception())

@@ -153,7 +153,9 @@ def restored(cls: Any, fields: dict[str, Any], given: set[str], private: dict[st
     for name, field in cls.model_fields.items():
         # The field's own setting overrides the model's.
         field_setting = field.validate_default
-        if name not in fields and (cls.model_config.get("validate_default") if field_setting is None else field_setting):
+        if name not in fields and (
+            cls.model_config.get("validate_default") if field_setting is None else field_setting
+        ):
             with suppress(ValueError):  # Only a validator of the model may understand the default.
                 vars(model)[name] = validated_field(cls, name, getattr(model, name))
     if model.__pydantic_private__ is not None:

@@ -442,7 +442,9 @@ class Transport:
         except TenureError:  # The token may not be allowed to read.
             has_master = False
         left = max(end - time.monotonic(), 0.001)
-        return self._ask(node, *request, _time_per_node(left, 0.0, node_count), 0.0, hangup, left if has_master else 0.0)
+        return self._ask(
+            node, *request, _time_per_node(left, 0.0, node_count), 0.0, hangup, left if has_master else 0.0
+        )
 
     def _has_master(self, node: str, try_limit: float) -> bool:
         """Return true if a node responds to a read, which needs the master but no disk."""

@@ -1,6 +1,9 @@
 """The faults that a test can inject into the nodes of its cluster.
 
 The process ``tenure dev`` runs the nodes. Each fault is sent to it as an *order*, a line of text such as ``kill n1``.
+
+``Dev`` is the handle of that process, and its ``check_control`` raises an error if it cannot take orders. The
+``Timeline`` records each fault.
 """
 
 from __future__ import annotations
@@ -101,7 +104,8 @@ class Faults:
         if not all(isinstance(group, Iterable) for group in groups):
             raise TypeError("each group is a list of nodes, as in partition([0], [1, 2])")
         lists = [list(group) for group in groups]
-        order, nodes = f"partition {' | '.join(map(self._names, lists))}", [node for one in lists for node in one]
+        order = f"partition {' | '.join(map(self._names, lists))}"
+        nodes = [node for group in lists for node in group]
         if len(lists) < 2 or not all(lists) or len(set(nodes)) < len(nodes):
             raise ValueError(f"a partition needs two or more groups of different nodes, but got {lists}")
         self._order(order)

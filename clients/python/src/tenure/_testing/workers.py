@@ -120,6 +120,7 @@ class ClusterWorker:
             self._end()
 
     def _end(self) -> None:
+        """Kill whatever is left of the worker's process and its family."""
         process, self._process, self._is_paused = self._process, None, False
         if process:
             process.end()
@@ -129,6 +130,7 @@ class _Process:
     """One run of a worker. It starts no children before it has its settings, so all of them belong to its family."""
 
     def __init__(self, nodes: list[str]) -> None:
+        # The worker gets the same interpreter options as the test process, such as `-O` or `-W`.
         flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
         command = [sys.executable, *flags, "-c", _PROGRAM, str(Path(__file__).parents[2])]
         environment = {**os.environ, "TENURE_NODES": ",".join(nodes)}

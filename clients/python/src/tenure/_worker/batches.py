@@ -25,34 +25,35 @@ class Batches:
         self._expected = expected
         self._changed = threading.Condition()
         self._results: list[tuple[Run, Done]] = []
-        #: The next batch is sent when it has ``_wanted`` results, or ``_gathering`` seconds after its first result.
-        self._wanted = 1
-        self._gathering = GATHERING
+        #: The next batch is sent when it has ``_wanted_count`` results, or ``_max_wait`` seconds after the first one.
+        self._wanted_count = 1
+        self._max_wait = GATHERING
         #: The time at which the first result of the next batch was added.
-        self._since = 0.0
+        self._first_added_at = 0.0
         self._is_closed = False
 
     def add(self, run: Run, done: Done) -> None:
         with self._changed:
             if not self._results:
-                self._wanted = min(1 + self._expected(), WANTED_MAX) if is_short(run) else 1
-                self._since = now()
+                self._wanted_count = min(1 + self._expected(), WANTED_MAX) if is_short(run) else 1
+                self._first_added_at = now()
             self._results.append((run, done))
-            if len(self._results) in (1, self._wanted):
+            # The first result starts the timer of `take`, and the last wanted one ends its wait.
+            if len(self._results) in (1, self._wanted_count):
                 self._changed.notify()
 
     def set_prefetched(self, has_more: bool) -> None:
         """Let results wait longer while the node has prefetched attempts, since no slot then waits for a commit."""
         with self._changed:
-            before, self._gathering = self._gathering, PREFETCHED_GATHERING if has_more else GATHERING
-            if self._gathering < before:
+            before, self._max_wait = self._max_wait, PREFETCHED_GATHERING if has_more else GATHERING
+            if self._max_wait < before:
                 self._changed.notify_all()
 
     def take(self) -> list[tuple[Run, Done]]:
         """Wait for the next batch. It is empty only after :meth:`close`."""
         with self._changed:
-            while len(self._results) < self._wanted and not self._is_closed:
-                left = self._since + self._gathering - now()
+            while len(self._results) < self._wanted_count and not self._is_closed:
+                left = self._first_added_at + self._max_wait - now()
                 if self._results and left <= 0:
                     break
                 self._changed.wait(left if self._results else None)

@@ -3,6 +3,10 @@
 For example, one attempt may pass ``tea, cups``, and the next one ``cups, tea``. Each input still gets the outcome of
 its own child: a child belongs to one input with the same task type and arguments, at any position. Equal inputs get
 their children in the order of the submission.
+
+``places_of`` does the matching. A *place* is a position in the list of this attempt's calls. It first compares the
+encoded inputs byte by byte. If that leaves a child unmatched or could mislead, it decodes the inputs and compares their
+canonical forms. A task's ``Header`` is sent beside its input, and holds the names of its arguments.
 """
 
 from __future__ import annotations
@@ -35,7 +39,8 @@ def places_of(children: Sequence[Mapping[str, Any]], calls: Sequence[Call[Any]])
     # Most inputs have the same bytes in each attempt, and need no decoding. But after a change in the order of the
     # parameters, a call with named arguments may have the bytes of another call. With such calls, equal bytes count
     # only at equal positions.
-    if (not named_kinds or stored == given[: len(stored)]) and None not in (places := _places(stored, given)):
+    can_compare_bytes = not named_kinds or stored == given[: len(stored)]
+    if can_compare_bytes and None not in (places := _places(stored, given)):
         return places
     functions = {kind: task_of(call.kind) for (kind, _), call in zip(given, calls)}
     stored_headers = (_stored_header(it, has_named_calls=it["kind"] in named_kinds) for it in children)
@@ -87,6 +92,8 @@ def _canonical_input(payload: bytes, header: Header | None, function: TaskFuncti
 
 
 def _with_sorted_members(data: dict[str, Any]) -> dict[str, Any]:
+    # The encoding writes a set, or a dict that JSON cannot represent, as an object with its type in `TAG` and its items
+    # in `value`.
     if data.get(TAG) in ("set", "frozenset", "dict"):
         data["value"].sort(key=json.dumps)
     # Release 0.9.0 has stored some models as if all their fields were set.

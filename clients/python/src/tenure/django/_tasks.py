@@ -123,7 +123,11 @@ def labels_of(*queues: str) -> dict[str, str]:
 def options_of(task: Any) -> dict[str, Any]:
     """Return the options for the priority, the date and the queue of a task."""
     needs = configured().options_of(task.module_path).get("needs") or {}
-    options = {"priority": int(task.priority), "start": task.run_after, "needs": {**needs, **labels_of(task.queue_name)}}
+    options = {
+        "priority": int(task.priority),
+        "start": task.run_after,
+        "needs": {**needs, **labels_of(task.queue_name)},
+    }
     return {name: value for name, value in options.items() if value}
 
 

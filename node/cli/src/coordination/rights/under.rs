@@ -3,6 +3,11 @@
 //!
 //! It opens a session, claims the primitive, and starts the command with the fencing token in `TENURE_FENCE`. The
 //! command is stopped before the session expires.
+//!
+//! `run_under` does these steps, and `run_granted` runs the command. A `HeldSession` is a session that this process
+//! keeps renewing. `supervise` starts the command, and stops it if the session or the claim is about to be lost. The
+//! *grace period* is the time between the SIGTERM and the SIGKILL of that stop. For a once or an item of a queue,
+//! `settle` then records that the work is done. A `right` is a primitive.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -95,7 +100,7 @@ pub(super) async fn run_under(
 ) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let label = label_for(rights::GET.path(&right));
-    let end = Instant::now() + wait.min(FOREVER);
+    let wait_end = Instant::now() + wait.min(FOREVER);
     // A client that waits for a lock or an election is typically a standby process, which may start before the cluster.
     // So it keeps trying to connect during its wait, while other commands fail immediately.
     let is_standby = matches!(right.kind, RightKind::Election | RightKind::Lock);
@@ -109,7 +114,7 @@ pub(super) async fn run_under(
         }
         opened => opened?,
     };
-    let granted = claim::claim_with_retries(&mut session, (&right, claim), (end, grace), &frame.output).await;
+    let granted = claim::claim_with_retries(&mut session, (&right, claim), (wait_end, grace), &frame.output).await;
     let result = match granted {
         Ok(grant) if grant.state == ClaimState::Settled => {
             frame.output.note("already done: the command was not run");
@@ -133,6 +138,7 @@ pub(super) async fn run_under(
     }
     match result {
         Ok(exit) => Ok(exit),
+        // `with_holders` adds the current holders of the primitive to the error.
         Err(error) => Err(with_holders(error, &right, &own_session, &cluster).await),
     }
 }

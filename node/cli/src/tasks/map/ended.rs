@@ -34,7 +34,8 @@ pub(super) struct EndedLine {
     pub(super) warning: Option<String>,
     /// The reason why the line has no result, or `None` if it has succeeded.
     pub(super) failure: Option<String>,
-    /// True if the task has failed, and its input was the line itself, which is not JSON.
+    /// True if the task has failed, and its input was the line itself, which is not JSON. Its handler may have expected
+    /// JSON.
     pub(super) may_need_json: bool,
     /// True if the command could not start because its node cannot use the working directory.
     pub(super) lacks_directory: bool,
@@ -52,7 +53,8 @@ impl EndedLine {
             None => view.state.to_string(),
         });
         let text = &task.line.text;
-        // For a line of a job, the payload is not known here. The task's summary of its input is compared instead.
+        // The input of a task is either the line's text itself, or was built from it, for example from its fields. For
+        // a line of a job, the input is not known here, so the task's summary of its input is compared instead.
         let is_raw_line = task.line.payload == *text || (view.line_text.is_some() && view.line_text == view.summary);
         let may_need_json = view.state == TaskState::Failed
             && view.kind != exec::KIND

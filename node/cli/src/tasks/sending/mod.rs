@@ -2,6 +2,11 @@
 //!
 //! Each sent path becomes one archive, which the command's input lists with its hash and its name. So a task runs with
 //! the version of the files that it was submitted with.
+//!
+//! `FileOptions::upload` takes the paths through these steps. Each begins as an `UnreadPath`, and `Packed::read` packs
+//! it into a tar file, which a `SentPath` describes. The `Uploader` makes sure that the cluster has these files. The
+//! resulting `CommandFiles` are then added to the command's input. A path for `--return` is only checked here, and
+//! listed in that input.
 
 mod packed;
 mod sent_path;
@@ -42,7 +47,9 @@ pub(crate) struct FileOptions {
 /// The files of one command, as its input names them.
 #[derive(Debug, Default)]
 pub(crate) struct CommandFiles {
+    /// The hashes of the uploads.
     send: Vec<String>,
+    /// The names of the uploads. Empty if the workers are too old to accept them.
     send_names: Vec<SentName>,
     returned: Vec<Word>,
 }
@@ -160,7 +167,8 @@ pub(crate) fn returned_path(path: OsString) -> Result<Word, String> {
 /// written. The user should be told before the command runs.
 fn leads_outside(path: &Path) -> bool {
     let Some(existing) = path.ancestors().find(|above| above.is_dir()) else { return false };
-    existing.canonicalize().ok().zip(std::env::current_dir().ok()).is_some_and(|(real, here)| !real.starts_with(here))
+    let (resolved, current_dir) = (existing.canonicalize().ok(), std::env::current_dir().ok());
+    resolved.zip(current_dir).is_some_and(|(resolved, current_dir)| !resolved.starts_with(current_dir))
 }
 
 /// Returns a path as text that is safe for a terminal.

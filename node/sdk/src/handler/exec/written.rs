@@ -5,7 +5,11 @@
 //! is especially small.
 //!
 //! A `Tail` collects one stream, a `Report` has the exit status and the parts of both streams that go into the result,
-//! and a `Cut` says what the report lacks.
+//! and a `Cut` has the number of bytes that the report lacks from the beginning of each stream.
+//!
+//! `Written::finish` first builds a report with the ordinary limits. It builds a smaller one for a member of a job, or
+//! if stdout does not fit and the command asks for a *short result*, which keeps only the last 4 KiB. Each call of
+//! `report` overwrites the counts in `cut`. Finally, the streams that were cut are stored as files, if they have one.
 
 use std::sync::Arc;
 
@@ -71,12 +75,13 @@ impl Written {
             report = self.report(status, (SHORT_END_MAX, OUTPUT_MAX), cut);
         }
         let limit = self.result_max();
-        let stdout = if cut.stdout_bytes > 0 { self.stdout.store().await } else { Ok(None) };
+        let stored_stdout = if cut.stdout_bytes > 0 { self.stdout.store().await } else { Ok(None) };
         // If its file cannot be stored, stderr is truncated. That is no reason to repeat the work.
         let stderr_file = if cut.stderr_bytes > 0 { self.stderr.store().await.unwrap_or_default() } else { None };
-        let files = OutputFiles { stdout_file: stdout.clone().unwrap_or_default(), stderr_file, returned_file: None };
+        let files =
+            OutputFiles { stdout_file: stored_stdout.clone().unwrap_or_default(), stderr_file, returned_file: None };
         let result = report.to_output(*cut, usage, &files, limit);
-        CapturedOutput { report, result, failure, loss: stdout.err() }
+        CapturedOutput { report, result, failure, loss: stored_stdout.err() }
     }
 
     /// Returns the maximum size of the result without the name of the returned files, in bytes.

@@ -1,4 +1,12 @@
 //! The routes under `/v1/jobs`.
+//!
+//! A job is a named set of tasks. This file lists, shows, retries, cancels and removes jobs. The submodule `upload`
+//! creates jobs and adds their tasks, and `members` lists these tasks.
+//!
+//! A handler for one job builds a `NamedJob`, whose `JobCalls` make the calls to the cluster. A request names its job,
+//! and may add the job's `id`, so that it cannot reach a later job with the same name. The cluster describes a job by a
+//! `JobView`, which `answer::job` converts into the JSON of the response. For that, it needs the *calendar*, which
+//! converts cluster time to dates.
 
 pub(super) mod answer;
 mod members;
@@ -81,7 +89,8 @@ async fn retry(
         uploads: send.iter().map(|hash| api::tasks::uploads::hash(hash)).collect::<Result<_, _>>()?,
     };
     let job = NamedJob::new(&state, &headers, name, id);
-    // A client may split a retry into several requests with `after`. The first request checks the tasks of all of them.
+    // A retry may bring new files (`uploads`) for its tasks. A client may split a retry into several requests, each
+    // continuing `after` a task number. Only the first request checks the tasks, and it does so for the whole retry.
     if !wanted.uploads.is_empty() && after.unwrap_or(0) == 0 {
         Box::pin(sent_files::check_retry(&job, wanted.numbers.as_ref(), &state.client(&headers))).await?;
     }
@@ -89,6 +98,7 @@ async fn retry(
         Some(after) => job.answer(job.calls.retry_portion(&wanted, after)).await.map(|it| (it.count, it.next))?,
         None => (job.answer(job.calls.retry(&wanted)).await?, None),
     };
+    // The retry has taken effect, so an error of this read must not say that nothing was done.
     let view = job.answer(job.calls.status()).await.map_err(|why| why.maybe_applied(true))?;
     Ok(RetriedJob { schema: Schema, retried, next, job: job.shown(view).await })
 }

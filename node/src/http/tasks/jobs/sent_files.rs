@@ -32,6 +32,7 @@ pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>,
     }
     let (mut rest, mut has_commands) = (&tasks[..], false);
     while !rest.is_empty() {
+        // The page has one element for each of the first tasks in `rest`, which is `None` if the task has no record.
         let found = job.answer(details::page(client, rest, TaskPart::Input)).await?;
         rest = &rest[found.len()..];
         let specs = found.iter().flatten().map(|task| &task.definition.spec);
@@ -45,11 +46,14 @@ pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>,
     if has_commands { Ok(()) } else { Err(nothing_to_replace(job.calls.name())) }
 }
 
+/// Returns the tasks of the job's members with these `numbers`, or else of all members that have finished without a
+/// result.
 async fn retried_tasks(job: &NamedJob, numbers: Option<&BTreeSet<u64>>) -> HandlerResult<Vec<TaskId>> {
     let is_retried = |member: &&MemberView| match numbers {
         Some(numbers) => numbers.contains(&member.number),
         None => member.task.state.stage().is_final() && member.task.state.stage() != TaskStage::Done,
     };
+    // Returns the first member number at or after `from` that is worth reading, so that gaps in `numbers` are skipped.
     let next_from = |from: u64| numbers.map_or(Some(from), |numbers| numbers.range(from..).next().copied());
     // The filter `Dead` omits cancelled members, so all members are read if the job has any cancelled ones.
     let are_all_dead = numbers.is_none() && job.answer(job.calls.status()).await?.counts.cancelled == 0;

@@ -6,6 +6,11 @@
 //! Each job has a `Job` row, a `Status` row, and a `Member` row for each member. The *weight* of a row is the number of
 //! bytes for which it counts against the quota. `numbered!` encodes each field after `and` with its number, and `V8`
 //! is the first cluster version that has the field.
+//!
+//! A job is *stopped* (`Status::stop`) if it starts no further members, for example because it was cancelled. It is
+//! *abandoned* if it has stayed open and idle for `IDLE_MAX`, because its client has not returned. Its *hook* is a task
+//! that the cluster submits after a failure. Work that may affect many members is done in small portions:
+//! `Status::next_maintenance` chooses the next one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -169,6 +174,8 @@ impl Status {
     pub(super) fn next_maintenance(&self, job: &Job) -> Option<(ClusterTime, MaintenanceStep)> {
         let immediately = |maintenance| Some((ClusterTime(0), maintenance));
         let is_open = !self.is_closed && !self.is_cancelled();
+        // `expires` is `Some` if the job has ended. The first arm that applies wins, so cancellations come before all
+        // other work.
         match self.expires(&job.settings) {
             _ if self.is_cancelled() && self.counts.running > self.stopping => {
                 immediately(MaintenanceStep::Cancel(MemberPhase::Running))

@@ -3,6 +3,14 @@
 //! A client that announces 100,000 members should not be refused after half of them. So the job *reserves* quota for
 //! them when it is created, and each part uses up some of that reserve.
 //!
+//! The *members* are the tasks of the job, numbered from one. `Jobs::create` begins an upload, `Tasks::add_members`
+//! adds each part, and `Jobs::close` ends it. A client that resumes an upload must send the same *signature*, a string
+//! that identifies the job's work (`check_same_job`).
+//!
+//! A *ceiling* is the quota of one prefix, with its use. `require(condition, code, number)` refuses the request unless
+//! the condition holds, and `number` is a detail for the message, or zero. `Step` is the context of the log entry that
+//! is being applied, and `step.grant()` takes the next revision.
+//!
 //! # Invariants
 //!
 //! * A refused or repeated request changes nothing. So a client resumes an upload by repeating it (J1, J2 in
@@ -154,8 +162,8 @@ impl Tasks {
             return Ok(());
         }
         let (mut job, status) = (Job::clone(&self.jobs.records[&id]), self.jobs.statuses[&id]);
-        let (total, count, most) = (status.counts.total(), fresh.len() as u64, job.expected.unwrap_or(u64::MAX));
-        require(total + count <= most, RefusalCode::JOB_TOTAL, most)?;
+        let (total, count, max_total) = (status.counts.total(), fresh.len() as u64, job.expected.unwrap_or(u64::MAX));
+        require(total + count <= max_total, RefusalCode::JOB_TOTAL, max_total)?;
         require(!status.is_cancelled(), RefusalCode::JOB_CANCELLED, 0)?;
 
         fresh.iter().filter_map(|task| task.source.as_ref()).try_for_each(SourceLine::check)?;
@@ -172,7 +180,7 @@ impl Tasks {
 
         // `former` is set if the job belongs to a workflow's step that ran before. A member may then take over the
         // result of the earlier child, and finish immediately.
-        let (before, former) = (self.bytes(), self.former_job(id));
+        let (bytes_before, former) = (self.bytes(), self.former_job(id));
         self.jobs.redefine(id, job);
         for ((number, task), JobTask { summary, source, .. }) in (total + 1..).zip(members).zip(fresh) {
             let (task, result) = self.record_member(former, number, task, step);
@@ -182,7 +190,7 @@ impl Tasks {
                 self.end_with_result(task, result, step);
             }
         }
-        let used = self.bytes().saturating_sub(before);
+        let used = self.bytes().saturating_sub(bytes_before);
         self.jobs.edit(id, |status| status.reserve = status.reserve.saturating_sub(used));
         Ok(())
     }
@@ -232,9 +240,12 @@ impl Job {
     fn member(&self, (id, number): MemberKey, task: &TaskDefinition) -> Result<TaskDefinition, Refused> {
         task.check()?;
         let TaskDefinition { mut spec, plan, mut options } = task.clone().lifted();
-        let has_owner = options.attached_to.is_some() || options.schedule.is_some() || options.replay_of.is_some();
-        require(!has_owner && spec.once_key.is_none() && plan.after.is_empty(), RefusalCode::JOB_TASK, number)?;
+        // A member must not belong to a session, a schedule or a replay.
+        let belongs_elsewhere =
+            options.attached_to.is_some() || options.schedule.is_some() || options.replay_of.is_some();
+        require(!belongs_elsewhere && spec.once_key.is_none() && plan.after.is_empty(), RefusalCode::JOB_TASK, number)?;
         spec.priority = self.settings.priority.unwrap_or(spec.priority);
+        // The job has an owner if a workflow's step has created it. Its members are then children of that workflow.
         options.is_child = self.owner.is_some();
         options.submitter = options.submitter.or_else(|| self.submitter.clone());
         if !options.is_child {

@@ -14,6 +14,11 @@
 //! the last step that any attempt had reached (`unreceived_at`), and the first attempt that can see it
 //! (`first_reader`).
 //!
+//! A wait is *open* until it has an outcome. A *race* is a wait for the first of several signals, and its `winner` is
+//! the name of the signal that it has taken. Steps are numbered in the order in which they end (`end_order`). A task's
+//! *inbox* is its queue of signals. The parameter `step` is not a step of the workflow, but the context of the log
+//! entry that is being applied.
+//!
 //! # Invariants
 //!
 //! * A signal returns to the position that it had in the queue, with its id and its time of arrival.
@@ -54,6 +59,8 @@ impl Tasks {
         if !is_unseen || !workflows.can_withdraw(task, wait) {
             return Ok(());
         }
+        // The record is reset to a wait that has not begun. It remembers its end number, so that the number is not
+        // reused.
         let withdrawn_end = wait.withdrawn_end.max(wait.end_order);
         let mut record = StepRecord { attempt, withdrawn_end, ..wait.reopened_as(StepKind::Signal) };
         match (&wait.outcome, wait.queued_as, &wait.winner) {
@@ -69,6 +76,7 @@ impl Tasks {
             }
         }
         workflows.put(task, StoredStep { record, until: stored.until });
+        // Another wait may take the returned signal.
         self.offer_to_waits(task, signal_name, step);
         Ok(())
     }
@@ -89,6 +97,8 @@ impl Tasks {
                 let record = self.records[&task].record();
                 (record.attempts, record.grant().is_some() && !is_suspended)
             };
+            // This is the number of the live attempt if that can still see the signal, and otherwise the number of the
+            // next one.
             let first_reader = attempts.saturating_add(u32::from(!is_live));
             self.workflows
                 .edit(task, name, |wait| (wait.record.unreceived_at, wait.record.first_reader) = (last, first_reader));

@@ -3,6 +3,11 @@
 Suppose that a test runs a workflow that sleeps for a week. The sleep suspends the attempt, as on a cluster. The store
 in memory then moves its clock forward, and the function runs again from the top with its stored steps. So the test also
 shows whether the function survives being run again.
+
+``_result`` is the loop over the attempts. After a failure it calls ``_note_failure``, and after a suspension
+``_prepare_next_attempt``. ``self.new`` is the description of the task as it would be submitted. A *restart* begins the
+task anew with another input, and a *round* has the steps since the last restart. ``Host`` is the interface through
+which an attempt reaches whatever runs it. ``Stuck`` is the error for a task that would never finish on a cluster.
 """
 
 from __future__ import annotations

@@ -60,10 +60,13 @@ impl JobHandle {
 
     /// Shows the progress until the job has ended, and returns the job. Keeps the task that it waits for in `awaited`.
     pub(super) async fn ended(&self, awaited: &OpenTasks) -> Result<Job, Diagnostic> {
+        // If this process itself runs within a task's command, the guard reports that the task is waiting for another
+        // task.
         let (mut waiting, mut progress) = (WaitGuard::begin(), ProgressLine::default());
         // The first request does not wait, so that the awaited task is reported even during a short wait.
         let mut wait = None;
         loop {
+            // `replace` returns the previous value: `None` for the first request, and `LONG_POLL` from then on.
             let query = JobQuery { id: Some(self.id), wait: wait.replace(LONG_POLL) };
             let job = self.with_retries(|| self.cluster.poll(jobs::GET.request(&self.name, &query), LONG_POLL)).await?;
             if job.has_ended {
