@@ -164,7 +164,7 @@ impl Gateway {
             return;
         }
         let znodes = self.znodes.with(tree);
-        // `reach` records the tree for the reads at this point, and returns those of them that set a watch.
+        // `reach` records the tree for the reads at this point, and returns the ones that set a watch.
         let watching_reads = connection.batch.reach(znodes.clone());
         let access = |read: &Request| znodes.check(watched_path(read).unwrap_or_default(), &connection.caller);
         let results: Vec<_> = watching_reads.iter().map(access).collect();

@@ -102,7 +102,7 @@ impl ArchiveListing {
         Ok(self.truncate_after(found, last_visited))
     }
 
-    /// Visits these tasks in the direction of the range, and loads those that match the search, until the page is full
+    /// Visits these tasks in the direction of the range, and loads those that match the search, until a page is full
     /// or the reader's budget is used up. Returns the last visited task if it has stopped early, and `None` otherwise.
     fn load(
         &self,
@@ -116,8 +116,7 @@ impl ArchiveListing {
             }
             match reader.load(task, |record| self.matches_record(record)) {
                 Ok(is_loaded) => found += usize::from(is_loaded),
-                // If a file is missing, this page ends before it. The page fails only if it has not visited any task
-                // yet.
+                // If a file is missing, this page ends before it. It fails only if it has not visited any task yet.
                 Err(unavailable) => return last.map(Some).ok_or(unavailable),
             }
             last = Some(task);

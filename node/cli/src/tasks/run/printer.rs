@@ -180,8 +180,8 @@ impl TaskPrinter {
         let fetched = OutputFetcher::new(cluster, output, None).print_stdout(&result, &mut printed.stdout).await;
         let (offset, bytes) = result.stderr_end();
         self.print_stderr(offset, bytes, &mut printed.stderr_bytes);
-        // `Cut` counts the bytes that were truncated from the result. Those of stderr are left out of the check,
-        // because `print_stderr` reports missing bytes where they occur.
+        // `Cut` counts the bytes that were truncated from the result. The check ignores stderr, because `print_stderr`
+        // reports missing bytes where they occur.
         let mut lacking = result.cut().unwrap_or_default();
         lacking.stderr_bytes = 0;
         cut::check_with(task, (lacking != Cut::default()).then_some(lacking), output);

@@ -32,7 +32,7 @@ pub(super) async fn check_retry(job: &NamedJob, numbers: Option<&BTreeSet<u64>>,
     }
     let (mut rest, mut has_commands) = (&tasks[..], false);
     while !rest.is_empty() {
-        // The page has one element for each of the first tasks in `rest`, which is `None` if the task has no record.
+        // `found` has one element for each of the first tasks in `rest`, which is `None` if the task has no record.
         let found = job.answer(details::page(client, rest, TaskPart::Input)).await?;
         rest = &rest[found.len()..];
         let specs = found.iter().flatten().map(|task| &task.definition.spec);

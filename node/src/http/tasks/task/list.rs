@@ -162,7 +162,7 @@ impl ListRequest {
                 let last = rows.last().map(|row| row.view.id);
                 return Ok((rows, last));
             }
-            // `fill_page` is true if the outcomes of these tasks are so large that the page takes no further task.
+            // `fill_page` is true if the outcomes of these tasks are so large that no further task fits.
             let is_full = rows.len() == limit || search::fill_page(rows.iter().map(|row| &row.view));
             let continues = !is_full && begin.elapsed() < search_time(&self.client);
             let Some(last) = next.filter(|_| continues) else { return Ok((rows, next)) };
