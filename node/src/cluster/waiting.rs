@@ -4,6 +4,11 @@
 //! Suppose that two of three voters are down. Instead of a bare timeout, a client then gets "no quorum: 1 of 3 voters
 //! answer", with the names of the missing voters and a hint. A node also waits during the bootstrap, until the other
 //! nodes of its join list respond. *Foreigners* are nodes in gossip that belong to another cluster of the same name.
+//!
+//! `explain_no_master` builds the message from the replica's `Status`, and calls `in_words` if the bootstrap is
+//! waiting. `log_until_ready` logs that message while the node starts. `Status::master_fresh` is true if this node has
+//! heard from a working master recently. A node's *symptoms* are the faults that it reports about itself, such as a
+//! failing disk or link.
 
 use std::sync::Weak;
 use std::sync::atomic::Ordering;
@@ -85,6 +90,7 @@ impl dyn NodeAccess {
             return Diagnostic::new(Code::NoQuorum, "no cluster yet: this node is about to create or join one")
                 .hint("try again; `tenure members` shows the known nodes");
         }
+        // `reach` tells which nodes respond to this node, by gossip or over a link.
         let (members, foreigners, reach) = (self.members(), self.foreigners(), self.reach());
         let presence = |node| members.iter().find(|member| member.node == node).map(|member| member.presence);
         let voters = self.known_voters(status, &members);
@@ -94,14 +100,14 @@ impl dyn NodeAccess {
                 "check that the voters are running, and that TCP and UDP reach their --listen ports; {MOVED}"
             ));
         }
-        let (responding, silent_voters): (Vec<NodeId>, Vec<NodeId>) =
+        let (responding, unresponsive_voters): (Vec<NodeId>, Vec<NodeId>) =
             voters.iter().partition(|node| reach.answers(**node, &members));
         let quorum_size = voters.len() / 2 + 1;
         let master = status.leader.map(|node| name_of(&members, node));
         // Enough voters respond, but this node knows that its log lacks a committed entry, so it votes only for a log
         // that can hold that entry. Such a log may exist only on a voter that does not respond.
         if let Some(index) =
-            status.lacks.filter(|_| responding.len() >= quorum_size && master.is_none() && !silent_voters.is_empty())
+            status.lacks.filter(|_| responding.len() >= quorum_size && master.is_none() && !unresponsive_voters.is_empty())
         {
             let message = format!("{otherwise}; this node lacks the committed entry {index}");
             let hint = "an election takes a moment; if none succeeds, start the last master with its data \
@@ -130,7 +136,7 @@ impl dyn NodeAccess {
         };
         let hint = if sees_other_cluster {
             format!("{IF_RECOVERED}; if not: {remedy}")
-        } else if silent_voters.iter().any(is_unseen) {
+        } else if unresponsive_voters.iter().any(is_unseen) {
             format!(
                 "if their addresses changed, start this node again with `--join` and the new ones; otherwise {remedy}"
             )
@@ -138,9 +144,9 @@ impl dyn NodeAccess {
             remedy
         };
         let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
-        let mut silent_voters: Vec<_> = silent_voters.into_iter().map(|node| (name_of(&members, node), node)).collect();
-        silent_voters.sort();
-        let diagnostic = silent_voters.into_iter().fold(diagnostic, |diagnostic, (name, node)| {
+        let mut unresponsive_voters: Vec<_> = unresponsive_voters.into_iter().map(|node| (name_of(&members, node), node)).collect();
+        unresponsive_voters.sort();
+        let diagnostic = unresponsive_voters.into_iter().fold(diagnostic, |diagnostic, (name, node)| {
             let seen = members.iter().find(|member| member.node == node);
             diagnostic.cause(match seen {
                 Some(member) => format!("{name} {}  {}", member.link, member.presence.as_str()),
@@ -155,6 +161,7 @@ impl dyn NodeAccess {
 
     /// Returns the voters without asking another node. A node without the log knows them only from their own gossip.
     pub(crate) fn known_voters(&self, status: &Status, members: &[Member]) -> Vec<NodeId> {
+        // `Outside` means that this node is neither a voter nor a learner.
         if status.part != Part::Outside {
             return status.voters.clone();
         }

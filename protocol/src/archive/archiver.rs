@@ -7,6 +7,14 @@
 //! A bundle is first *sealed*, which fixes its tasks and gives it a serial number. Each node then writes its file from
 //! the replicated state. Once a quorum has the file, the bundle is *stored*: its tasks leave the state, and a node that
 //! lacks the file must fetch it from another node.
+//!
+//! The driver calls `step`, which takes in new catalogs and messages, answers reads, and runs `review` if that is due.
+//! A read whose file is missing is *parked* until a fetch ends or its time is up. The child module `reads` answers and
+//! parks the reads, and `repair` fetches the missing files.
+//!
+//! The disk is *listed* once the archiver has read which files it contains. Before that, it cannot tell if a file is
+//! missing. A node is *dismissed* when it has stopped holding the log. Its review then only offers its files to the
+//! master (`hand_over`).
 
 mod reads;
 mod repair;
@@ -164,8 +172,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         self.copies.disk.as_mut()
     }
 
-    /// Takes a new catalog and list of nodes from the replica, and schedules a review. A node that is *dismissed* has
-    /// stopped holding the log, and hands its files over.
+    /// Takes a new catalog and list of nodes from the replica, and schedules a review. Begins the handover if this node
+    /// is dismissed, and ends it otherwise.
     fn follow(&mut self, view: Box<ReplicaView>) {
         let handover = self.handover.take().unwrap_or_else(|| Handover::new(self.now));
         self.handover = view.holders.is_dismissed.then_some(handover);
@@ -194,6 +202,8 @@ impl<S: ArchiveDisk> Archiver<S> {
             }
             Message::Part(part) => {
                 let Some(content) = self.fetcher.on_part(self.now, from, &part, effects) else { return };
+                // The download is complete. `adopt` adds its intact tasks to this node's copy. If some tasks are still
+                // missing, another node may have them.
                 if self.adopt(part.name, content) {
                     self.fetcher.finish(part.name);
                 } else {
@@ -223,8 +233,11 @@ impl<S: ArchiveDisk> Archiver<S> {
     fn review(&mut self, effects: &mut Effects) {
         let now = self.now;
         self.review_at = if self.copies.is_listed() { Nanos::NEVER } else { self.write_at };
+        // The view is taken out so that the calls below can borrow `self`. It is put back at the end.
         let Some(view) = self.view.take() else { return };
         self.review_at = if view.catalog.bundles_from(0).next().is_some() { now + REVIEW_EVERY } else { Nanos::NEVER };
+        // This review tries the writes again, so it clears the last failure, unless a fetched file still could not be
+        // written.
         if now >= self.write_at && self.copies.is_listed() {
             self.unwritten_because.take_if(|_| self.health.missing == 0);
             self.health.failure.clone_from(&self.unwritten_because);
@@ -299,6 +312,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         let (mut missing, mut losses) = (0, Losses::default());
         for name in self.lacking(catalog) {
             // While a restarted node applies its log again, it misses files that later entries have removed.
+            // So a file counts as lost only after no node has had it for `LOST_AFTER`.
             if self.fetcher.lost_since(name).is_none_or(|since| self.now < since + LOST_AFTER) {
                 missing += 1;
                 continue;

@@ -12,6 +12,12 @@
 //! The *no-op* is the empty entry with which a leader begins its epoch. Once it is committed, the leader knows that its
 //! commit index covers all earlier epochs.
 //!
+//! A read goes through `on_read` and `queue_read`. If the lease does not confirm it at once, it waits in `reads` until
+//! `answer_reads` finds it confirmed and applied. The remaining functions tell other modules how certain this node is
+//! of its leadership. `reached` (in `quorum`) returns the greatest value that a quorum has reached, given this node's
+//! own value and a function for the value of each peer. A peer's `acked` is the time at which the leader sent the
+//! latest message that this peer has answered.
+//!
 //! # Invariants
 //!
 //! * A won election gives no lease. Only acknowledgements in this epoch do (L2 in `docs/internals/rules.md`).
@@ -65,9 +71,11 @@ impl Consensus {
             }
             return; // Another node retries automatically.
         }
+        // The read must see everything that is committed now. `self.noop` is the index of the no-op, and before that is
+        // committed, the leader's commit index may be too low.
         let index = (self.commit.index >= self.noop).then_some(self.commit.index);
-        let is_current = index.is_some_and(|index| index <= self.applied);
-        if mode == ReadMode::Lease && is_current && self.lease_until(self.now).is_some() {
+        let has_applied_all = index.is_some_and(|index| index <= self.applied);
+        if mode == ReadMode::Lease && has_applied_all && self.lease_until(self.now).is_some() {
             return self.answer_read(asker, self.commit.index, effects);
         }
         self.reads.push_back(PendingRead { asker, at: self.now, index });

@@ -8,8 +8,13 @@
 //! (`faults`). A *suspect* is a task that may have killed its workers, and its *trial* is its next run, in isolation.
 //!
 //! A decision is *fresh* until it is proposed. A *ticket* identifies a submitted task that has no id yet, because its
-//! entry is not applied. A worker's *ledger* lists the attempts that take its slots. `now` is this node's clock, and
-//! `time` is cluster time.
+//! entry is not applied. A worker's *ledger* lists the attempts that take its slots. An *earmark* sets free resources
+//! of a worker aside for a waiting task, and is *complete* when it has collected all that the task needs. An *outside*
+//! worker is an external worker. `now` is this node's clock, and `time` is cluster time.
+//!
+//! The `on_` methods receive the facts: messages from workers, and the `ClusterChange`s of applied entries. The
+//! proposal is built from three sources: `propose_decisions` adds results and changes of sessions, `propose_expiry`
+//! adds the expiry of whatever is overdue, and `propose_placements` adds new grants.
 //!
 //! # Invariants
 //!
@@ -77,7 +82,8 @@ pub(super) struct Master {
     pub(super) stops: Decisions<(TaskId, Fence), ()>,
     /// Sessions of workers that have left, and the attempts that may have started under them.
     pub(super) endings: Decisions<SessionId, Begun>,
-    /// Processes that seem to be dead. Their client sessions may have to end. This is unrelated to `releases`.
+    /// Processes that seem to be dead, and whose client sessions may have to end. Despite the similar name, this is
+    /// unrelated to `releases`, the attempts to take back.
     pub(super) releasing: Decisions<Host, ()>,
     /// Grants in flight for tasks that have no id yet, and the chosen nodes.
     pub(super) tickets: BTreeMap<Ticket, NodeId>,
@@ -97,7 +103,7 @@ pub(super) struct Master {
     upkeep_at: Nanos,
     /// Nothing is proposed before this time.
     pub(super) hold_until: Nanos,
-    /// The turns of submitters, of tenants and of old tasks.
+    /// The state of fair scheduling: which submitter, tenant or long-waiting task is served next.
     pub(super) turns: FairTurns,
     /// True if a task or a slot has become free since the last placement.
     pub(super) needs_placement: bool,
@@ -542,10 +548,12 @@ impl Master {
     /// next free slot, then all other tasks, and last the hooks that run beyond the slots.
     fn propose_placements(&mut self, now: Nanos, commands: &mut Vec<Command>) {
         let time = self.clock.time(now);
+        // `wake` makes the tasks ready whose start time has come. The `|` has no short circuit.
         self.needs_placement |= self.live_tasks.wake(time) | (now >= self.review_at);
         if !std::mem::take(&mut self.needs_placement) {
             return;
         }
+        // The worker table builds each of these indexes only if some task needs it.
         if self.live_tasks.has_resources() {
             self.workers.index_resources();
             self.end_blamed_earmarks(time);
@@ -578,6 +586,7 @@ impl Master {
             if changes_with_time && self.live_tasks.has_any_ready() { now + REVIEW_INTERVAL } else { Nanos::NEVER };
     }
 
+    /// Places the waiting hooks, either in a worker's next free slot or beyond its slots.
     fn place_hooks(&mut self, slot: HookSlot, time: ClusterTime, commands: &mut Vec<Command>) {
         if self.live_tasks.has_hooks() {
             self.workers.index_extra_slots();
@@ -638,6 +647,7 @@ impl Master {
         }
     }
 
+    /// Repeats the master's announcement (`Here`) to the linked workers that have not sent a hello.
     fn announce_again(&mut self, now: Nanos, effects: &mut Effects) {
         if now < self.here_at {
             return;

@@ -37,6 +37,7 @@ impl Master {
         let FromOutside { sender: sender @ Address { worker: id, moves }, program, message } = message;
         let route = RelayNode { via, moves };
         let known_route = self.workers.get(&id).and_then(|worker| worker.route);
+        // `program` describes the external worker's program. A hello counts only if it comes with that description.
         let is_hello = matches!(message, ToMaster::Hello { epoch, .. } if epoch == self.epoch) && program.is_some();
         if known_route != Some(route) {
             if is_hello && self.may_represent(sender) {
@@ -65,6 +66,7 @@ impl Master {
             let Some(worker) = self.workers.get_mut(&id) else { continue };
             let outside = worker.session.as_ref().and_then(|session| session.outside.as_ref());
             if outside.is_some_and(|outside| !outside.program.can_move) {
+                // `greeted` records the worker's hello, so the worker would have to send a new one.
                 (worker.is_dead, worker.greeted) = (true, None);
                 self.grants_of(id).into_iter().for_each(|(fence, task)| self.take_back_from_the_dead(now, task, fence));
             }
@@ -88,6 +90,8 @@ impl Master {
     /// Forgets the external workers that have no session and will get none.
     pub(super) fn forget_outside(&mut self) {
         self.workers.retain(|id, worker| {
+            // Keep the workers of nodes, which have no route. Keep an external worker if it has a session, if attempts
+            // still take its slots, or if its session is about to be opened.
             worker.route.is_none()
                 || worker.session.is_some()
                 || worker.ledger.load() > 0
@@ -98,6 +102,7 @@ impl Master {
     /// Returns true if a node may begin to represent a worker: the worker is new, or has moved there with its session.
     fn may_represent(&self, Address { worker, moves }: Address) -> bool {
         let Some(known) = self.workers.get(&worker) else { return moves == Incarnation(0) };
+        // `endings` has the sessions that the master is about to end.
         let has_live_session =
             known.session.as_ref().is_some_and(|session| self.endings.get(&session.session).is_none());
         has_live_session && known.route.is_some_and(|route| route.moves < moves)

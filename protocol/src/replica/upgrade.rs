@@ -71,8 +71,10 @@ impl Replica {
         if next > self.speaks || now < self.raising.check_at || !self.consensus.is_at_work() {
             return;
         }
-        // Each step needs the response to a heartbeat. A new cluster refuses many requests until its version has risen.
+        // Check once per heartbeat, because step 2 needs the response to one. A longer interval would delay a new
+        // cluster, which refuses many requests until its version has risen.
         self.raising.check_at = now + self.profile.heartbeat;
+        // Step 1: find the newest version that all nodes speak. `self.speaks` is the newest version of this build.
         let awaited = self.awaited_former_voter();
         if let Some((voter, stand_in)) = awaited.filter(|_| awaited != self.raising.awaited) {
             self.warn(format!(
@@ -90,6 +92,7 @@ impl Replica {
             self.raising.since = Some((now, target));
         }
         let since = self.raising.since.map_or(now, |(since, _)| since);
+        // Step 2: `acked` is the time at which the leader sent the latest message that a follower has answered.
         if self.consensus.followers(now).all(|follower| follower.acked > since) || is_on(Bug::RaisesWithoutTheSilent) {
             (self.raising.proposed, self.raising.since) = (target, None);
             effects.note(format!("the cluster version rises to {target}, because all nodes speak it"));
@@ -101,7 +104,7 @@ impl Replica {
         }
     }
 
-    /// Tells the store when the version has risen.
+    /// Tells the store, which writes this node's data directory, when the version has risen.
     pub(super) fn store_version(&mut self, effects: &mut Effects) {
         let version = self.state.version();
         if version > self.stored_version && !self.is_broken {
@@ -132,15 +135,16 @@ impl Replica {
     fn all_speak(&self, version: Version) -> bool {
         let Some(conf) = self.consensus.conf() else { return false };
         let mut log_holders = [&conf.voters, &conf.outgoing, &conf.learners].into_iter().flatten();
-        let has_announced = |node: &NodeId| {
+        let has_current_session = |node: &NodeId| {
             let run = self.state.session_run(*node);
             let is_linked_process = run.is_some() && (run == self.known_nodes.linked_run(*node) || *node == self.node);
             is_linked_process || (is_on(Bug::RaisesForOldRuns) && run.is_some()) || is_on(Bug::RaisesWithoutTheSilent)
         };
         let has_session = |node: &&NodeId| self.state.session_run(**node).is_some();
+        // The number of nodes that speak this version, and the number of all nodes with a session.
         let (speaking, all) = self.state.speakers(version);
-        log_holders.all(has_announced)
-            && self.known_nodes.links().filter(has_session).all(has_announced)
+        log_holders.all(has_current_session)
+            && self.known_nodes.links().filter(has_session).all(has_current_session)
             && (speaking == all || (is_on(Bug::RaisesWithMost) && speaking * 2 > all))
             && self.state.outside_workers_speak(version)
     }

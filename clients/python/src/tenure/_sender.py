@@ -5,6 +5,16 @@ batches, and passes their ids to :mod:`._ends`, which waits for the results. The
 received result, which allows the cluster to evict the task's record early. If the cluster is full, the thread waits and
 retries.
 
+The thread's loop is ``Sender._run``. It takes a batch from the queue (``_take_batch``), sends it (``_submit``), and
+gives the futures their ids (``_watch_submitted``). An ``Ends`` object has the connection to the cluster (``http``), and
+completes each future that is added to it when its task ends.
+
+A cancellation sets the future's ``_wants_cancel``. What follows depends on how far its task has got:
+
+* If it is still queued, the future is cancelled at once, and ``_take_batch`` skips it.
+* If its submission is in flight, the thread withdraws it when the response arrives.
+* If it has an id, the cancelling thread asks the cluster to withdraw it.
+
 To *withdraw* a task is to cancel it only if it has not started. A *description* is the JSON object with which a task is
 submitted.
 """
@@ -256,7 +266,8 @@ class Sender:
         body = {"tasks": ids, "reason": REASON}
         with suppress(NotFound, Invalid):
             return list(self._ends.http.send("POST", "/v1/tasks:withdraw", body, repeatable=True).json()["tasks"])
-        # The node or the version of the cluster is too old. A task that begins between these requests is stopped.
+        # The node or the cluster version is too old for withdrawals. So read the status of each task, and cancel those
+        # without an attempt. A task that begins between these two requests is stopped.
         waiting = [id for id in ids if not Task(self._ends, id).status()["attempts"]]
         for id in waiting:
             Task(self._ends, id).cancel(REASON)
@@ -281,6 +292,7 @@ class Sender:
                 if not (self._queued or self._unacknowledged or self._is_finished()):
                     self._changed.wait(RELEASE_DELAY_MAX)
                 if self._queued or self._unacknowledged:
+                    # Continue as soon as a task is queued, or else when the acknowledgements are due.
                     self._changed.wait_for(lambda: self._queued, self._acknowledge_at - time.monotonic())
                     self._batch = self._take_batch()
                 elif self._is_finished():
@@ -362,6 +374,7 @@ class Sender:
                 self._pin_to_cluster()
                 futures = {recorded["id"]: future for recorded, future in zip(reply.json()["tasks"], batch)}
                 for id, future in futures.items():
+                    # Tell the submission hooks the id of the task.
                     tell_submitted(batch[future], id)
                 return self._watch_submitted(futures)
             except Exception as error:

@@ -127,13 +127,14 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
     let has_nothing_to_replay = !alive.is_empty() && args.chosen.tasks.is_empty();
     let mut requests = if has_nothing_to_replay { Vec::new() } else { args.chosen.requests(&cluster).await? };
     requests.iter_mut().for_each(|request| request.keep_steps.clone_from(&args.keep_step));
+    // Warn about finished steps that would run again. In a terminal, the operator can refuse, which is an error here.
     if let Err(error) = steps::replays::announce(&cluster, &requests, output).await {
         let named = Vec::from_iter(requests.into_iter().flat_map(|request| request.tasks));
         return Err(with_hint(error, &cluster, &named).await);
     }
-    // `first_replays` are the first few replays that this command has created. `has_old_replays` is true if a selected
-    // task gets no new replay, so that the changed options do not reach it.
-    let (mut first_replays, mut has_old_replays) = (Vec::new(), !alive.is_empty());
+    // `first_replays` are the first few replays that this command has created. `has_unchanged_tasks` is true if a
+    // selected task gets no new replay, so that the changed options do not reach it.
+    let (mut first_replays, mut has_unchanged_tasks) = (Vec::new(), !alive.is_empty());
     let mut replays = output.list("tasks", &["TASK", "REPLAY", "NOTE", "KEY"]);
     if !alive.is_empty() {
         replays.page(&alive, |task| &task.replay, row);
@@ -147,11 +148,13 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
                 Ok(part) => part,
                 Err(error) => return Err(with_hint(error, &cluster, &request.tasks).await),
             };
-            has_old_replays |= part.tasks.iter().any(|task| !task.fresh);
+            has_unchanged_tasks |= part.tasks.iter().any(|task| !task.fresh);
             let capacity = INSPECTED_REPLAYS_MAX - first_replays.len();
             first_replays.extend(part.tasks.iter().filter(|task| task.fresh).take(capacity).cloned());
             replays.page(&part.tasks, |task| &task.replay, row);
             part.tasks.iter().filter_map(|task| task.warning.as_deref()).for_each(|text| output.warning(text));
+            // `needs` is the other task that keeps this one from being replayed. It is a *rival* if it is unfinished
+            // and has the same idempotency key.
             for LeftOutTask { id, needs, is_child, is_closing, is_rival } in &part.left_out {
                 output.note(if *is_child {
                     format!("{id} is left out: it is a child of {needs}, and runs again only if that task is replayed")
@@ -170,11 +173,12 @@ pub(super) async fn replay(mut args: ReplayArgs, frame: &CommandFrame) -> Result
         }
     }
     replays.end(json!({}));
+    // Tell the user which failed steps the new replays have kept, and which work they repeat.
     for task in &first_replays {
         steps::replays::comment(&cluster, task, output).await;
     }
     note_followers(&cluster, &first_replays, output).await;
-    if has_old_replays && (changes.is_some() || !amounts.is_empty() || names_steps) {
+    if has_unchanged_tasks && (changes.is_some() || !amounts.is_empty() || names_steps) {
         output.warning(
             "the changes were not applied to a task that is not dead or was replayed before; replay its latest \
              task when that has failed or was cancelled",
@@ -231,6 +235,8 @@ async fn note_followers(cluster: &Cluster, replays: &[ReplayedTask], output: &Ou
 }
 
 fn row(task: &ReplayedTask) -> Vec<String> {
+    // `fresh` is true if this command has created the replay. `take_alive` gives a task that is alive its own id as its
+    // replay.
     let note = if task.fresh {
         "-"
     } else if task.id == task.replay {

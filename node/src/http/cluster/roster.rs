@@ -8,6 +8,10 @@
 //! A change of a node's role is recorded, and the node responds immediately. `GET /v1/roster` shows the progress.
 //! Obvious mistakes are refused before they are recorded: an unknown node, the only voter, or a change that would leave
 //! no majority.
+//!
+//! Each handler that changes a role first resolves the operator's name for the node with `HttpState::find`, and then
+//! calls `record_change`. Names need not be unique. Nodes with the same name are *namesakes*, and `choose_namesake`
+//! picks one of them according to the purpose of the request (`Aim`).
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -123,6 +127,7 @@ async fn transfer(
     let before = state.node.status().await.ok_or_else(not_running)?;
     let client = state.client(&headers);
     <()>::try_from(state.answer(client.hand_over(to, before.epoch)).await?).map_err(Error::from)?;
+    // Wait until this node hears from a working master (`master_fresh`) that is from a later epoch, or is the target.
     while begin.elapsed() < TRANSFER_MAX {
         let now = state.node.status().await.ok_or_else(not_running)?;
         if let Some(master) = now.leader
@@ -205,6 +210,7 @@ impl HttpState {
     /// *foreigner*) is refused. Gossip, sessions and the roster are searched, because a dead node has a name, too.
     pub(crate) async fn find(&self, text: &str, aim: Aim, headers: &HeaderMap) -> Result<SelectedNode, Diagnostic> {
         let (members, foreigners) = (self.node.members(), self.node.foreigners());
+        // Both lists have pairs of an id and a name. A node may appear several times, and its name may be empty.
         let (foreign, mut known): (Vec<_>, Vec<_>) = members
             .iter()
             .map(|member| (member.node, member.name.clone()))
@@ -238,7 +244,8 @@ impl HttpState {
                 .hint(format!("known nodes: {}", names.join(", "))));
         }
         // If a voter died before this node started, this node does not know its name. That voter may be the one that
-        // the operator means.
+        // the operator means, so a demotion or removal by name is refused. `short` is the abbreviated id, which does
+        // not count as a name.
         let has_name =
             |node: NodeId| known.iter().any(|(other, name)| *other == node && !name.is_empty() && *name != short(node));
         let nameless =

@@ -4,8 +4,12 @@
 //! A *spare* file is in the directory from which any writer may evict files when the disk gets short. The *ledger* is
 //! the node's list of the files that it must keep, each with its *partner*, the place of its second copy.
 //!
-//! A sweep of the disk and a repair each call this check for a batch of files. It passes the stages of `CheckStage` in
-//! their order.
+//! A sweep of the disk and a repair each call this check for a batch of files. The check is a `Procedure`, which
+//! performs no I/O itself: it returns a request (`Next::Ask`), and `resume` gets the response. It passes the stages of
+//! `CheckStage` in their order.
+//!
+//! A file is the output of an attempt, the log of what an attempt has printed, or an upload. The *store* is the output
+//! store. An *erasure* is an order to delete the files of a task, and `cx.erasures` has these tasks.
 //!
 //! # Invariants
 //!
@@ -125,6 +129,8 @@ impl FileCheck {
         logs.filter(|id| cx.ledger.file(*id).is_none() && !cx.erasures.contains(id.task())).collect()
     }
 
+    /// Decides what happens to a file, as far as the record of its task or upload tells. A file without a record is
+    /// needless. An output of a finished task may need the task's result, and then goes to `unmatched`.
     fn compare_with_record(&mut self, file: DiskFile, cx: &mut StepContext<'_>) {
         let task = file.id.task();
         match file.id.kind {
@@ -162,6 +168,8 @@ impl FileCheck {
         }
     }
 
+    /// Enters a file into the ledger if it has the recorded length. Otherwise it is hashed later, unless it is known to
+    /// be damaged.
     fn enter_if_complete(&mut self, file: DiskFile, recorded: FileRef, cx: &mut StepContext<'_>) {
         if file.bytes == recorded.bytes {
             cx.ledger.enter_from_result(recorded, cx.now);
@@ -172,6 +180,8 @@ impl FileCheck {
 
     fn compare_with_hashes(&self, actual: &[FileRef], cx: &mut StepContext<'_>) {
         for &file in actual {
+            // `doubtful` has the files as they were recorded, so this compares the actual length and hash with the
+            // recorded ones.
             let is_intact = self.doubtful.contains(&file);
             cx.note_verified(file.id, is_intact);
             if is_intact {

@@ -4,6 +4,15 @@
 //! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
 //! node, or the output store, that has a second copy. The stages in `HandOverStage` run in their order, except that the
 //! drains are read again after the files were given away.
+//!
+//! The hand-over is a `Procedure`, which performs no I/O itself. Each stage returns a request (`Next::Ask`) or starts
+//! another procedure (`Next::call`), and `resume` gets the response. "The drains" are the voters that an operator has
+//! drained, usually to switch them off. To *dismiss* a partner is to stop counting its copies, so that their files need
+//! a new partner.
+//!
+//! Suppose that nodes A and B are drained at about the same time. A gives a file to B, but B has already finished its
+//! own hand-over, so both copies would be on nodes that leave. That is why A reads the drains again, and gives such
+//! files away a second time.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -80,9 +89,8 @@ impl Procedure for FileHandOver {
             }
             HandOverStage::ReadingDrains => {
                 cx.voters.confirm_drains();
-                // The drains are read a second time after the files were given away. A receiver may have been drained
-                // meanwhile, and may have finished its own hand-over before these files arrived. They are then given
-                // away again.
+                // This stage runs before and after the first offer of the files. After it, the files are offered once
+                // more only if one of their partners turns out to be drained.
                 if !dismiss_drained_partners(cx) && self.has_offered_all {
                     return self.count_remaining_files(cx);
                 }

@@ -8,6 +8,11 @@
 //! refuses a worker, and ranks it: first by *blame*, the failures of such tasks there, and then by load. A smaller rank
 //! is better. The index knows only the load at the start of the placement, so its ranks are lower bounds. The search
 //! therefore asks the filter for the true rank of the first worker, and puts the worker back if that rank is worse.
+//!
+//! `pick` is the entry point. It first offers the task to a failing worker as a *probe*, which tests whether that
+//! worker has recovered. Otherwise `least_loaded` chooses: through `tightest` for a task that asks for resources, and
+//! through `read_index` for any other task. `Candidates` is the placement's view of the workers, including the grants
+//! that it has made so far, and `Candidates::admit` runs the filter.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap, btree_set};
@@ -51,6 +56,7 @@ impl<'a> WorkerSearch<'a> {
     /// Returns a search that reads the workers in the order of their load. `known` is a worker that is known to fit.
     fn ranked(class: TaskClassRef<'a>, known: Option<NodeId>, candidates: &Candidates<'a>) -> Option<Self> {
         let task = PlacementRequest::new(class, known, candidates)?;
+        // The index groups the workers by what they offer. Take the smallest group that contains all suitable workers.
         let group = candidates.cluster.workers.offers().narrowest(class.requirements)?;
         let probes = task.blame.probes();
         let (free, unread) = (&group.free, group.free.range::<LoadRank, _>(..));
@@ -83,6 +89,7 @@ impl<'a> WorkerSearch<'a> {
             return None;
         }
         while let Some(node) = self.probes.pop_first() {
+            // A worker that has already got a task in this placement gets no probe.
             if candidates.admit(&self.task, node).is_ok() && !candidates.examine(node).has_new_grant {
                 return Some(node);
             }
@@ -96,20 +103,20 @@ impl<'a> WorkerSearch<'a> {
         if let Some(node) = self.tightest(candidates) {
             return Some(node);
         }
-        // `admitted` is the true rank of the worker that the filter has accepted last. If that worker is put back and
+        // `accepted_rank` is the true rank of the worker that the filter has accepted last. If that worker is put back and
         // still comes first, it needs no second check.
-        let mut admitted = None;
+        let mut accepted_rank = None;
         loop {
             self.read_index(candidates);
             let &Reverse(lower_bound) = self.read.peek()?;
-            if admitted != Some(lower_bound) {
-                admitted = candidates.admit(&self.task, lower_bound.load_rank.node).ok();
+            if accepted_rank != Some(lower_bound) {
+                accepted_rank = candidates.admit(&self.task, lower_bound.load_rank.node).ok();
             }
-            if admitted == Some(lower_bound) {
+            if accepted_rank == Some(lower_bound) {
                 return Some(lower_bound.load_rank.node);
             }
             self.read.pop();
-            if let Some(true_rank) = admitted {
+            if let Some(true_rank) = accepted_rank {
                 self.read.push(Reverse(true_rank));
             }
         }

@@ -9,6 +9,12 @@
 //! The master cannot know whether a task will wait, or what its children will ask for. So a resource holder that
 //! borrows a slot or CPUs must leave a [`Margin`] of each resource that both it and the waiting parents keep.
 //!
+//! The *filter* is the check whether a worker can take a task. It calls `with_margin`, and then looks for the returned
+//! amounts in place of the task's own. A task's *depth* is its nesting level: a child is one level deeper than its
+//! parent. An *earmark* sets free resources of a worker aside for a waiting task. While resource holders wait on a
+//! worker, its offer has a `keeper_room`: the slots and CPUs that resource holders can use without borrowing, the
+//! greatest depth of the waiting ones (`deepest`), and whether they are stalled.
+//!
 //! # Invariants
 //!
 //! * The first resource holder that is deeper than all waiting ones needs no margin, so margins never block all
@@ -57,6 +63,8 @@ impl<'a> ResourceHolders<'a> {
             Self { offer, all: HolderUsage::default(), by_depth: BTreeMap::new(), is_stalled: false };
         if let Some(room) = offer.keeper_room {
             ledger.iter().filter(|it| it.takes_slot()).for_each(|it| resource_holders.take(&it.requirements));
+            // The worker reports a stall with its number of resource holders. If the master counts another number, one
+            // has started or ended since, and the stall is over.
             resource_holders.is_stalled = room.stalled == Some(resource_holders.all.slots);
         }
         resource_holders
@@ -64,6 +72,7 @@ impl<'a> ResourceHolders<'a> {
 
     /// Counts one more attempt.
     pub(in crate::master) fn take(&mut self, requirements: &Requirements) {
+        // `has_kept` is true for a resource holder.
         if self.offer.keeper_room.is_some() && requirements.resources.has_kept() {
             self.is_stalled = false;
             for load in [&mut self.all, self.by_depth.entry(requirements.depth).or_default()] {
@@ -89,8 +98,7 @@ impl<'a> ResourceHolders<'a> {
         Cow::Owned(wider)
     }
 
-    /// Returns the margin that a task must leave, or `None` if it needs none. `keeper_room` is the part of the offer
-    /// that a worker sends while resource holders wait there, and `deepest` is the greatest depth among them.
+    /// Returns the margin that a task must leave, or `None` if it needs none.
     fn margin(&self, requirements: &Requirements) -> Option<Margin> {
         let room = self
             .offer
@@ -100,11 +108,11 @@ impl<'a> ResourceHolders<'a> {
         let own = HolderUsage { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
         // No margin if the task borrows nothing, or is the first holder that is deeper than all waiting ones. Otherwise
-        // it leaves enough for a child if it borrows only from other depths, and everything if it borrows from its
+        // it has_room_for enough for a child if it borrows only from other depths, and everything if it borrows from its
         // peers. A stall waives the first margin immediately, and the second only once the stall is overdue.
-        if self.all.leaves(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {
+        if self.all.has_room_for(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {
             None
-        } else if peers.leaves(requirements, own) || requirements.depth.as_parent() > room.deepest {
+        } else if peers.has_room_for(requirements, own) || requirements.depth.as_parent() > room.deepest {
             (!self.is_stalled).then_some(Margin::Child)
         } else if self.is_stalled && room.is_overdue {
             None
@@ -116,7 +124,7 @@ impl<'a> ResourceHolders<'a> {
 
 impl HolderUsage {
     /// Returns true if the capacity `bound`, minus this usage, still has a slot and enough CPUs for the task.
-    fn leaves(self, requirements: &Requirements, bound: Self) -> bool {
+    fn has_room_for(self, requirements: &Requirements, bound: Self) -> bool {
         self.slots < bound.slots && requirements.resources.cpus <= bound.cpus.saturating_sub(self.cpus)
     }
 }

@@ -10,6 +10,13 @@
 //! A node also learns here that an operator has removed it: the master repeats the message (`announce_master`), and the
 //! node believes it after a renewal period (`on_removed`).
 //!
+//! The file has three parts of `Replica`. The leader runs `reconcile_voters` and `announce_master`. A node that
+//! receives an announcement runs `on_master_heard` or `on_removed`. The remaining functions tell any node who leads,
+//! and whether it is a voter, a learner or outside (its `Part`).
+//!
+//! `conf` is the configuration of consensus. During a change of the voters, its list `outgoing` has the old voters,
+//! which still vote. `consensus.is_fresh` is true if this node has heard from a leader recently.
+//!
 //! # Invariants
 //!
 //! * The leader makes one change at a time, and derives each one anew from the current facts. The module `policy`
@@ -51,6 +58,7 @@ impl Replica {
         ) {
             NextChange::Nothing | NextChange::Wait(_) => return,
             NextChange::Change { voters, learners } => (voters, learners),
+            // The change takes this node's own vote away, so it first tries to transfer the leadership.
             NextChange::HandOver { voters, learners } => {
                 match self.known_nodes.transfer_target(now, &self.consensus, &voters) {
                     Some(to) => return self.on_transfer(now, Some(to), effects),
@@ -60,6 +68,7 @@ impl Replica {
                 }
             }
         };
+        // The change may have to wait until the new voters have the files of the archive.
         if !self.archive_allows(now, &voters, effects) {
             return;
         }
@@ -79,6 +88,7 @@ impl Replica {
         let epoch = self.consensus.epoch();
         let holds_log =
             |node: &NodeId| [&conf.voters, &conf.outgoing, &conf.learners].iter().any(|list| list.contains(node));
+        // The recipients are either the node `only`, or all linked nodes.
         let all = only.is_none().then(|| self.known_nodes.links().copied());
         for node in only.into_iter().chain(all.into_iter().flatten()).filter(|node| !holds_log(node)) {
             let is_removed = self.state.roster().removed.contains(&node);
@@ -91,6 +101,7 @@ impl Replica {
         }
     }
 
+    /// Announces the master once per renewal period. `leads_at` is the time of the next announcement.
     pub(in crate::replica) fn repeat_announcement(&mut self, now: Nanos, effects: &mut Effects) {
         if now >= self.leads_at {
             self.leads_at = now + self.profile.renewal;
@@ -116,6 +127,7 @@ impl Replica {
         let is_new_master = self.known_master.is_none_or(|master| master.node != node);
         self.known_master = Some(AnnouncedMaster { node, epoch, at: now });
         if is_new_master && self.is_outside() {
+            // Stop waiting for the responses to requests that were forwarded to another master.
             self.abandon_forwarded(|forwarded| forwarded.to != node, effects);
         }
         self.wake_client(effects);
@@ -129,6 +141,7 @@ impl Replica {
         // was revoked, and the count starts again.
         let is_recent = |(_, last): &(Nanos, Nanos)| now < *last + self.profile.renewal * 4;
         let since = self.removed_since.filter(is_recent).map_or(now, |(since, _)| since);
+        // If a leader still sends entries to this node, the message does not count.
         self.removed_since = (!self.consensus.is_fresh(now)).then_some((since, now));
         if self.removed_since.is_some() && now >= since + self.profile.renewal {
             effects.publish.push(Event::Removed);

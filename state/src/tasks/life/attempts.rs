@@ -8,6 +8,16 @@
 //! revokes it. From there, the task becomes pending again (`wait`) or gets its final state (`end`). After a failure,
 //! `fail` chooses between these two.
 //!
+//! A *grant* gives one attempt to one worker. It is stored as an `Assigned`, and its fencing token is called `fence`.
+//! The parameter `step` is not a step of a workflow. It is the context of the command that is being applied: its time,
+//! the revision counter, and the list of `changes` that tell the master what has happened. `metadata` has the keys and
+//! counters that a result's effects change.
+//!
+//! A task's record is stored in a packed form. `records.open` unpacks it for a change, and `transit` completes the
+//! change by setting the task's new state. The record has a history, to which `note` adds a line. It also keeps the
+//! *fate* of recent attempts: an attempt is live (`Held`), its outcome was recorded (`Judged`), or it was revoked
+//! (`TakenBack`, and `Refused` once a late outcome has arrived).
+//!
 //! # Invariants
 //!
 //! * A task has at most one live grant. Each grant has its own fencing token, greater than all earlier ones.
@@ -45,6 +55,7 @@ pub(super) enum Ender {
 }
 
 impl Ender {
+    /// Returns whether the attempt's process has ended (`Over`) or may still run (`MayRun`).
     fn process(self) -> ProcessStatus {
         match self {
             Self::Worker => ProcessStatus::Over,
@@ -72,6 +83,7 @@ impl Tasks {
             TaskState::Pending { .. } | TaskState::Assigned { .. } if is_on(Bug::AssignsBlindly) => {}
             _ => return Err(stale_attempt_refusal(&record)),
         }
+        // The task must not start if a hold, such as a missing permit, keeps it back, or if its deadline has passed.
         if self.hold(attempt.task).is_some()
             || (self.plans.is_overdue(attempt.task, step.time) && !is_on(Bug::StartsAfterDeadline))
         {
@@ -89,6 +101,7 @@ impl Tasks {
         if self.is_on_standby(attempt.task) {
             self.end_standby(attempt.task, step)?;
         }
+        // The record stores this worker's defaults, and the GPUs of the last few attempts.
         if has_other_defaults || !gpus.is_empty() {
             let mut options = self.records.open(attempt.task, unpacked.take())?.options.unpack();
             options.granted_gpus.extend((!gpus.is_empty()).then_some((attempt.number, gpus)));
@@ -105,6 +118,7 @@ impl Tasks {
         record.note(since, number, HistoryEvent::Assigned(node));
         self.workflows.on_grant(attempt.task);
         self.transit(attempt.task, TaskState::Assigned { number, fence, node, session, since });
+        // A workflow that has restarted itself gets the input of its latest restart instead of its original input.
         let assigned = self.with_round_input(self.records[&attempt.task].record().for_master(&self.runners));
         step.changes.push(ClusterChange::Assigned(Box::new(assigned)));
         Ok(())
@@ -401,6 +415,8 @@ impl Tasks {
         let failure_history = self.live_record(id).ok().and_then(|record| record.failure_history(&self.runners));
         let attempt = Attempt { task: id, number: grant.number };
         step.changes.push(ClusterChange::Pending { attempt, fence: grant.fence, not_before, failure_history });
+        // `returned` is the queue of tasks that wait for a further attempt. If this task has not entered it, the master
+        // must not place the task yet.
         if !self.queues.returned().contains(&id) {
             step.changes.push(ClusterChange::HeldBack(id));
         }
@@ -425,13 +441,16 @@ impl Tasks {
         }
         self.begin_closing(id, has_result);
         self.transit(id, state);
+        // If the task's steps are about to be undone, they need new idempotency keys for the case that they run again.
         self.retire_keys(id, step.time);
         let fence = grant.map(|grant| (grant.node, Attempt { task: id, number: grant.number }, grant.fence));
         step.changes.push(ClusterChange::Ended { task: id, fence, by_worker });
         if has_result {
+            // Signals that are still queued start the next task with the same key.
             self.pass_on_signals(id, step);
         }
         if is_dead {
+            // If this task is a replay, link it to a resubmission that was made while it ran. Then submit its hook.
             self.yield_to_resubmission(id);
             self.report_death(id, step);
         }
@@ -446,6 +465,8 @@ impl Tasks {
             let pause = if may_still_run { UNDO_PAUSE } else { Duration::ZERO };
             self.undo_next(id, ClusterTime::NEVER, pause, step);
         }
+        // Continue with this task's own undo tasks. If it is itself an undo task, `follow_undo` continues with the task
+        // whose work it has undone.
         self.go_on_closing(id, step);
         self.follow_undo(id, step);
     }

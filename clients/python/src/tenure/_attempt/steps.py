@@ -2,6 +2,10 @@
 
 The *host* is the code that runs the attempt: a worker, a test without a cluster, or a direct call of the task function.
 The *engine* (``Workflow``) comes from the host. A direct call has none, so its steps run without being stored.
+
+Suppose that the code of a step changes a key. That change must be committed with this step's value, and not with the
+task's result, so the attempt has to know in which step the caller runs. :meth:`Steps.within` marks the code of a step,
+and :meth:`Steps.present` finds that step again.
 """
 
 from __future__ import annotations
@@ -83,7 +87,9 @@ class Steps:
         The engine is opened if the task has stored steps or unstarted step coroutines. It may not be open yet, because
         a deployment may have removed all steps from the function.
         """
-        if workflow := self.open(attempt, host) if self.are_stored or self.coroutines else self.workflow:
+        must_open = bool(self.are_stored or self.coroutines)
+        workflow = self.open(attempt, host) if must_open else self.workflow
+        if workflow:
             workflow.accept_result()
 
     @contextmanager

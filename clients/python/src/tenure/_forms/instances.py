@@ -82,15 +82,16 @@ class Layout:
     def revised(self, name: str, value: Any, claims: Claims | None, remarks: Remarks) -> Any:
         """Return a received field as annotated. Raises :class:`ValueError` for a mismatch that the claims rule out."""
         # If the field has matched the sender's annotation, a mismatch here proves that the code has changed.
-        is_strict = has_matched(claims, self._claim_key(name), self._texts[name])
+        matched_at_sender = has_matched(claims, self._claim_key(name), self._texts[name])
         try:
             annotated = self._annotated(name, value)
         except ValueError as error:
-            if is_strict and not isinstance(error, _Doubt):
+            if matched_at_sender and not isinstance(error, _Doubt):
                 raise ValueError(f"{self._misfit(name)}: {error}") from None
             remarks.append(f"{self._misfit(name)}: {error}; correct one of them")
             return value
-        if annotated is value or is_strict:
+        # A converted value is used only if the code has provably changed.
+        if annotated is value or matched_at_sender:
             return annotated
         remarks.append(f"{self._misfit(name)}, and keeps the type that was sent")
         return value
@@ -148,6 +149,8 @@ class Layout:
         default = self._defaults[name]
         if type(value) is type(default) and type(value) in PLAIN and value == default:
             return value  # Older code writes `day: date = None`.
+        # ``restore`` converts the value, and records in ``notes`` how well it has matched the annotation. A misfit is
+        # *doubtful* if it can also arise when both sides have the same code.
         notes = Notes(has_enum_values=self._has_enum_values, converts_members=True)
         restored = self.shapes[name].restore(value, notes)
         if notes.misfit and notes.is_doubtful and self._is_model:

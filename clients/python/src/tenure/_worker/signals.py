@@ -1,4 +1,9 @@
-"""The signals that ask a worker to end."""
+"""The signals that ask a worker to end: SIGTERM, SIGINT and SIGHUP.
+
+The first signal *drains* the worker: it takes no new tasks, and lets the running ones finish. A second signal ends the
+program. A worker *owns* its process if the process exists only to run it. Otherwise the worker is part of an
+application, which may have signal handlers of its own.
+"""
 
 from __future__ import annotations
 
@@ -39,6 +44,7 @@ def draining(stop: Callable[[], None], *, owns_process: bool) -> Iterator[None]:
         yield
     finally:
         for kind, handler in previous_handlers.items():
+            # `getsignal` returns None for a handler that was not installed from Python.
             signal.signal(kind, handler or signal.SIG_DFL)
 
 
@@ -60,8 +66,8 @@ def _handle(kind: int, action: Callable[[], None]) -> None:
     A forked process inherits the handler, but dies of the signal as usual. ``Pool.terminate`` of ``multiprocessing``
     relies on that.
     """
-    own = process()
-    signal.signal(kind, lambda *_: action() if process() == own else _die(kind))
+    installing_process = process()
+    signal.signal(kind, lambda *_: action() if process() == installing_process else _die(kind))
 
 
 def _die(kind: int, _frame: object = None) -> None:

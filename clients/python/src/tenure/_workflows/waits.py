@@ -1,6 +1,10 @@
 """Builds the request fields that begin a workflow's wait, and reads the outcome from the wait's stored record.
 
 The *sources* of a wait are the signals and steps that can end it, and its *winner* is the source that has ended it.
+
+For example, a workflow may wait for the first of the signal ``approved`` and the timer ``deadline``. The request and
+the record list both sources in the field ``of``. Raising ``Suspended`` with an empty step name and a reason pauses the
+task until an operator or a deployment has removed the cause.
 """
 
 from __future__ import annotations
@@ -60,6 +64,7 @@ def signal_value(record: Record, wanted: Any) -> Any:
     name = record["name"]
     signal = record.get("winner") or name
     subject, remedy = f"the signal `{signal}`", f"replace it with `tenure task signal TASK {signal} VALUE`"
+    # `reading` pauses the task if the value cannot be decoded, and `as_type` does so if it has the wrong type.
     with reading(name, subject, remedy):
         value = value_of(decoded(record, "output"), shape_of(wanted))
     return as_type(name, subject, retyped(value, wanted), wanted, "its `type`", remedy)

@@ -18,6 +18,10 @@ Terms from the neighbouring modules:
 
 A *try* is one run of a step's code. A *round* is the life of a task from its start, or from a restart, until its result
 or its next restart.
+
+A step's *record* is the dictionary that the store keeps for it, with its state and its outcome. Each public method runs
+inside an ``Operation``, a context manager that tracks it from its start until it returns. ``operation.request`` makes a
+blocking call, such as a request to the store, in the way that suits a blocking or an ``async`` function.
 """
 
 from __future__ import annotations
@@ -99,6 +103,7 @@ class Workflow:
         async with Operation(self.operations, name, is_async, has_code=True) as operation:
             record, run = await self._stored_record(operation, "run"), None
             while record is None or not has_ended(record):
+                # A step is *resting* during the backoff after a failed try.
                 if record and record.get("is_resting"):
                     record = await self._wait_until_ready(operation, name)
                     continue
@@ -150,6 +155,8 @@ class Workflow:
         """Return true if an error of the code is not stored: the task is retried for it, or pauses."""
         if self._state.pauses_at_mistakes and is_slip(self._attempt, error):
             return True
+        # A step with its own retry options stores every error. Otherwise the error ends the attempt if the task may be
+        # retried for it, which is the first element of the verdict.
         return tries is None and verdict(error, self._retry_on)[0]
 
     async def _prepare_code(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
@@ -159,6 +166,7 @@ class Workflow:
         follows a setback, blame it, which shows the cluster that the function has continued after the setback.
         """
         state = self._state
+        # A draining worker hands the task on between two steps, but only after this attempt has stored a step.
         if self._last_saved and state.assignment.may_repeat and (self._records.is_draining or state.host.is_draining()):
             raise Suspended(self._last_saved)  # That step has ended, so the task wakes immediately.
         if undo is not None:
@@ -255,6 +263,7 @@ class Workflow:
 
     async def _result_of_winner(self, operation: Operation, winner: Started[T]) -> T:
         """Return the result of the child or timer that has won the race of ``first``."""
+        # ``orders`` gives each finished step its position in the order in which the steps have ended.
         orders = self._records.orders
         if winner.name not in orders:
             await operation.request(self._records.refresh, ())

@@ -1,5 +1,10 @@
 //! Claims a lock or another coordination primitive, and waits in line until it is granted. The API's name for such a
 //! primitive is "right", as in [`RightId`].
+//!
+//! Suppose that the user runs a program under a lock. The CLI opens a session and renews it (`HeldSession`), and claims
+//! the lock before it starts the program. `claim_once` does that with one session. `claim_with_retries` repeats it with
+//! a new session if the first one is lost or a request fails. An error has `maybe_applied` set if its request may have
+//! taken effect although no response has arrived.
 
 use std::time::Duration;
 
@@ -15,8 +20,9 @@ use crate::coordination::held_session::{HeldSession, TRY_AGAIN_HINT, not_started
 use crate::shell::output::Output;
 use crate::shell::retry::reconnecting;
 
-/// Claims a primitive, and waits in line until `wait_until`. The command has not started yet. So if the session is
-/// lost, or has less than `grace` left, it is replaced, and the primitive is claimed again.
+/// Claims a primitive, and waits in line until `wait_until`. The user's program has not started yet, so the session can
+/// still be replaced. That happens if the session is lost, or if it would end within `grace` after the grant. The
+/// primitive is then claimed again.
 pub(super) async fn claim_with_retries(
     session: &mut HeldSession,
     (right, claim): (&RightId, NewClaim),
@@ -32,14 +38,15 @@ pub(super) async fn claim_with_retries(
             Err(error) if error.maybe_applied || (error.code.is_retryable() && error.code != Code::Busy) => error,
             result => return result,
         };
-        // The claim may still be in the line. It ends with its session, which holds nothing else.
-        // If the outcome is unknown, retries continue for one request timeout beyond `wait_until`.
+        // The old claim may still be in the line. It ends when its session is closed below, and that session holds
+        // nothing else. If the outcome is unknown, retries continue for one request timeout beyond `wait_until`.
         let last_try_at = if error.maybe_applied { wait_until + session.cluster().call_timeout() } else { wait_until };
         if Instant::now() >= last_try_at {
             return Err(error.maybe_applied(false));
         }
         tokio::time::sleep(PAUSE).await;
         let remaining = wait_until.saturating_duration_since(Instant::now());
+        // `successor` opens a new session in place of the old one.
         let opening = reconnecting(Some(remaining), output, || session.successor());
         let Ok(next) = tokio::time::timeout_at(last_try_at + OVERTIME, opening).await else {
             return Err(error.maybe_applied(false));
@@ -70,6 +77,7 @@ pub(super) async fn claim_once(
         let poll_time = remaining.min(LONG_POLL);
         let query = ClaimQuery { wait: Some(poll_time), held_by: None };
         let request = rights::GET_CLAIM.document().request((right, &claim.claim), &query);
+        // `timeout` is the time for the response beyond the poll itself. It ends at most `OVERTIME` after `wait_until`.
         let timeout = cluster.call_timeout().min(remaining.saturating_sub(poll_time) + OVERTIME);
         let polling = cluster.clone().timeout(timeout);
         let reply = tokio::select! {

@@ -7,6 +7,11 @@
 //!
 //! The output of a command can be *missing*, for example if the node that stored it is lost. The line may then be
 //! *remade*: it is submitted again to recreate the output.
+//!
+//! A line arrives through the channel `recorded` once its task is submitted. `print_all` asks the `waiter` for a future
+//! that waits for that task, `receive` puts the result into the backlog, and `print_first` prints it. The waiter also
+//! gives access to the other parts of the run: the `submitter` with its backlog, the `printer`, and the queue of
+//! `acknowledgements`. If the run ends early, `stop` prints what it can.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -58,7 +63,8 @@ impl Collector<'_> {
                     None => may_get_more_lines = false,
                 },
                 Some(ended) = self.waits.next() => self.receive(ended?),
-                // Thousands of results may follow a slow line. Meanwhile, new lines begin, and signals are noticed.
+                // Thousands of results may become printable when a slow line ends. `consume_budget` yields to Tokio now
+                // and then, so that new lines begin and Ctrl-C is noticed while they are printed.
                 () = consume_budget(), if backlog.has_next() => self.print_first().await?,
                 _ = progress_ticks.tick() => {
                     let first = progress.borrow();
@@ -69,9 +75,14 @@ impl Collector<'_> {
         Ok(())
     }
 
-    /// Cancels the unfinished tasks. With JSON output, it prints all finished lines, even out of order, because each
-    /// object names its line. After too many failures, it prints them in any format, because the failures may be behind
-    /// a slow line. `is_stdout_open` is false if the reader of stdout has closed it.
+    /// Ends the run early, and cancels the unfinished tasks.
+    ///
+    /// With JSON output, it prints all finished lines, even out of order, because each object names its line. After too
+    /// many failures, it prints the finished lines in any format, because the failed lines may be behind a slow line,
+    /// and would otherwise never be shown.
+    ///
+    /// `submit` is the future that submits the lines. Its last request gets some time to finish, so that those tasks
+    /// can be cancelled, too. `is_stdout_open` is false if the reader of stdout has closed it.
     pub(super) async fn stop(&mut self, submit: impl FusedFuture, is_stdout_open: bool) {
         let prints_json = is_stdout_open && self.output.is_json();
         self.waiter.submitter.stopping.cancel();
@@ -108,6 +119,8 @@ impl Collector<'_> {
 
     /// Prints the results that this process has, also those behind a line that has not ended.
     async fn print_arrived(&mut self) {
+        // Take only the results that are ready. Without `unconstrained`, Tokio would report a ready future as pending
+        // once this task has used up its scheduling budget.
         while let Some(Some(ended)) = unconstrained(self.waits.next()).now_or_never() {
             ended.into_iter().for_each(|ended| self.receive(ended));
         }
@@ -122,8 +135,8 @@ impl Collector<'_> {
         }
     }
 
-    /// Fetches and prints the results of tasks that ended before their cancellation. Returns the number of missing
-    /// ones.
+    /// Fetches and prints the results of tasks that ended before their cancellation. Returns the number of results that
+    /// did not arrive in time.
     async fn print_late(&mut self, mut tasks: BTreeSet<String>) -> usize {
         while let Ok(task) = self.recorded.try_recv() {
             self.waits.push(self.waiter.wait(task).boxed_local());

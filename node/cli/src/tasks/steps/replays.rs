@@ -4,6 +4,10 @@
 //! again, the customer could be charged twice, so the operator is told and asked first.
 //!
 //! `announce` runs before the replay, and can stop it. `comment` runs afterwards, for a task that was replayed.
+//!
+//! A step is *undone* if its undo task has reversed its effect. The replay then runs that step and all later steps
+//! again, which is how a later step such as `charge` can be repeated. It *keeps* the other steps: it copies their
+//! outcomes from the dead task. `timeline::read_without_values` reads the steps of a task.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -79,6 +83,7 @@ fn warn_of_failed_undos(undos: &[FailedUndoTask], output: &Output) {
 /// Fails if `--keep-step` names a step that the task does not have, or that was undone. This is checked only for a
 /// single task, and before the operator is asked about other steps.
 async fn check_kept_steps(cluster: &Cluster, request: &WantedDeadTasks) -> Result<(), Diagnostic> {
+    // Continue only if the request names exactly one task, and at least one step to keep.
     let ([task], [_, ..]) = (&request.tasks[..], &request.keep_steps[..]) else { return Ok(()) };
     let Ok(steps) = timeline::read_without_values(cluster, task).await else { return Ok(()) };
     for name in &request.keep_steps {
@@ -161,7 +166,8 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
     }
 }
 
-/// Returns the last step that has failed or timed out, or the timer that has won a later wait.
+/// Returns the last *setback*: a step that has failed or timed out. If a wait was a race between a signal and a timer,
+/// and the timer has won, that counts as a timeout, and the timer's step is returned.
 fn last_setback<'a>(steps: &[&'a Step]) -> Option<&'a Step> {
     steps.iter().copied().rev().find_map(|step| {
         let has_won = |timer: &&Step| timer.kind == StepKind::Sleep && step.winner.as_ref() == Some(&timer.name);

@@ -1,4 +1,8 @@
 //! Describes why an unfinished workflow has no running attempt: it sleeps, is paused or is closing.
+//!
+//! A workflow *sleeps* while it waits for a step, such as a timer, a signal or its children. `Task::waits_for` is that
+//! step. It is *paused* if the worker's code cannot continue its steps. It is *closing* while its children stop and its
+//! undo tasks run. Both functions return `None` for a task in none of these conditions.
 
 use api::text::{listed, quoted};
 use api::types::{Step, StepKind, StepPause, Task};

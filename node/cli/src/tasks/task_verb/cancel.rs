@@ -79,6 +79,7 @@ async fn cancel_named(
     cluster: &Cluster,
     output: &Output,
 ) -> Result<(), Diagnostic> {
+    // `misses` collects the errors of single tasks, so that the command can go on and fail at the end.
     let mut misses = Misses::default();
     for task in tasks {
         let cancelled = async { cluster.call(task::CANCEL.document(), &task.id(cluster).await?, request).await };
@@ -99,6 +100,7 @@ struct CancelTarget {
 }
 
 impl CancelTarget {
+    /// Returns true if `other` is a dependency or a child of this task.
     fn may_wait_for(&self, other: &Self) -> bool {
         self.after.contains(&other.id) || other.parent.as_ref() == Some(&self.id)
     }
@@ -106,8 +108,9 @@ impl CancelTarget {
 
 /// Returns the unfinished tasks that meet the conditions, and the number of hooks and undo tasks that it has left out.
 ///
-/// A task is cancelled before the tasks that it waits for, because otherwise it would fail instead of being cancelled.
-/// So the newest is first, but a child follows its parent.
+/// The tasks are in the order in which to cancel them. Suppose that `t2` waits for `t1`. If `t1` were cancelled first,
+/// `t2` would fail instead of being cancelled. A task can depend only on older tasks, so the newest task comes first.
+/// But a parent waits for its children, which are newer. So the children come last, the oldest first.
 async fn find(conditions: TasksQuery, cluster: &Cluster) -> Result<(Vec<CancelTarget>, u64), Diagnostic> {
     if !compat::lists_relations(cluster).await? {
         return Err(Diagnostic::new(Code::Invalid, "cancelling by conditions needs cluster version 9")

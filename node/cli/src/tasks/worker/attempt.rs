@@ -4,6 +4,11 @@
 //! it receives. To *hand back* an attempt is to tell the node that its task should run again, without reporting a
 //! failure. A *move* is the worker's change to another node (see `link`). An *outage* is a time in which the worker's
 //! lease has ended because it reaches no master. Only attempts with `--survive-outage` keep running then.
+//!
+//! `link` is the worker's connection to its node, and `link.ttl` is the length of the lease. `link.settled()` waits
+//! until no move is in progress. `running` lists all attempts of this worker, and `stop` is cancelled when this attempt
+//! must stop. `reports` has what the program tells the worker while it runs: its output, its progress, and the task
+//! that it waits for.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};
@@ -73,14 +78,15 @@ pub(super) async fn run(
     // `outage` is the longest outage that this attempt survives, and `limit` is its time limit. Zero means none.
     let (outage, limit) = (survival(task), Duration::from_millis(task.timeout_ms));
     // These record why the program was stopped: it has exceeded its time limit, or it keeps the worker from exiting.
-    let (is_late, is_stalled) = (CancellationToken::new(), CancellationToken::new());
+    let (time_limit_exceeded, blocks_exit) = (CancellationToken::new(), CancellationToken::new());
+    // This future completes when the program must be stopped. Its value is the time that the program gets to exit.
     let stopped = async {
         // In an outage, no node orders the stop at the time limit.
         let overdue = tokio::time::sleep(limit + ORDER_TIMEOUT);
         tokio::select! {
             () = stop.cancelled() => {}
-            () = overdue, if !outage.is_zero() && !limit.is_zero() => is_late.cancel(),
-            () = stalled(link, running, &reports), if may_repeat => is_stalled.cancel(),
+            () = overdue, if !outage.is_zero() && !limit.is_zero() => time_limit_exceeded.cancel(),
+            () = stalled(link, running, &reports), if may_repeat => blocks_exit.cancel(),
         }
         link.grace_period()
     };
@@ -88,6 +94,8 @@ pub(super) async fn run(
     let has_ended = CancellationToken::new();
     let run = program.run(task, &node, file.path(), &reports, stopped).inspect(|_| has_ended.cancel());
     let mut output = pin!(send_output(link, task, &reports).fuse());
+    // While the program runs, `watch` sends its output and checkpoint, and records its progress. `waits` tells the node
+    // for which task it waits.
     let watch = async {
         loop {
             tokio::select! {
@@ -105,7 +113,7 @@ pub(super) async fn run(
     // A checkpoint that waits for an unreachable node must not delay the stop of the program.
     let (mut ended, ..) = tokio::join!(run, watch, has_ended.run_until_cancelled(waits));
     running.note_exit(task.fence);
-    if is_late.is_cancelled() {
+    if time_limit_exceeded.is_cancelled() {
         let (attempt, message) = (task.attempt.clone(), format!("timed out after {limit:?}"));
         ended = Err(FailAttempt {
             attempt,
@@ -115,6 +123,7 @@ pub(super) async fn run(
             ..ended.err().unwrap_or_default()
         });
     }
+    // A warning about the result is also printed in the worker's own output.
     if let Ok(CompleteAttempt { warning: Some(warning), .. }) = &ended {
         cut::pass_on(&task.id, warning, &link.output);
     }
@@ -144,7 +153,7 @@ pub(super) async fn run(
         confirm_stop(link, task).await;
         return Ok(());
     }
-    if is_stalled.is_cancelled() {
+    if blocks_exit.is_cancelled() {
         link.output.note(format!("{}: is handed back: {STALLED}", task.attempt));
         return release(link, task.fence, STALLED).await;
     }
@@ -163,7 +172,8 @@ pub(super) async fn run(
 /// Tells the node that the resources of a stopped attempt are free. If this fails, the next poll tells it.
 async fn confirm_stop(link: &WorkerLink, task: &PolledTask) {
     if !task.resources.is_empty() {
-        // A move in progress may have named the attempt to the next node.
+        // Wait for a move to end first. The worker may have told the next node that it holds this attempt, and that
+        // node must then receive the release.
         let released = link.settled().then(|()| release(link, task.fence, "the program was stopped"));
         let _ = tokio::time::timeout(CONFIRM_TIMEOUT, released).await;
     }
@@ -188,6 +198,7 @@ async fn stalled(link: &WorkerLink, running: &RunningAttempts, reports: &Program
     loop {
         tokio::time::sleep(STALL_TIMEOUT).await;
         let awaited = reports.awaited();
+        // The program must wait for the same task at two successive checks.
         if std::mem::replace(&mut earlier, awaited) == awaited
             && let Some(awaited) = awaited
             && link.is_held_up_by(awaited, running).await

@@ -6,6 +6,11 @@
 //!
 //! Each limit has a *line*, the queue of the tasks that wait for its permits. The module `permits` keeps these lines,
 //! and decides which task is next. This file has the methods of `Tasks` that call it.
+//!
+//! After a task has gained or lost its permits, `Tasks::settle` puts it into the master's queues or takes it out of
+//! them. The parameter `step` is the context of the command that is being applied, with its time and the changes that
+//! it reports to the master. A task's `one_per` key is an implicit limit, under which only one task with that key runs
+//! at a time. The `restore_` methods rebuild the limits from a snapshot.
 
 use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
@@ -115,10 +120,10 @@ impl Tasks {
 
     /// Adds a limit from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(in crate::tasks) fn restore_limit(&mut self, name: &str, limit: Limit, window: Option<Window>) -> bool {
-        let is_sound =
+        let is_valid =
             self.permits.limit(name).is_none() && limit.check().is_ok() && !name.is_empty() && name.len() <= MAX_KIND;
         self.permits.restore_limit(name, limit, window);
-        is_sound
+        is_valid
     }
 
     /// Adds the limits of a task from a snapshot image. Returns false if they are invalid or a duplicate.
@@ -128,8 +133,10 @@ impl Tasks {
         task: LimitedTask,
         seat: Option<PermitSeat>,
     ) -> bool {
+        // A task is *set aside* if it must neither have permits nor wait for them, because it could not use them.
         let is_set_aside = self.is_set_aside(id);
-        // The stage that the limits have recorded must agree with the state of the task.
+        // `task.stage` is the task's progress towards its permits, as the snapshot has recorded it. It must agree with
+        // the state of the task. For example, a task whose attempt is running or stopping still uses its permits.
         let stages_agree = match (self.stage(id), task.stage) {
             (_, stage) if self.stopping.has(id) => stage == PermitStage::Running,
             (Some(TaskStage::Pending), PermitStage::Planned) => is_set_aside,
@@ -148,14 +155,14 @@ impl Tasks {
             (_, PermitStage::Dead) => self.is_repeatable(id) || self.workflows.is_closing(id),
             _ => false,
         };
-        let is_sound = stages_agree && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
-        if is_sound {
+        let is_valid = stages_agree && task.names.len() <= MAX_TASK_LIMITS && !self.permits.knows(id);
+        if is_valid {
             self.add_limited(id, task, seat);
             if self.workflows.is_closing(id) && !self.stopping.has(id) {
                 self.permits.reserve_key(id, true);
             }
         }
-        is_sound
+        is_valid
     }
 
     /// Hands a new or restored task to `permits`, together with the facts about it that are derived from its record.
@@ -170,12 +177,13 @@ impl Tasks {
         };
         if let Some(stored) = self.records.get(&id) {
             let record = stored.record();
-            // A task is fresh if it has a position in the lines and still waits for its first attempt.
-            let (need, is_fresh) =
+            // Only a task that has a position in the lines counts as waiting for its first attempt.
+            let (need, awaits_first_attempt) =
                 (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead);
-            // Nodes of version 3 order such tasks by their kind alone, and all replicas must use the same order.
+            // A task without a seat was submitted in cluster version 3 or earlier. Nodes of that version order tasks by
+            // their kind alone, and all replicas must use the same order, so its other requirements are dropped.
             let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
-            task.describe(need, record.spec(), is_fresh);
+            task.describe(need, record.spec(), awaits_first_attempt);
         }
         self.permits.insert(id, task);
         self.settle(id);

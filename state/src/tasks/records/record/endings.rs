@@ -4,6 +4,10 @@
 //! captured at the moment at which it finishes: afterwards its record is packed, has lost its input, and may be removed
 //! by the same entry.
 //!
+//! So the replica calls `collect_endings`, then each change of a task's state calls `collect_ending`, and the replica
+//! finally calls `take_endings`. A `PastTask` is one row of the history, and an `EndedTask` is such a row with the
+//! output of a failed task. A *date* is a wall-clock time, and the state's `calendar` converts cluster time into dates.
+//!
 //! # Invariants
 //!
 //! * No rule, hash or snapshot depends on the collected ends.
@@ -79,6 +83,7 @@ impl Tasks {
         }
     }
 
+    /// Builds the row of the history for a task that is about to get this final state.
     fn ending_of(&self, record: &Record, state: &TaskState) -> Collected {
         let (message, output) = match state {
             TaskState::Failed { message, output, .. } => (message.clone(), output.clone()),
@@ -87,8 +92,10 @@ impl Tasks {
         };
         let (serial, options) = (self.last_serial() + 1, &record.options);
         let (kind, input) = (record.spec.kind.clone(), record.spec.payload.clone());
+        // An *attached* task belongs to the session of the client that has submitted it.
         let is_attached = || options.session_for(record.spec.once_key.as_deref()).is_some();
-        // The history shows only the keys that a user has chosen, and not those that Tenure has generated.
+        // The history shows only the idempotency keys that a user has chosen. The key of an attached task is generated,
+        // and so is a *drawn* key, which a client has picked at random.
         let is_chosen = |key: &&str| !is_attached() && !is_drawn_key(key, &kind);
         let key = record.key_of_work().filter(is_chosen).filter(|_| self.version >= Version::V9).map(str::to_owned);
         let node = record.history.iter().rev().find_map(|line| match line.what {

@@ -3,6 +3,14 @@
 Suppose that a unit test calls a task's function directly, and the function calls a child. No worker exists, so
 :class:`LocalTask` runs that child immediately in the same process, with its undo tasks and its hook. ``attempts.py``
 builds on this for tests that need several attempts. All these tasks have the id ``t0``.
+
+``LocalTask.run`` calls the function through ``_result``. The function's steps go to a ``Workflow``, as on a worker, but
+its store is an ``EagerStore``. That store keeps the steps in memory, and calls ``_run_child`` for each child. ``run``
+then runs the undo tasks and the hook if the function has failed, and last the *spawned* tasks, which the function has
+started without waiting for them.
+
+A *description*, called ``new`` in the code, is the JSON object with which a task would be submitted. A *fake* is a
+function that a test has given in place of a child or an undo task.
 """
 
 from __future__ import annotations
@@ -69,6 +77,7 @@ class LocalTask:
             raise NeedsCluster(f"`{self.call.kind}` is only a name, and needs a cluster; {remedy}")
         self._retry_on = self._function.retry_on if self._function else None
         self._once_key = self.new.get("once_key") or uuid.uuid4().hex
+        # What the function has left behind, by name. A ``Described`` is a call with its description.
         self._undos: Mapping[str, Described] = {}
         self._steps: Mapping[str, Record] = {}
         self._spawned: Mapping[str, Described] = {}
@@ -192,6 +201,7 @@ def _stuck_at(ending: Suspended) -> Stuck:
 
 def _failure_of(new: Mapping[str, Any], error: Exception) -> Failure:
     """Return the input of the ``on_failure`` hook for this error."""
+    # A key with `#auto-` was generated and not chosen by the user, so the text leaves it out.
     key = f", key {new['once_key']}" if new.get("once_key") and "#auto-" not in new["once_key"] else ""
     return Failure(
         text=f"task t0 ({new['kind']}{key}) failed: {message_of(error)}",
