@@ -3,6 +3,10 @@
 //! The gateway calls `Write::plan` for a request, sends the steps to the cluster, and passes the result to
 //! `Write::reply`. A `multi` is a ZooKeeper request with several *parts*, each of which becomes one *step* of the
 //! transaction. Any other write has one part.
+//!
+//! The *tree* is the replicated data that ZooKeeper's clients see, and a *znode* is one node of it. The tree names a
+//! znode by its *key*, the path without the leading slash, so the key of the root is empty. A `Stat` is the metadata of
+//! a znode. The znode `/zookeeper` is not in the tree: `Znodes` adds it for the clients, who cannot change it.
 
 use std::cmp::Ordering;
 use std::time::Duration;
@@ -68,6 +72,7 @@ impl Write {
             TreeResult::Done(steps) => steps,
             TreeResult::Refused { step, why } => {
                 let step = step as usize;
+                // If the refused step stands in for an invalid part, report that part's error instead of the tree's.
                 return self.refusal(self.invalid.filter(|(index, _)| *index == step).unwrap_or((step, code_of(why))));
             }
         };
@@ -104,6 +109,7 @@ pub(crate) fn has_no_error_code(fault: TreeFault) -> bool {
     matches!(fault, TreeFault::TooLarge | TreeFault::Full | TreeFault::OwnsTooMuch)
 }
 
+/// Converts one part of a request into a step, or returns the error for a part that is invalid in itself.
 fn step(request: Request, caller: &Caller, session: SessionId) -> Result<TreeStep, Code> {
     // In ZooKeeper, the version -1 matches any version.
     let expected = |version: i32| (version != -1).then(|| version.cast_unsigned());

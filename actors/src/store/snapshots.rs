@@ -7,6 +7,12 @@
 //! still read. All others are garbage, which later commits remove (*sweep*) in portions. After a restart, everything
 //! but the current snapshot is garbage.
 //!
+//! The store passes its changes to `change_snapshots`. `Save` adds a chunk to this node's own snapshot (the *draft*),
+//! and its last chunk makes the draft current. `Stage` adds a chunk to the snapshot that is being received (the
+//! *staged* one), which becomes current only when a batch installs it. `Forget` says that no node reads the previous
+//! snapshot (the *former* one) any more. A `place` is the index of a chunk, an *image* is the content of a snapshot,
+//! and `last` is the last log entry that a snapshot includes.
+//!
 //! # Invariants
 //!
 //! * The row `snapshot` names only a generation that has all its chunks. It is written in the transaction that
@@ -116,6 +122,8 @@ impl Snapshots {
                     }
                     let draft = self.draft.as_mut().expect("an image begins with its first chunk");
                     put(draft.next(*place), chunk)?;
+                    // `whole` is set in the last chunk. A newer snapshot may have been installed meanwhile, and the
+                    // draft is then garbage.
                     if let Some(meta) = whole {
                         let draft = self.draft.take().expect("it was there a line ago");
                         if meta.is_newer_than(self.current.as_ref().map(|current| &current.meta)) {
@@ -219,6 +227,7 @@ impl TableWriter<'_> {
         changes: &[StoreChange],
         snapshots: &mut Snapshots,
     ) -> Result<(), StoreError> {
+        // Only a batch that installs no snapshot is certainly irrelevant here.
         let concerns_snapshots =
             |change: &StoreChange| !matches!(change, StoreChange::Batch(batch) if batch.install.is_none());
         if !changes.iter().any(concerns_snapshots) {

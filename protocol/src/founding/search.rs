@@ -1,8 +1,14 @@
 //! An exhaustive search through all orders of events in small clusters that are being created. It checks the claims of
 //! `founding`.
 //!
-//! This is a test, run by the model checker stateright. See `founding` for the terms *founder*, *ballot*, *promise* and
-//! *genesis*. In the identifiers, a `world` is one state of the search, and a `wire` is one message in the network.
+//! This is a test, run by the model checker stateright. In the identifiers, a `world` is one state of the search, and a
+//! `wire` is one message in the network.
+//!
+//! The bootstrap resembles Paxos. The *founder* is the node that tries to create the cluster. It makes a *bid*: it
+//! sends `Found` with a *ballot*, the number of this attempt. A node that has no cluster answers `Clean`, and thereby
+//! *promises* to accept no lower ballot. The founder then proposes a *genesis*, the initial state of the cluster, which
+//! the other nodes accept. A founder is *outbid* if it learns of a higher ballot. `Founding` is the state machine of
+//! one node, and its module has the full rules.
 //!
 //! There are three addresses, and a founder tries at most twice. At any time, a new node without any data may replace
 //! the node at one of the addresses. The old node continues with what it knows. The search checks two properties of
@@ -70,8 +76,11 @@ struct MessageInNetwork {
 /// A possible next event.
 #[derive(Clone, Debug, PartialEq)]
 enum SearchAction {
+    /// This founder begins an attempt with a new ballot.
     Bids(NodeId),
+    /// This message is delivered. It stays in the network, so it can be delivered again.
     Arrives(Arc<MessageInNetwork>),
+    /// A node without data takes over the address of this node.
     IsReplaced(NodeId),
 }
 
@@ -148,6 +157,7 @@ impl SearchState {
         }
     }
 
+    /// Adds all events that can happen next.
     fn actions(&self, bounds: &SearchBounds, actions: &mut Vec<SearchAction>) {
         let may_bid = |node: &&Founding| {
             let is_free = node.is_founder() && node.bid.is_none() && node.proposal.is_none();
@@ -159,6 +169,7 @@ impl SearchState {
         actions.extend(living.map(|node| SearchAction::IsReplaced(node.config.node)));
     }
 
+    /// Applies one event to this state.
     fn take(&mut self, action: &SearchAction) {
         match action {
             SearchAction::Bids(node) => self.run(*node, |node, effects| node.tick(Nanos(0), false, effects)),
@@ -281,6 +292,7 @@ impl SearchState {
         begun.is_some() && final_state.nodes.iter().filter_map(cluster).all(|cluster| Some(cluster) == begun)
     }
 
+    /// Returns the index of a node in `nodes`.
     fn place(&self, node: NodeId) -> usize {
         self.nodes.iter().position(|other| other.config.node == node).expect("nobody vanishes")
     }
@@ -354,6 +366,7 @@ impl AddressNames {
         [&names[..], &self.ballot(*ballot), &self.set(voters)].concat()
     }
 
+    /// Encodes the state of a node, without the parts that cannot affect its future.
     fn machine(&self, node: &Founding) -> Vec<u8> {
         let own = [self.node(node.config.node)];
         let mut all = [&own[..], &self.ballot(node.promised), &self.genesis(node.genesis.as_ref())].concat();
@@ -391,6 +404,7 @@ impl AddressNames {
     }
 }
 
+/// Returns the cluster whose genesis the node has accepted.
 fn cluster(node: &Founding) -> Option<ClusterId> {
     node.genesis.as_ref().map(|genesis| genesis.cluster)
 }

@@ -4,9 +4,14 @@
 //! sessions in `deadlines`. The table notes each worker that is borrowed mutably, and indexes it again at the next
 //! `refresh`. So the code that changes a worker need not know which fields the indexes depend on.
 //!
-//! A worker's *offer* lists its task types, labels, slots and resources, and its *ledger* lists its attempts. The
-//! *extra slot* is one slot beyond a node's own, in which it runs the command of a hook. Some indexes are built only
-//! when the first task needs them.
+//! A worker's *offer* lists its task types, labels, slots and resources, and its *ledger* lists its attempts. Its
+//! *location* is its own node, or for an external worker the node that represents it. The *extra slot* is one slot
+//! beyond a node's own, in which it runs the command of a hook. An *earmark* sets resources of a worker aside for a
+//! waiting task, and *collects* them as they become free. *Spare* resources are those that other tasks may use. Some
+//! indexes are built only when the first task needs them.
+//!
+//! `index_changed` does the indexing. For each changed worker, `index_keys` updates the deadlines, routes and renewals,
+//! `index_offer` updates `offers`, and `index_extra_slot` updates `extra_slots`.
 //!
 //! # Invariants
 //!
@@ -59,6 +64,7 @@ pub(super) struct WorkerTable {
     tenant_sums: Option<TenantSums>,
     /// The workers that have a free slot, and at which an earmark has collected all its resources.
     collected: BTreeSet<NodeId>,
+    /// The record of workers that keep losing contact.
     pub(super) flapping: Flapping,
 }
 
@@ -170,6 +176,7 @@ impl WorkerTable {
         &self.earmarks
     }
 
+    /// Adds an earmark for a waiting task at this worker.
     pub(super) fn earmark(&mut self, node: NodeId, task: WaitingTask, kept: Resources) {
         self.changed.insert(node);
         self.earmarks.insert(node, task, kept, self.now);
@@ -281,6 +288,8 @@ impl WorkerTable {
         self.reserved = self.reserved - old.reserved + new.reserved;
     }
 
+    /// Updates a worker's earmarks, its entry in `offers`, and its membership in `collected`. A worker is listed only
+    /// if it is present, has capacity and is not drained.
     fn index_offer(&mut self, node: NodeId) {
         let mut has_collected = false;
         if self.earmarks.has(node)
@@ -297,6 +306,8 @@ impl WorkerTable {
             if offer.capacity() == 0 || self.is_drained(node, worker) {
                 return None;
             }
+            // `closed` has the nesting depths of which the worker accepts no further task. The *load rank* orders the
+            // workers in the index, and a worker that is full has none.
             let closed = DepthRoom::of(worker).map(|room| room.closed()).unwrap_or_default();
             let load_rank = LoadRank::new(node, worker.ledger.busy_slots(), offer, closed, location == self.own);
             let mut listing = OfferEntry { load_rank: load_rank.filter(|_| !worker.is_full), spare: None };
@@ -333,6 +344,7 @@ impl Deref for WorkerTable {
 impl IndexKeys {
     fn of(worker: &WorkerState) -> Self {
         let deadline = worker.session.as_ref().map(|session| session.deadline);
+        // `asked` is set if the worker has asked for a renewal, and `proposed` while a renewal is in flight.
         let stage = if worker.proposed.is_some() { Renewal::Deferred } else { Renewal::Due };
         let renewal = (deadline.is_some() && worker.asked.is_some()).then_some(stage);
         Self {

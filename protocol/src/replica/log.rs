@@ -8,6 +8,12 @@
 //! records it. A *date* is the leader's wall-clock time, with which each entry begins. A *context* is a number that
 //! ties a response of consensus to its request. `mastering` is the epoch in which this node's master works.
 //!
+//! A client's request waits in `batch`, then in `proposed` under the context of its proposal, and then in `placed`
+//! under the index of its entry. A `Placed` is such a request, with the position of its command in the entry.
+//! `answer_commands` finally responds to it. `gathering` decides whether the next entry waits briefly for the commit of
+//! the previous one. `renewals` has the session renewals that the leader has confirmed without the log, and that the
+//! next entry records. `event_history` is the list of recent cluster events.
+//!
 //! # Invariants
 //!
 //! * A decision of the master enters the log only in the epoch in which it was made (F7 in `docs/internals/rules.md`).
@@ -162,6 +168,7 @@ impl Replica {
                         }
                         cost += self.cost_of(&entry, &commands);
                         if self.heavy.is_exceeded_by(cost) {
+                            // Hand the entry to the other thread. A later call continues with its result.
                             return self.apply_in_errand(&entry, commands);
                         }
                         self.apply_commands(&entry, &commands, &mut changes, effects);
@@ -202,6 +209,7 @@ impl Replica {
         effects.publish.push(Event::Fatal(why));
     }
 
+    /// Applies the commands of one entry to the state, records their events, and answers the waiting requests.
     pub(super) fn apply_commands(
         &mut self,
         entry: &Entry,
@@ -231,7 +239,9 @@ impl Replica {
         mut answer_to: impl FnMut(&mut Self, &Command) -> Answer,
     ) {
         let waiters = self.placed.remove(&entry.id.index);
-        let is_ours = waiters.as_ref().is_some_and(|(epoch, _)| *epoch == entry.id.epoch);
+        // An index and an epoch identify an entry, so the same epoch means that this is the entry that was proposed
+        // here.
+        let is_proposed_entry = waiters.as_ref().is_some_and(|(epoch, _)| *epoch == entry.id.epoch);
         let mut waiters = waiters.map(|(_, waiters)| waiters).unwrap_or_default().into_iter().peekable();
         for (place, command) in commands.iter().enumerate() {
             let answer = answer_to(self, command);
@@ -239,7 +249,7 @@ impl Replica {
             if matches!(command, Command::Client { operation: Operation::Roster(_), .. }) {
                 self.known_nodes.check_soon();
             }
-            while let Some(Placed { waiter, .. }) = waiters.next_if(|waiting| is_ours && waiting.place == place) {
+            while let Some(Placed { waiter, .. }) = waiters.next_if(|waiting| is_proposed_entry && waiting.place == place) {
                 self.respond(waiter, Ok(answer.clone()), effects);
             }
         }
@@ -290,6 +300,8 @@ impl Replica {
         }
     }
 
+    /// Passes the changes of an entry to this node's master, if it has one. `changes` is empty afterwards in either
+    /// case.
     pub(super) fn tell_master(&self, changes: &mut Vec<ClusterChange>, entry: &Entry, effects: &mut Effects) {
         let changes = std::mem::take(changes);
         if let Some(epoch) = self.mastering {

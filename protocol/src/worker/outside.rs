@@ -11,6 +11,11 @@
 //! 4. If the program is silent for its time to live, its attempts are handed back. If its node is lost, too, they are
 //!    taken back when the session ends.
 //!
+//! The node *hands back* an attempt when it returns it to the master, and the master *takes back* an attempt when it
+//! revokes it. The master knows the inner `Worker`, the field `machine`, like the worker of any node.
+//! `OutsideWorker::step` runs it and keeps the program's lease, and `pass_on` converts its effects. `shortened` reduces
+//! a duration by the margin for different clock rates.
+//!
 //! # Invariants
 //!
 //! * The lease of the program ends before its session, and before the node hands an attempt back for its silence (D19
@@ -136,6 +141,7 @@ pub(super) struct OutsideWorker {
     former_lease: Nanos,
     /// The last heartbeat that waits for a renewal of the session.
     unanswered: Option<u64>,
+    /// True if the worker had a session after the previous step, so that the loss of the session is noticed.
     had_session: bool,
 }
 
@@ -154,6 +160,7 @@ impl OutsideWorker {
         let name = (!node_offer.label.is_empty()).then(|| ("name".to_owned(), node_offer.label.clone()));
         offer.labels = name.into_iter().chain(node_offer.labels.clone()).chain(offer.labels).collect();
         offer.build.clone_from(&node_offer.build);
+        // `beside` creates a second `Worker` on this node.
         let mut machine = node_worker
             .beside(Config { incarnation: address.moves, offer, gpu_ids, ..node_worker.config().clone() }, now);
         let lease_end = now + program.session_ttl(profile);
@@ -190,6 +197,8 @@ impl OutsideWorker {
             }
             self.unanswered = None;
             self.tell(ExternalWorkerEvent::Silent, effects);
+            // The program's lease is over, so the worker takes no further attempts, and ends when its attempts have
+            // returned.
             self.machine.step(now, Input::Drain, &mut inner);
         }
         self.machine.step(now, input, &mut inner);

@@ -4,6 +4,19 @@
 //! accepts only the certificates of the workers in this list. So an operator can lock a worker out immediately by
 //! removing it from the list.
 //!
+//! A worker's record has one deadline, `until`, at which the worker is forgotten. Each event sets it to the present
+//! time plus a retention period:
+//!
+//! | event | retention |
+//! |---|---|
+//! | the worker joins, renews its certificate or ends its session | `WORKER_KEEP`, plus `EXTENSION` after long service
+//! |
+//! | a *transient* worker, one with `--never-vote`, ends its session | `TRANSIENT_KEEP` |
+//! | an operator removes the worker | `REMOVED_KEEP` |
+//!
+//! The record does not store which event has set the deadline, so `next_deadline` and `first_absent` infer that from
+//! its value. A worker is *absent* while it has no session.
+//!
 //! # Invariants
 //!
 //! * A token admits the first key that uses it, and no other one. The same key gets the same answer again, because the
@@ -172,9 +185,11 @@ impl Joins {
     ) -> Result<u64, Refused> {
         check_size(join.name.len(), MAX_KIND)?;
         let Some(hash) = join.token else {
+            // Without a token, this is a renewal. The call only checks that the worker has joined and was not removed.
             self.certificate_start(join)?;
             return Ok(self.set_joined(join, self.next_deadline(join.node, now.time, version)));
         };
+        // `left` is the token's remaining lifetime, by cluster time and by its wall-clock date.
         let is_valid = |token: &TokenRecord| !self.dates.left(&hash, token.until, now).is_zero();
         let Some(token) = self.tokens.get(&hash).copied().filter(is_valid) else {
             return Err(Refused::Invalid("the join token has expired, or was never valid".into()));
@@ -217,6 +232,7 @@ impl Joins {
         if is_extended { usual_deadline + EXTENSION } else { usual_deadline }
     }
 
+    /// Stores the record of an admitted worker, and returns the time at which its new certificate begins.
     fn set_joined(&mut self, join: &Join, until: ClusterTime) -> u64 {
         let (key, name, since) = (join.key, join.name.clone(), join.at);
         self.set_worker(join.node, WorkerRecord { key, name, since, until, is_removed: false });

@@ -9,6 +9,15 @@
 //! lag, so each request gets a *ticket* when it arrives, and a read waits for a *proof* that the copy is new enough for
 //! its ticket (see `freshness`).
 //!
+//! For example, a client reads a znode after another client's write has been acknowledged at another node. `query` asks
+//! the cluster for its current revision, and the read is answered once the copy has reached that revision. While this
+//! node holds the leader's lease, no such query is needed.
+//!
+//! `step` handles one input. Whatever concerns a connection goes through `with`, which changes the connection and then
+//! executes its waiting requests (`advance`). At the end of the step, `flush` sends the replies, `renew` renews the
+//! clients' sessions, and `query` asks for a proof. A connection's field `listed` has the deadline and the size with
+//! which it is counted in `deadlines` and `bytes`. The *ensemble* is ZooKeeper's word for the cluster.
+//!
 //! # Invariants
 //!
 //! * Replies have the order of the requests. Only the replies to pings may overtake others.
@@ -189,6 +198,7 @@ impl Gateway {
 
     fn on_opened(&mut self, id: ConnectionId, mut connection: GatewayConnection, subject: Option<String>) {
         let is_full = self.connections.len() >= self.config.max_connections;
+        // If the client has shown a certificate, its subject becomes one of the client's identities.
         let admit =
             |subject: String| acl::admit(&mut connection.caller, AuthIdentity::X509(&subject), &self.config.supers);
         let admitted = subject.filter(|subject| !subject.is_empty()).map_or(Ok(()), admit);
@@ -260,6 +270,7 @@ impl Gateway {
             }
             (Some(CallReason::Query(ticket)), Some(Answer::Summary(summary))) => {
                 self.query_at = self.now;
+                // The requests up to this ticket may be answered as soon as the copy has reached this revision.
                 self.freshness.prove_at(summary.revision, ticket);
                 self.wake_waiting();
             }
@@ -285,6 +296,7 @@ impl Gateway {
 
     /// Continues the connections that wait for the tree.
     fn wake_waiting(&mut self) {
+        // Report the revision of the copy, and clear the flag for progress, because all connections are woken here.
         self.freshness.reach(self.znodes.tree.revision());
         self.freshness.take_progress();
         for id in std::mem::take(&mut self.waiting) {
@@ -355,6 +367,7 @@ impl Gateway {
         }
     }
 
+    /// Sends a request to the cluster. `on_answered` gets the response, and looks up its `purpose`.
     fn call(&mut self, purpose: CallReason, work: CallWork, timeout: Duration) {
         self.last_call += 1;
         self.calls.insert(self.last_call, purpose);
@@ -366,6 +379,7 @@ impl Gateway {
         self.connections.values_mut().for_each(|connection| connection.traffic = words::Traffic::default());
     }
 
+    /// Collects the statistics for a four-letter word that the connection `asker` has sent.
     fn stats<'a>(&'a self, asker: &'a GatewayConnection) -> ServerStats<'a> {
         let client = |(id, connection): (&ConnectionId, &GatewayConnection)| ConnectionInfo {
             id: *id,

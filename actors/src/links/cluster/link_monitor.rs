@@ -2,6 +2,11 @@
 //! A *session* here is ractor_cluster's actors for one socket, not a session of a client. A *frame* is one message on
 //! the link, and a *dialler* is the task that opens a link to a node.
 //!
+//! `LinkMonitor::run` opens the session, calls `watch` until the link ends, and then calls `close`. The *guard* wraps
+//! the socket: it counts reads and writes, reports through `ended` how the stream has ended, and can *cut* it. A link
+//! is *silent* while nothing arrives, and *stalled* while a write makes no progress. If a node closes its link and then
+//! refuses a new connection, that is evidence of its death (`evidence`).
+//!
 //! # Invariants
 //!
 //! * Every accepted link has exactly one monitor. When the monitor ends, its socket and session are closed.
@@ -51,6 +56,7 @@ struct LinkCounters {
 impl LinkMonitor {
     /// Opens the session, watches the link until it ends, and cleans up.
     pub(super) async fn run(mut self, stream: NetworkStream) {
+        // A gateway is the actor that receives the frames of a process's peers.
         let opening = SessionArguments {
             link: &self.link,
             guard: &self.guard,
@@ -84,7 +90,7 @@ impl LinkMonitor {
         let mut checks = interval(CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let mut counters = LinkCounters::default();
-        let (link, mut frames_at_last_ping) = (self.link.clone(), 0);
+        let (link, mut frames_at_last_keepalive) = (self.link.clone(), 0);
         let nudges = nudge(&link);
         tokio::pin!(nudges);
         let samples = sample_loss(self.shared.clone(), self.guard.clone(), link.peer);
@@ -107,10 +113,10 @@ impl LinkMonitor {
                     self.guard.note_silence(CHECK_INTERVAL * counters.silent);
                     // Sends a keepalive if no frame was sent during the last `PING_CHECKS` checks.
                     if counters.age.is_multiple_of(PING_CHECKS) {
-                        if link.frames() == frames_at_last_ping {
+                        if link.frames() == frames_at_last_keepalive {
                             link.nudge();
                         }
-                        frames_at_last_ping = link.frames();
+                        frames_at_last_keepalive = link.frames();
                     }
                 }
             }
@@ -130,6 +136,7 @@ impl LinkMonitor {
         if peer.role.is_node() {
             self.note_failure(self.link.ended_by().unwrap_or(why));
         }
+        // After such a fault, the connection is reset instead of closed in an orderly way.
         let needs_reset = matches!(why, Closed::Idle | Closed::Stalled | Closed::Violation);
         self.guard.cut(needs_reset);
         // `ended_by` is set only for a link that was up. Its dialler may then connect again without a long pause.
@@ -142,6 +149,7 @@ impl LinkMonitor {
         }
     }
 
+    /// Records the end of a link to a node, and warns if the links to that node keep failing.
     fn note_failure(&self, why: Closed) {
         let (peer, age) = (self.link.peer, self.link.born.elapsed());
         if let Some(fault) = self.shared.failures.lock().note(peer, why, age, Instant::now()) {

@@ -53,7 +53,9 @@ struct SharedReports {
 enum ProgressChannel {
     #[default]
     None,
+    /// The handler has reported a progress. `keep_progress` receives each new value through this channel.
     Reported(watch::Sender<TaskProgress>),
+    /// The attempt has ended, so further progress is ignored.
     Ended,
 }
 
@@ -186,6 +188,7 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
             let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;
         }
         tokio::time::sleep(PROGRESS_EVERY).await;
+        // Wait for the next change. Both calls fail once the attempt has ended and has dropped the sender.
         if changes.has_changed().is_err() || report_keys::until_renewal(changes.changed()).await.is_err() {
             break;
         }

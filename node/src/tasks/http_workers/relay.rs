@@ -6,6 +6,14 @@
 //! and their attempts. A *share* is a worker without a session of its own, as in cluster version 3. A *brought*
 //! attempt is one that the program began while it was connected to another node.
 //!
+//! The node's worker calls `Relay::run` like any other handler. It adds the attempt to the table (`HttpWorkers::add`),
+//! where a poll finds it, and waits for the result, which arrives through the channel `reply`. Meanwhile,
+//! `watch_fetch_and_stop` handles an attempt that is not fetched or is stopped.
+//!
+//! In the table, a `Relayed` is an attempt, and its `handout` tracks whether the program has fetched it. An
+//! `HttpWorkerRecord` is a worker: its `stay` describes its connection to this node, its `intake` tracks its polls, and
+//! its `news` wakes them. To *hand back* an attempt is to return it to the master, so that it can run elsewhere.
+//!
 //! # Invariants
 //!
 //! * The handler of a stopped attempt does not return while the program may run it without knowing of the stop, or
@@ -159,6 +167,8 @@ impl RawHandler for Relay {
             // Asks for the longer grace period after a stop, as a command does.
             cx.need_time();
             let is_brought = self.owner.is_some_and(|owner| self.workers.is_brought(owner, cx.fence()));
+            // The program needs the facts about earlier attempts only to start this one. A brought attempt already
+            // runs.
             let (previous, checkpoint) = if is_brought { (None, None) } else { past_of(cx).await };
             let was_paused = if is_brought { None } else { sdk::compat::attempts::was_paused(cx).await };
             let (reply, result) = oneshot::channel();
@@ -240,6 +250,8 @@ impl RelayedAttempt {
         let mut received_bytes = self.output.lock();
         let offset = offset.unwrap_or(*received_bytes);
         let log = self.cx.reports().log();
+        // The earlier output of a brought attempt went to another node, so the log here begins in the middle. Any other
+        // gap is output that this node has missed.
         if self.is_brought && *received_bytes == 0 {
             log.begin_at(offset);
         } else if offset > *received_bytes {

@@ -108,7 +108,7 @@ impl<'a> ResourceHolders<'a> {
         let own = HolderUsage { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
         // No margin if the task borrows nothing, or is the first holder that is deeper than all waiting ones. Otherwise
-        // it has_room_for enough for a child if it borrows only from other depths, and everything if it borrows from its
+        // it leaves enough for a child if it borrows only from other depths, and everything if it borrows from its
         // peers. A stall waives the first margin immediately, and the second only once the stall is overdue.
         if self.all.has_room_for(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {
             None

@@ -4,6 +4,11 @@
 //! The replica freezes a copy, which shares all unchanged parts with the live state. It encodes each chunk when that is
 //! requested, so the *image*, the encoded state, is never held as a whole.
 //!
+//! A client first asks for a frozen state, under a number that it has chosen. `FrozenStates::ask` notes the request,
+//! and `Replica::freeze` answers it at the end of the step. The client then calls `read` for one chunk after another.
+//! `Denied::NotMaster` is the refusal for anything that this replica cannot serve, because it makes the client try
+//! another node.
+//!
 //! # Invariants
 //!
 //! * All chunks that a client reads belong to one state. The request names the replica that holds it ([`FrozenId`]),
@@ -52,6 +57,7 @@ impl Replica {
             return;
         }
         // While a received image is being installed, the log is ahead of the state.
+        // `meta` names the log entry to which the state belongs. Without it, the requests are refused.
         let meta = self.consensus.snap_meta().filter(|_| !self.consensus.is_installing());
         for (waiter, number) in std::mem::take(&mut self.frozen_states.asked) {
             let id = FrozenId { node: self.node, number };
@@ -122,7 +128,8 @@ impl ImageCursor {
         Self { state, read: 0, latest: None, rest }
     }
 
-    /// Returns the chunk that was read last, or the next one. Refuses all others.
+    /// Returns the chunk with the number `place`, or `None` after the end of the image. `place` must name the next
+    /// chunk, or the previous one if its response was lost. Any other number is refused.
     fn chunk(&mut self, place: u32) -> Result<Option<Bytes>, Denied> {
         if place == self.read {
             self.latest = self.rest.next();

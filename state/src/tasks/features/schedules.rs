@@ -5,6 +5,12 @@
 //! and the module `ticks` handles the ticks that are due. The leader proposes these ticks through the log. Each
 //! proposal names the tick that the state should expect, so a repeated proposal has no effect.
 //!
+//! The file has three parts: the definition of a schedule and the operations on it, the `ScheduleRecord` that stores a
+//! definition with its progress, and `Schedules`, whose `execute` applies the operations. In the `numbered!` macro, the
+//! fields after `and` are optional, and `3, V8 =>` gives a field's number and the cluster version that introduced it.
+//! `check_known` refuses a value with a field that this build does not know. A record's *weight* is the size that it
+//! counts for in the quota.
+//!
 //! # Invariants
 //!
 //! * A tick submits at most one task, however often and by how many nodes it is proposed. A proposal for another tick
@@ -315,6 +321,7 @@ impl ScheduleOperation {
             Self::Define { schedule, .. } | Self::Replace { schedule, .. } => {
                 schedule.size() + schedule.fields_size() + schedule.task.plan.size()
             }
+            // An encoded number takes at most 10 bytes.
             Self::Tick { ticks, .. } => 10 * ticks.len(),
             Self::Remove(_) | Self::Pause(_) | Self::Resume { .. } | Self::Run(_) => 0,
         };
@@ -326,6 +333,7 @@ impl ScheduleDefinition {
     /// Returns the next task of the schedule `name`, which starts when the task `after` has ended.
     fn task(&self, name: &str, once_key: Option<String>, after: Option<TaskId>) -> TaskDefinition {
         let mut task = self.task.clone();
+        // With `any_end`, the run starts however the earlier run ends, even after a failure.
         (task.spec.once_key, task.plan.after, task.plan.any_end) = (once_key, after.into_iter().collect(), true);
         // The schedule remembers only its last task, but an earlier one may still run if the last one was cancelled or
         // started manually. So the runs also exclude each other with a `one_per` key.
@@ -377,6 +385,8 @@ impl ScheduleRecord {
 
     /// Returns the last task if it has not ended, and does not wait for an operator.
     fn running(&self, tasks: &Tasks) -> Option<TaskId> {
+        // After a restore or a recovery, a task that may already have run is *in doubt*, and is held for an operator.
+        // Such a task does not block later ticks.
         let live = self.last_task.filter(|task| tasks.stage(*task).is_some_and(|stage| !stage.is_final()));
         live.filter(|task| !tasks.in_doubt.is_held(*task))
     }
@@ -458,6 +468,8 @@ impl Schedules {
         Ok(Answer::Ok)
     }
 
+    /// Adds a schedule, or replaces its definition and keeps its statistics. `room` is the number of bytes that may be
+    /// added.
     fn set(&mut self, name: &str, mut schedule: ScheduleDefinition, next: UnixTime, room: u64) -> Result<(), Refused> {
         if name.is_empty() {
             return Err(Refused::Invalid("a schedule needs a name".into()));
@@ -472,6 +484,7 @@ impl Schedules {
                 let has_same_timing = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
                 let next = if has_same_timing { old.next.min(next) } else { next };
                 let returned_from = old.tally.returned_from.filter(|date| has_same_timing && *date > next);
+                // The failure of a hook is remembered only while the schedule has the same hook.
                 let failed_hook = old.runs.failed_hook.filter(|_| old.schedule.on_failure == schedule.on_failure);
                 ScheduleRecord {
                     schedule,

@@ -6,6 +6,10 @@
 //! The *weight* of a record is the size that it counts for in the quota. It depends on the form, and `Weights` has the
 //! rules.
 //!
+//! A task's *stage* is its state without the details: pending, assigned, or one of the final states. Its *spec* is the
+//! description with which it was submitted, including its input (`payload`) and its idempotency key (`once_key`). A
+//! record's hash is called its `digest`.
+//!
 //! # Invariants
 //!
 //! * The form depends only on the content, so all replicas count the same size for a record.
@@ -150,6 +154,7 @@ struct RecordHeader<'a> {
 impl PackedTask {
     fn of(record: &Record) -> Self {
         let key_len = record.spec().once_key.as_ref().map_or(0, String::len);
+        // See `STAGE_SHIFT` for the layout of these 16 bits.
         let bits = u16::try_from(key_len).expect("keys are bounded") | (record.state().stage() as u16) << STAGE_SHIFT;
         let bits = if record.options.is_empty() { bits } else { bits | HAS_OPTIONS };
         let mut bytes = Vec::with_capacity(record.spec().size() + record.content_bytes() + 2 * RECORD_BYTES as usize);
@@ -172,6 +177,7 @@ impl PackedTask {
         };
         let (mut record, options): (Record, _) = decoded.expect("it was packed here");
         record.options = options;
+        // The stored hash is still valid, so it need not be computed again.
         record.sealed(digest)
     }
 

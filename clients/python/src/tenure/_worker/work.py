@@ -7,6 +7,9 @@ supervisor (the worker's main process) escalates the stop.
 ``threads.py``, ``loop.py`` and ``programs.py`` register the work here. A *call* is a function that runs for the attempt
 on a thread of a pool. A *program* is a subprocess. It is *marked* if it has inherited the environment variable
 ``STARTED_BY``, by which it and its descendants can be found.
+
+:meth:`Work.has_ended` tells whether any work is left. The stop uses ``interrupt`` for calls and coroutines,
+``end_programs`` for programs, and ``abandon_calls`` for calls that are the only work left.
 """
 
 from __future__ import annotations
@@ -42,6 +45,7 @@ class Work:
         #: only the end of the whole process group is sure to end.
         self._is_untraceable = False
         self._lock = threading.RLock()
+        # The threads, processes of ``multiprocessing`` and futures that the attempt has started.
         self._parts: WeakSet[Any] = WeakSet()
         #: The threads of pools that are in a call of the attempt.
         self._calling: set[int] = set()
@@ -106,6 +110,7 @@ class Work:
             def __del__(self) -> None:
                 # If the exception is dropped while the thread is still in the call, the code has swallowed it.
                 if threading.get_ident() in calling:
+                    # Nothing sets this event, so the thread blocks forever instead of continuing the attempt's work.
                     threading.Event().wait()
 
         if not self._has_no_work_except_calls():
@@ -182,5 +187,6 @@ IS_POOLED = ContextVar("tenure_is_pooled", default=False)
 
 _WORK: PerProcess[WeakKeyDictionary[Attempt, Work]] = PerProcess(WeakKeyDictionary)
 
-#: Time in seconds from SIGTERM to SIGKILL. It is less than the time from an interrupt to the end of the child.
+#: Time in seconds from SIGTERM to SIGKILL. It is less than the time after an interrupt at which the supervisor ends the
+#: process that runs the attempt.
 TERM_TIME = 0.8

@@ -4,6 +4,10 @@ Django keeps database connections by thread, and cache backends by context. Each
 ``async`` one also has a new thread for its queries. Without these hooks, attempts would keep opening new
 connections. So an attempt borrows the connections and backends of an earlier attempt from free lists, has them to
 itself, and returns them at its end.
+
+Three hooks run around an attempt. ``lend_caches`` lends it the cache backends. ``renew_connections`` serves a blocking
+attempt, whose thread keeps its database connections. ``isolate_connections`` serves an ``async`` attempt, and lends it
+database connections.
 """
 
 from __future__ import annotations
@@ -121,6 +125,7 @@ def _give_back() -> None:
     usable = [one for one in _connections() if not one.in_atomic_block]
     for connection in usable:
         del db.connections[connection.alias]
+        # Django refuses the use of a connection in another thread, unless sharing is switched on.
         if not connection.allow_thread_sharing:
             connection.inc_thread_sharing()
     if usable:

@@ -3,6 +3,9 @@
 //! Suppose that a `map` has 50,000 inputs. They do not fit into one command of the log, so they are encoded and sent
 //! part by part. If the worker dies in between, the next attempt sends only the children that the step lacks. This
 //! upload is unrelated to the upload of files.
+//!
+//! The cluster keeps the children of a step as the members of a job. `active` is the step that is being run. Its
+//! `value_or_halt` unwraps a result, and does not return after an error, because the attempt ends there.
 
 use std::collections::{HashSet, VecDeque};
 
@@ -47,7 +50,8 @@ impl<'a, T> ChildUpload<'a, T> {
         }
     }
 
-    /// Submits the children that the stored step lacks, and returns the step.
+    /// Submits the children that the stored step lacks, and returns the step's record. `known` is the record that an
+    /// earlier attempt has left, if there is one.
     pub(super) async fn complete(&mut self, active: &ActiveStep<'_>, known: Option<StepRecord>) -> StepRecord {
         let Some(record) = known else { return self.send(active, 0).await };
         let Some(job) = &record.children else { return self.send(active, 0).await };
@@ -102,7 +106,8 @@ impl<'a, T> ChildUpload<'a, T> {
         Some(self.tasks.next()?.into_definition().inspect(|task| self.inputs.push(&task.spec)))
     }
 
-    /// Returns the next children, in the trace of their parent. The first part also has the undo task.
+    /// Returns the next part, whose children belong to the trace of their parent. `first` is the number of its first
+    /// child, counted from 1. The first part also has the undo task.
     fn next_part(&mut self, first: u64, span: Option<&Span>) -> Result<NewChildren, Error> {
         let (mut part, mut bytes) = (NewChildren::new(self.total, first, Vec::new()), 0);
         part.undo = self.undo.take().transpose()?;

@@ -31,6 +31,11 @@
 //! each *window* of time. The stage `Dead` is for any finished task whose limits are still needed, not only for a task
 //! that has failed.
 //!
+//! Every change of stage has the same three parts. `set_stage` changes the task's record, `leave_stage` takes the task
+//! out of the indexes of its old stage, and `enter_stage` adds it to those of the new one. A limit's *account* has its
+//! setting and its counts: `named` is the number of unfinished tasks that name it, `taken` is the number of permits in
+//! use, and `queued` is the number of those whose tasks have not started yet.
+//!
 //! # Invariants
 //!
 //! * Every index is derived from `tasks` and from the limits. So a restored state decides like the original.
@@ -107,6 +112,7 @@ pub(in crate::tasks) struct Permits {
     later: OrdSet<(ClusterTime, TaskId)>,
     /// The limits whose rate is used up or nearly so, by the end of their window.
     used_up: OrdSet<(ClusterTime, Arc<str>)>,
+    // The remaining indexes belong to the child modules of the same names. The table at the top describes most of them.
     needs: Needs,
     recalls: Recalls,
     gates: Gates,
@@ -120,6 +126,7 @@ pub(in crate::tasks) struct Permits {
     others: u64,
     /// Size of the limits that are set, by the prefixes of their names.
     by_prefix: PrefixBytes,
+    /// The hash of all limits and tasks. Each change removes a record's old hash from it, and adds the new one.
     digest: Sum,
 }
 
@@ -199,6 +206,7 @@ impl Permits {
         }
         self.digest.add(task.digest(id));
         if task.stage != PermitStage::Dead {
+            // A task's *need* is what it requires of a worker.
             task.need = self.needs.add(task.need);
         }
         let task = Arc::new(task);
@@ -252,6 +260,7 @@ impl Permits {
             return true;
         }
         let due = self.later.get_min().filter(|(time, _)| *time <= now).map(|&(_, id)| id);
+        // A task is *paused* while no worker can run it, and *parked* while its job is full.
         due.is_some_and(|id| self.line_up(id)) || self.pause_or_unpause() || self.park_or_unpark()
     }
 
@@ -261,9 +270,10 @@ impl Permits {
         let (_, task) = self.set_stage(id, PermitStage::Admitted)?;
         self.take_permits(id, &task);
         self.stop_waiting(id, &task);
-        // A task that could starve has a *claim*, which makes each of its limits keep a permit for it (see `claims`). A
-        // task in the foremost position may be there because it found a worker while it had no permits, so it keeps its
-        // claim until it starts. Any other task needed its claim only to collect its permits.
+        // A task that could starve has a *claim*, which makes each of its limits keep a permit for it (see `claims`).
+        // Most tasks need their claim only to collect their permits, so it ends here. The exception is a task in the
+        // foremost position of the lines. It may have been put there because it found a worker while it had no permits,
+        // so it keeps its claim until it starts.
         if !place.is_foremost() {
             self.set_claim(id, false);
         }
@@ -362,7 +372,8 @@ impl Permits {
         }
     }
 
-    /// Moves a task to another stage. Returns its previous stage. The caller updates everything else.
+    /// Records another stage for a task, and returns its previous stage and its new record. The caller updates the
+    /// lines and the counts of permits.
     fn set_stage(&mut self, id: TaskId, stage: PermitStage) -> Option<(PermitStage, Arc<LimitedTask>)> {
         let before = self.tasks.get(&id)?.stage;
         let task = self.edit(id, |task| task.stage = stage)?;
@@ -418,7 +429,7 @@ impl Permits {
         }
     }
 
-    /// Takes the permits of a task that is admitted or runs.
+    /// Counts the permits of an admitted or running task as taken, and marks its `one_per` key as in use.
     fn take_permits(&mut self, id: TaskId, task: &LimitedTask) {
         self.set_busy(id, task, true);
         let queued = u64::from(task.stage == PermitStage::Admitted);
@@ -430,7 +441,7 @@ impl Permits {
         }
     }
 
-    /// Puts a task in line.
+    /// Adds a task to the waiting tasks. With a `one_per` key, it first waits in the queue of that key.
     fn start_waiting(&mut self, id: TaskId, task: &LimitedTask) {
         self.note_turn(id, task, true);
         let place = task.key_position(id);
