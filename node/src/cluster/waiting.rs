@@ -106,8 +106,9 @@ impl dyn NodeAccess {
         let master = status.leader.map(|node| name_of(&members, node));
         // Enough voters respond, but this node knows that its log lacks a committed entry, so it votes only for a log
         // that can hold that entry. Such a log may exist only on a voter that does not respond.
-        if let Some(index) =
-            status.lacks.filter(|_| responding.len() >= quorum_size && master.is_none() && !unresponsive_voters.is_empty())
+        if let Some(index) = status
+            .lacks
+            .filter(|_| responding.len() >= quorum_size && master.is_none() && !unresponsive_voters.is_empty())
         {
             let message = format!("{otherwise}; this node lacks the committed entry {index}");
             let hint = "an election takes a moment; if none succeeds, start the last master with its data \
@@ -144,7 +145,8 @@ impl dyn NodeAccess {
             remedy
         };
         let diagnostic = Diagnostic::new(Code::NoQuorum, message).hint(hint).master(master);
-        let mut unresponsive_voters: Vec<_> = unresponsive_voters.into_iter().map(|node| (name_of(&members, node), node)).collect();
+        let mut unresponsive_voters: Vec<_> =
+            unresponsive_voters.into_iter().map(|node| (name_of(&members, node), node)).collect();
         unresponsive_voters.sort();
         let diagnostic = unresponsive_voters.into_iter().fold(diagnostic, |diagnostic, (name, node)| {
             let seen = members.iter().find(|member| member.node == node);

@@ -12,7 +12,7 @@
 //! The *no-op* is the empty entry with which a leader begins its epoch. Once it is committed, the leader knows that its
 //! commit index covers all earlier epochs.
 //!
-//! A read goes through `on_read` and `queue_read`. If the lease does not confirm it at once, it waits in `reads` until
+//! A read goes through `on_read` and `queue_read`. If the lease does not confirm it directly, it waits in `reads` until
 //! `answer_reads` finds it confirmed and applied. The remaining functions tell other modules how certain this node is
 //! of its leadership. `reached` (in `quorum`) returns the greatest value that a quorum has reached, given this node's
 //! own value and a function for the value of each peer. A peer's `acked` is the time at which the leader sent the

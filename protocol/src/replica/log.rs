@@ -249,7 +249,9 @@ impl Replica {
             if matches!(command, Command::Client { operation: Operation::Roster(_), .. }) {
                 self.known_nodes.check_soon();
             }
-            while let Some(Placed { waiter, .. }) = waiters.next_if(|waiting| is_proposed_entry && waiting.place == place) {
+            while let Some(Placed { waiter, .. }) =
+                waiters.next_if(|waiting| is_proposed_entry && waiting.place == place)
+            {
                 self.respond(waiter, Ok(answer.clone()), effects);
             }
         }

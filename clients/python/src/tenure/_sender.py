@@ -11,7 +11,7 @@ completes each future that is added to it when its task ends.
 
 A cancellation sets the future's ``_wants_cancel``. What follows depends on how far its task has got:
 
-* If it is still queued, the future is cancelled at once, and ``_take_batch`` skips it.
+* If it is still queued, the future is cancelled immediately, and ``_take_batch`` skips it.
 * If its submission is in flight, the thread withdraws it when the response arrives.
 * If it has an id, the cancelling thread asks the cluster to withdraw it.
 

@@ -117,6 +117,7 @@ enum RosterEdit {
     Remove { force: bool },
 }
 
+/// Requests a change of a node's role, polls the roster until it shows that change, and prints the voters.
 async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let mut roster = match change {
@@ -130,10 +131,11 @@ async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<
         }
     };
     let node_id = roster.node.clone().unwrap_or_default();
+    // If several nodes have that name, the note says which one was chosen.
     if let Some(Some(note)) = &roster.note {
         frame.output.note(note);
     }
-    let wants_vote = matches!(change, RosterEdit::Promote);
+    let must_vote = matches!(change, RosterEdit::Promote);
     let must_leave = matches!(change, RosterEdit::Remove { .. });
     let begin = Instant::now();
     let timeout = frame.timeout.unwrap_or(TIMEOUT);
@@ -142,7 +144,7 @@ async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<
     loop {
         // A removed node must also have left the learners. A demoted node need not, because it stays a learner if it
         // serves ZooKeeper clients.
-        if lists_node(&roster.voters) == wants_vote && !(must_leave && lists_node(&roster.learners)) {
+        if lists_node(&roster.voters) == must_vote && !(must_leave && lists_node(&roster.learners)) {
             break;
         }
         let waits = roster.waits_for.clone().unwrap_or_else(|| "the change of voters".to_owned());
@@ -166,7 +168,7 @@ async fn change(change: RosterEdit, node: &str, frame: &CommandFrame) -> Result<
         }
     }
     let output = &frame.output;
-    if !wants_vote && roster.voters.len() == 2 {
+    if !must_vote && roster.voters.len() == 2 {
         output.note("two voters are left, and the cluster needs both: `tenure node promote` an existing or a new node");
     }
     match output.format() {

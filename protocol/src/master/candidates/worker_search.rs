@@ -103,8 +103,8 @@ impl<'a> WorkerSearch<'a> {
         if let Some(node) = self.tightest(candidates) {
             return Some(node);
         }
-        // `accepted_rank` is the true rank of the worker that the filter has accepted last. If that worker is put back and
-        // still comes first, it needs no second check.
+        // `accepted_rank` is the true rank of the worker that the filter has accepted last. If that worker is put back
+        // and still comes first, it needs no second check.
         let mut accepted_rank = None;
         loop {
             self.read_index(candidates);

@@ -1,4 +1,8 @@
-"""Converts the fields of requests and responses: bytes, results, durations and dates."""
+"""Converts the fields of requests and responses: bytes, results, durations and dates.
+
+A *document* is a JSON object in a response, and a *view* is the document that describes a task. A *shape* is a parsed
+type annotation, such as the return type of the task's function.
+"""
 
 from __future__ import annotations
 
@@ -104,6 +108,7 @@ def moment(name: str, when: datetime | timedelta | float | None) -> dict[str, An
         return {f"{name}_in_ms": millis(max(when, timedelta()))}
     if isinstance(when, bool) or not isinstance(when, (int, float)):
         raise TypeError(f"`{name}` must be a datetime, a timedelta or a number of seconds, not {when!r}")
+    # The negated comparison also rejects NaN.
     if not when < TIMESTAMP_MIN:
         raise ValueError(f"`{name}` counts seconds from now, not {when!r}; for a timestamp, use datetime.fromtimestamp")
     return {f"{name}_in_ms": millis(max(when, 0))}

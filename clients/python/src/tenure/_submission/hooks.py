@@ -1,4 +1,10 @@
-"""The hooks of an application: at each submission, around each attempt, and for aborted tasks."""
+"""The hooks of an application: at each submission, around each attempt, and for aborted tasks.
+
+A *hook* here is a Python function that the application registers, for example to pass a trace id from the submitter to
+the worker. It is unrelated to the task that the cluster submits after a failure. The four decorators only add the
+function to a collection at the end of this file. The package then calls the hooks through ``tell_submitted``,
+``tell_aborted``, ``around`` and ``around_async``. The code that builds a submission reads ``SUBMIT_HOOKS`` itself.
+"""
 
 from __future__ import annotations
 
@@ -139,7 +145,8 @@ async def around_async(attempt: Attempt, *, only_async: bool = False) -> AsyncIt
         try:
             yield
         except (Exception, SystemExit):
-            # A hook may ask whether this error is final, and a hook that is not `async` cannot await the response.
+            # A hook may ask whether the task will be retried after this error. That takes a request, which a hook that
+            # is not `async` cannot await. So fetch the answer before the hooks see the error.
             if ATTEMPT_HOOKS and not attempt.stopped.is_set():
                 await state_of(attempt).host.prefetch_retry(attempt)
             raise

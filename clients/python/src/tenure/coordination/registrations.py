@@ -4,6 +4,10 @@ A membership excludes no other client, so its session need not be given up when 
 while the cluster has no master, and a new master gives each session a full TTL. A member that keeps renewing the same
 session therefore stays listed through an outage, and watchers of the group see no change.
 
+The thread of a :class:`Registration` runs ``_keep_registered``, which calls ``_Member.reconcile`` again and again. Each
+call renews the session, and then joins the group if the session has no *claim*, the request by which a session is a
+member.
+
 Invariants:
 
 * A new session is opened only when the cluster has reported the end of the previous one. A member is therefore listed
@@ -51,8 +55,10 @@ class Registration:
     ) -> None:
         self._member = _Member(group, value, ttl)
         self._name = printable(group.name)
+        # The registrations of the client that have not ended. This one stays in that set until it leaves.
         self._active = active
         self._process = process()
+        # Set while the latest renewal has confirmed the membership.
         self._listed = Flag()
         self._stopped = threading.Event()
         self._thread = threading.Thread(target=self._keep_registered, name="tenure-registration", daemon=True)

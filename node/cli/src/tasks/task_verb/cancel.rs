@@ -79,7 +79,7 @@ async fn cancel_named(
     cluster: &Cluster,
     output: &Output,
 ) -> Result<(), Diagnostic> {
-    // `misses` collects the errors of single tasks, so that the command can go on and fail at the end.
+    // `misses` collects the errors of single tasks, so that the command can continue, and fail at the end.
     let mut misses = Misses::default();
     for task in tasks {
         let cancelled = async { cluster.call(task::CANCEL.document(), &task.id(cluster).await?, request).await };

@@ -1,4 +1,8 @@
 //! A process that holds a session and a lock. The benchmark kills or freezes it.
+//!
+//! The benchmark measures how soon the cluster frees what a dead process has held. `measure` runs in the benchmark's
+//! process, and starts this same binary with a hidden subcommand, which runs `hold`. The `Rig` is the cluster under
+//! test with a client, and a `Figure` is one number in the report.
 
 use std::io::{BufRead as _, BufReader};
 use std::process::{Child, Command, Stdio};
@@ -67,9 +71,9 @@ pub(super) async fn measure(rig: &Rig, rounds: u32, output: &Output) -> Result<V
         let mut spans = Vec::new();
         for round in 1..=rounds {
             let span = match case {
-                HolderCase::Gone => to_the_end_of_the_session(rig).await?,
-                HolderCase::Killed => to_the_next_holder(rig, Signal::SIGKILL, HOUR).await?,
-                HolderCase::Frozen => to_the_next_holder(rig, Signal::SIGSTOP, TTL).await?,
+                HolderCase::Gone => time_until_session_ends(rig).await?,
+                HolderCase::Killed => time_until_next_holder(rig, Signal::SIGKILL, HOUR).await?,
+                HolderCase::Frozen => time_until_next_holder(rig, Signal::SIGSTOP, TTL).await?,
             };
             output.note(format!("{name} {round}/{rounds}: {:.1} ms", ms(span)));
             spans.push(span);
@@ -132,9 +136,10 @@ impl Drop for HolderProcess {
     }
 }
 
-async fn to_the_end_of_the_session(rig: &Rig) -> Result<Duration, Diagnostic> {
+async fn time_until_session_ends(rig: &Rig) -> Result<Duration, Diagnostic> {
     let (holder, session) = HolderProcess::start(rig, LOCK, HOUR).await?;
     tokio::time::sleep(SETTLED).await;
+    // The list of sessions begins after a given id, so this asks for just the holder's session.
     let before = SessionId(session.0.saturating_sub(1));
     let begin = Instant::now();
     holder.signal(Signal::SIGKILL)?;
@@ -146,7 +151,7 @@ async fn to_the_end_of_the_session(rig: &Rig) -> Result<Duration, Diagnostic> {
     Ok(begin.elapsed())
 }
 
-async fn to_the_next_holder(rig: &Rig, signal: Signal, ttl: Duration) -> Result<Duration, Diagnostic> {
+async fn time_until_next_holder(rig: &Rig, signal: Signal, ttl: Duration) -> Result<Duration, Diagnostic> {
     let (holder, _) = HolderProcess::start(rig, LOCK, ttl).await?;
     let client = rig.client.clone();
     let next = tokio::spawn(async move { client.lock(LOCK).wait(TIMEOUT).await });

@@ -3,6 +3,9 @@
 //!
 //! There is one directory for each `OutputDir`: the node's own outputs, its copies for other nodes, spare files, and
 //! the logs of failed attempts.
+//!
+//! A *spare* file may be evicted when disk space is short. A *draft* is a file that is still being written, under a
+//! temporary name. `OutputDir::all_for` returns the directories in which a given file can be.
 
 use std::fs::{self, DirEntry, File};
 use std::io;
@@ -134,6 +137,7 @@ impl OutputDirs {
     /// Syncs an output directory, so that the names of its files are durable.
     pub(super) fn sync(&self, dir: OutputDir) -> io::Result<()> {
         sync_directory(&self.dir_path(dir)?)?;
+        // The directory itself may be new, so its parent is synced, too, but only the first time.
         if !self.durable.lock().contains(&dir) {
             sync_directory(&self.root()?)?;
             self.durable.lock().push(dir);

@@ -3,6 +3,11 @@
 //! This serves `POST /v1/schedules/{name}/settings`, which `tenure schedule set` calls. Suppose that a user changes
 //! only the time zone of a nightly job. The handler reads the schedule, applies an `Edit` to it, and stores it again.
 //! An edit first resets the settings in `clear` to their defaults, and then applies the values in `set`.
+//!
+//! A *command* is a task that runs a program. Its input is an `ExecPayload`, with the program's arguments, directory,
+//! variables and files. The schedule's *hook* is the task that a failed run submits. A task also records which retry
+//! settings the user has chosen explicitly, so that a worker's defaults do not replace them. A reset clears that record
+//! with `choose`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -69,10 +74,13 @@ impl Edit {
         self.set_task(&mut schedule.task);
         self.set_commands(schedule)?;
         let task = &mut schedule.task;
+        // The input may have changed, so list the uploaded files that it names again.
         task.options.uploads = api::tasks::uploads::named_in(&task.spec.kind, &task.spec.payload)?;
         Ok(())
     }
 
+    /// Changes the times of the schedule. A cron schedule keeps its expression or its zone if only the other one is
+    /// given.
     fn set_timing(&self, schedule: &mut ScheduleDefinition) -> Result<(), Diagnostic> {
         let (cron, zone, every_ms) = (self.set.cron.clone(), self.set.zone.clone(), self.set.every_ms);
         schedule.timing = match schedule.timing.clone() {
@@ -130,6 +138,7 @@ impl Edit {
                     (input.send, input.send_names) = (send.clone(), send_names.clone());
                 }
                 returned.iter().for_each(|returned| input.returned.clone_from(returned));
+                // The workspace is that private directory.
                 if input.has_workspace() {
                     *input = std::mem::take(input).without_directory();
                 }

@@ -1,4 +1,9 @@
 //! Conversion of the requests about steps and pauses into the actions that the log records.
+//!
+//! An external worker runs a workflow by sending a request for each step: it stores a value or an error, retries the
+//! step, begins a wait, or submits children. The HTTP handlers call this file to check such a request and to turn it
+//! into a `StepAction`. Its `fence` is the fencing token of the attempt. An operator's request to resume a paused task
+//! becomes a `Remedy`, which says what to change before the task continues.
 
 use std::time::Duration;
 
@@ -58,6 +63,7 @@ pub(super) fn store(report: Report) -> Result<StepAction, Diagnostic> {
         return Err(invalid("an `error_detail` needs an `error`"));
     }
     let effects = Effects::default();
+    // Parse the effects, the changes to keys and counters that are committed with the step's value.
     gather(&report.effects, &effects).map_err(|why| invalid(why.message()))?;
     let value = value(report.output.unwrap_or_default(), report.output_encoding.as_ref())?;
     if report.is_patch {
@@ -91,6 +97,7 @@ pub(super) fn wait(new: &NewStepWait) -> Result<StepAction, Diagnostic> {
         (AwaitedEvent::Time, None) => Err(invalid("a wait for a time needs `timeout_ms` or `until`")),
         (AwaitedEvent::Signal, until) => {
             let until = until.unwrap_or(When::In(SIGNAL_TIMEOUT));
+            // `of` names several signals and steps, the first of which ends the wait.
             Ok(match new.of.clone() {
                 Some(of) => StepAction::First { fence, of, until },
                 None => StepAction::AwaitSignal { fence, until },

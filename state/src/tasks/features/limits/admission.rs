@@ -180,8 +180,9 @@ impl Tasks {
             // Only a task that has a position in the lines counts as waiting for its first attempt.
             let (need, awaits_first_attempt) =
                 (record.requirements(), seat.is_some() && record.attempts == 0 && task.stage != PermitStage::Dead);
-            // A task without a seat was submitted in cluster version 3 or earlier. Nodes of that version order tasks by
-            // their kind alone, and all replicas must use the same order, so its other requirements are dropped.
+            // A task without a position in the lines was submitted in cluster version 3 or earlier. Nodes of that
+            // version order tasks by their kind alone, and all replicas must use the same order, so its other
+            // requirements are dropped.
             let need = if seat.is_some() { need } else { Requirements { kind: need.kind, ..Requirements::default() } };
             task.describe(need, record.spec(), awaits_first_attempt);
         }
