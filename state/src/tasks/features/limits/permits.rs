@@ -32,9 +32,9 @@
 //! that has failed.
 //!
 //! Every change of stage has the same three parts. `set_stage` changes the task's record, `leave_stage` takes the task
-//! out of the indexes of its old stage, and `enter_stage` adds it to those of the new one. A limit's *account* has its
-//! setting and its counts: `named` is the number of unfinished tasks that name it, `taken` is the number of permits in
-//! use, and `queued` is the number of those whose tasks have not started yet.
+//! out of the indexes of its old stage, and `enter_stage` adds it to the new stage's indexes. A limit's *account* has
+//! its setting and its counts: `named` is the number of unfinished tasks that name it, `taken` is the number of permits
+//! in use, and `queued` is the number of those whose tasks have not started yet.
 //!
 //! # Invariants
 //!
