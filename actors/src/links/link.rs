@@ -5,7 +5,13 @@
 //!
 //! Each class of messages has a *window*, which limits the data in flight. Sending a frame takes *credit* from the
 //! window, and the receiver returns the credit when it has handled the message. For example, a message of 1 MiB travels
-//! as pieces of at most 64 KiB, and the sender pauses whenever its credit is used up.
+//! as pieces of at most 64 KiB, and the sender pauses whenever its credit is used up. Credit is counted in frames and
+//! in bytes (`Total`), and `cost` gives the bytes that a frame is charged.
+//!
+//! A message leaves through `send`, or through `gather` and `flush` if it may share a frame. Each frame is one
+//! `Envelope`, which names both processes and the link. At the peer, `receive` puts the message into the inbox. When
+//! the consumer has handled it, `free` releases its credit, and `announce_credit` reports the released credit to the
+//! sender from time to time. There, `receive_credit` continues the messages that have waited.
 //!
 //! # Invariants
 //!
@@ -98,7 +104,7 @@ struct LinkState {
     ended_by: Option<Closed>,
     /// The position of a byte that has stayed unacknowledged for too long.
     stalled_at: Option<u64>,
-    /// The state of sending, for each class of messages.
+    /// The state of sending and of receiving, indexed by `MessageClass`.
     outgoing: [SendState; 4],
     incoming: [Incoming; 4],
     bundle: MessageBundle,
@@ -430,6 +436,7 @@ impl Link {
     }
 
     /// Takes the credit that the peer has returned, continues long messages, and tells refused senders to try again.
+    /// `totals` has one element for each of the first `classes`, in the same order.
     fn receive_credit(&self, classes: &mut [SendState], totals: &[Total]) {
         for (outgoing, &freed) in classes.iter_mut().zip(totals) {
             if outgoing.window.credit(freed) {

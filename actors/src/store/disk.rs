@@ -20,6 +20,11 @@
 //!
 //! A *round* of the journal is the series of commits between two of the transactions that copy it into the redb file.
 //!
+//! A commit consists of `StoreChange`s. The usual change is a *batch* (`Persist`), with which consensus stores a vote
+//! or changes the log. `commit` first tries `append_to_journal`, and otherwise calls `write_to_redb`. Reads from redb
+//! run inside `guarded`, which turns a panic into an error. Writes run inside `unless_failed`, which refuses all
+//! further writes after the first error.
+//!
 //! # Invariants
 //!
 //! * The identity is durable before [`DiskStore::open`] returns it, and so is an incarnation greater than all before.
@@ -61,7 +66,7 @@ pub struct DiskStore {
     path: PathBuf,
     node: NodeId,
     incarnation: Incarnation,
-    /// The beginning and the end of the log in the redb file.
+    /// The beginning (`base`) and the end of the log in the redb file.
     extent: Extent,
     /// True if the rows of all entries up to the base, the entry before the start of the log, have been removed. To
     /// *sweep* is to remove such unneeded rows, a few in each commit.
@@ -94,6 +99,7 @@ impl DiskStore {
             replace_empty_journal(&directory, initial.node)?;
         }
         let (file, name) = (reopen_journal(&directory.file(JOURNAL))?, directory.file(JOURNAL));
+        // The journal, with the commits that an earlier process has left in it. A new journal has none.
         let journal = if exists {
             initial.journal(file, name)?
         } else {
@@ -204,7 +210,7 @@ impl DiskStore {
     ///
     /// [`StoreError`] if that cannot be made durable.
     pub fn retire(mut self) -> Result<(), StoreError> {
-        self.checkpoint()?;
+        self.flush_journal()?;
         let extent = self.extent;
         self.write(|rows| rows.retire(extent))
     }
@@ -248,8 +254,8 @@ impl DiskStore {
 
     /// Makes a commit durable in the journal. Returns false if the journal is full, or does not accept such changes.
     fn append_to_journal(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError> {
+        // The journal accepts a commit only if it consists of batches, and none of them installs a snapshot.
         let batches: Vec<_> =
-            // The journal accepts a commit only if it consists of batches, and none of them installs a snapshot.
             changes.iter().map_while(|change| change.batch().filter(|b| b.install.is_none())).collect();
         if batches.is_empty() || batches.len() < changes.len() {
             return Ok(false);
@@ -262,7 +268,7 @@ impl DiskStore {
     }
 
     /// Writes the commits of the journal to the redb file.
-    fn checkpoint(&mut self) -> Result<(), StoreError> {
+    fn flush_journal(&mut self) -> Result<(), StoreError> {
         if self.journal_only.is_empty() { Ok(()) } else { self.write_to_redb(&[], false) }
     }
 
@@ -273,10 +279,11 @@ impl DiskStore {
         let batches = || journal_only.iter().chain(changes.iter().filter_map(StoreChange::batch));
         let (before, was_swept, mut snapshots) = (self.extent, self.is_swept, self.snapshots.clone());
         let (incarnation, round) = (self.incarnation, self.journal.next_round());
+        // A change may name a cluster version, which determines the data format that is recorded in the file.
         let format = changes.iter().filter_map(StoreChange::version).max().map(tables::of_version);
         // Only the last promise, genesis and vote of all batches need to be written.
         let mut latest = Persist::default();
-        batches().for_each(|batch| merge_into(batch, &mut latest));
+        batches().for_each(|batch| merge_votes_into(batch, &mut latest));
         (self.extent, self.is_swept) = self.write(|rows| {
             rows.put(tables::INCARNATION, &incarnation)?;
             rows.put(tables::ROUND, &round)?;
@@ -292,7 +299,8 @@ impl DiskStore {
             rows.sweep_snapshots(&mut snapshots)?;
             let appended = batches().map(|batch| batch.append.len()).sum();
             // The log needs no sweep if it was swept before and its base has not moved.
-            let is_swept = was_swept && extent.base == before.base || rows.sweep_log(extent.base, appended)?;
+            let is_still_swept = was_swept && extent.base == before.base;
+            let is_swept = is_still_swept || rows.sweep_log(extent.base, appended)?;
             Ok((extent, is_swept))
         })?;
         self.snapshots = snapshots;
@@ -320,7 +328,7 @@ impl DiskStore {
 
 impl LogStore for DiskStore {
     fn load(&mut self) -> Result<Durable, StoreError> {
-        self.checkpoint()?;
+        self.flush_journal()?;
         self.read_all()
     }
 
@@ -335,6 +343,7 @@ impl LogStore for DiskStore {
     }
 
     fn read(&mut self, last: LogId, place: u32) -> Result<Option<(u32, Bytes)>, StoreError> {
+        // Finds chunk number `place` of the snapshot that ends at `last`. Returns it with that snapshot's chunk count.
         let mut held = self.snapshots.current.iter().chain(&self.snapshots.former);
         let Some(snapshot) = held.find(|snapshot| snapshot.meta.last == last && place < snapshot.count) else {
             return Ok(None);
@@ -355,7 +364,7 @@ impl Drop for DiskStore {
             return;
         }
         let closed = guarded(&path, || {
-            self.checkpoint()?;
+            self.flush_journal()?;
             self.write(|rows| rows.put(tables::CLOSED, &incarnation))
         });
         match closed {
@@ -366,7 +375,7 @@ impl Drop for DiskStore {
 }
 
 /// Adds the promise, vote and genesis of `batch` to `latest`, as [`Durable::apply`] would.
-fn merge_into(batch: &Persist, latest: &mut Persist) {
+fn merge_votes_into(batch: &Persist, latest: &mut Persist) {
     latest.promised = batch.promised.or(latest.promised);
     if batch.genesis.is_some() {
         latest.genesis.clone_from(&batch.genesis);

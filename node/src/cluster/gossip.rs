@@ -4,7 +4,11 @@
 //!
 //! The node starts membership with `start`, and then runs three background tasks: `forward_events` for incoming news,
 //! `publish_tags` for outgoing news, and `follow_names` for changes of the join list. The other functions read the
-//! current member list.
+//! current member list, which membership calls a `View`.
+//!
+//! A *foreign* member has the same cluster name as this node but another cluster id, for example after a recovery.
+//! `KnownMaster` is what consensus on this node publishes: the cluster id, this node's role, the master and its epoch.
+//! *Seeds* are the addresses at which gossip first looks for other members.
 //!
 //! # Invariants
 //!
@@ -220,6 +224,7 @@ impl MemberEventForwarder {
         self.membership_feed.tell(MemberUpdate::Here {
             node: member.node,
             link: member.link,
+            // The role is known only if the member's tags name a cluster.
             part: member.tags.contains_key(CLUSTER).then(|| part(member)),
             is_ephemeral,
             is_observer: member.tags.contains_key(OBSERVER),
@@ -272,8 +277,8 @@ pub(crate) async fn publish_tags(
         let is_voter = known_master.part == Part::Voter;
         let nodes_down = if is_voter { mass_loss(&membership.members(), known_master.cluster) } else { None };
         let own_alarms = alarms.borrow_and_update().clone();
-        // Thousands of workers would keep gossip busy with the use of their disks. So a node without the log publishes
-        // it only when its disk is nearly full.
+        // Thousands of workers would keep gossip busy with their disk usage. So a node without the log publishes its
+        // usage only when its disk is nearly full, which the alarm `disk_percent` shows.
         let disk_use =
             own_alarms.disk_use.filter(|_| known_master.part != Part::Outside || own_alarms.disk_percent.is_some());
         tags.extend(Alarms { nodes_down, disk_use, ..own_alarms }.tags());
@@ -288,6 +293,7 @@ pub(crate) async fn publish_tags(
         if known_master.is_removed {
             membership.remove(identity.node);
         }
+        // The master announces itself once in each epoch.
         if known_master.is_master(identity.node)
             && announced_epoch.replace(known_master.epoch) != Some(known_master.epoch)
         {
@@ -300,6 +306,7 @@ pub(crate) async fn publish_tags(
                 }
             }
             Ok(()) = alarms.changed() => {}
+            // A voter also wakes periodically, to count the unreachable members again.
             () = tokio::time::sleep(INTERVAL), if is_voter => {}
             () = secrets::changed(keys.as_mut()) => {}
         }

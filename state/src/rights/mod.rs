@@ -6,9 +6,14 @@
 //! hold the primitive together (`record`), and in the further operations of a holder. Shards are not claimed one by
 //! one, but granted to the members of their set (`shards`).
 //!
-//! A record has a `Head` with the data of the primitive itself, and a `Standing` for each claim. Each change takes the
-//! record out of the map (`take_record`), changes it, and stores it again (`put_back`), which keeps the hash and the
-//! size up to date.
+//! Each primitive that is in use has a *record*. It consists of a `Head` with the data of the primitive itself, a
+//! `Standing` for each claim, and the items of a queue. A `Standing` names the claim's session, and its field `held`
+//! is set once the claim is granted.
+//!
+//! `execute` calls one method for each operation, and all of them follow the same pattern. They check the request, take
+//! the record out of the map (`take_record`), change it, and store it again (`put_back`). Along the way they update
+//! `totals`, the size and hash of all records. Finally, `grant_next_and_report` grants the primitive to the claims that
+//! `record.next()` selects from the line.
 //!
 //! `Step` is the context of the command that is being applied, and `step.grant()` takes the next revision, whether or
 //! not a primitive is granted. `room` is the number of bytes that the quota still allows, and a *weight* is a size in
@@ -44,7 +49,7 @@ use super::bounds::{
     full, page_len,
 };
 use super::digest::{Sum, Tag, fingerprint};
-use super::image::Item as Part;
+use super::image::Item as ImagePart;
 use super::prefix_quotas::{Charged, PrefixBytes};
 use crate::mutants::{Bug, is_on};
 use crate::types::{ClaimId, Fence, Revision, SessionId};
@@ -125,6 +130,7 @@ impl Rights {
         self.owned.get(&session).into_iter().flatten().map(|(claim, right)| self.granted_after(right, *claim))
     }
 
+    /// Returns an estimate of the number of waiting claims that are granted when this claim ends.
     fn granted_after(&self, right: &RightId, claim: ClaimId) -> usize {
         self.records.get(right).map_or(0, |record| record.granted_after(right.kind, claim))
     }
@@ -148,7 +154,7 @@ impl Rights {
             self.put_back(right, record, *step.revision);
         }
         for (right, claims) in ended {
-            self.advance(right, claims, step);
+            self.grant_next_and_report(right, claims, step);
         }
         self.shards.end_session(session, step);
     }
@@ -192,6 +198,7 @@ impl Rights {
         if standing.weight() + record.head.weight(&right.name) > room {
             return Err(full());
         }
+        // The claim's id is the revision that `step.grant()` takes below. A refused claim must not use up a revision.
         let id = ClaimId(step.revision.next().0);
         if !wait {
             // A claim that must not wait is tried on a copy, and refused unless it would be granted immediately.
@@ -207,7 +214,7 @@ impl Rights {
         self.totals.add_claim(right, id, &standing);
         record.insert(id, standing);
         self.put_back(right, record, *step.revision);
-        let granted = self.advance(right.clone(), Vec::new(), step);
+        let granted = self.grant_next_and_report(right.clone(), Vec::new(), step);
         let fence = granted.into_iter().find(|(claim, _)| *claim == id).map(|(_, fence)| fence);
         Ok(Claimed { claim: id, fence })
     }
@@ -227,7 +234,7 @@ impl Rights {
         let mut record = self.take_record(right);
         self.end_claim(right, &mut record, id);
         self.put_back(right, record, revision);
-        self.advance(right.clone(), vec![(id, owner)], step);
+        self.grant_next_and_report(right.clone(), vec![(id, owner)], step);
         Ok(())
     }
 
@@ -250,7 +257,7 @@ impl Rights {
         record.set_value(id, value.clone());
         self.totals.add_claim(right, id, record.claim(id).expect("found above"));
         self.put_back(right, record, revision);
-        self.advance(right.clone(), Vec::new(), step);
+        self.grant_next_and_report(right.clone(), Vec::new(), step);
         Ok(revision)
     }
 
@@ -278,6 +285,7 @@ impl Rights {
         let revision = step.grant();
         let mut record = self.take_record(right);
         let mut ended = Vec::from_iter(self.end_claim(right, &mut record, id));
+        // A queue loses the finished item. A once stores its outcome, which also ends the claims that wait for it.
         if let Some(key) = item {
             let value = record.drop_item(key).expect("a live grant holds its item");
             self.totals.remove_item(right, key, &value);
@@ -288,7 +296,7 @@ impl Rights {
             }
         }
         self.put_back(right, record, revision);
-        self.advance(right.clone(), ended, step);
+        self.grant_next_and_report(right.clone(), ended, step);
         Ok(revision)
     }
 
@@ -311,7 +319,7 @@ impl Rights {
         self.totals.add_item(queue, key, value);
         record.push(key, value.clone());
         self.put_back(queue, record, revision);
-        self.advance(queue.clone(), Vec::new(), step);
+        self.grant_next_and_report(queue.clone(), Vec::new(), step);
         Ok(revision)
     }
 
@@ -329,12 +337,13 @@ impl Rights {
             self.totals.remove_item(right, key, &value);
         }
         self.put_back(right, record, revision);
-        self.advance(right.clone(), Vec::new(), step);
+        self.grant_next_and_report(right.clone(), Vec::new(), step);
         Ok(revision)
     }
 
-    /// Grants a primitive to the next claims, if it is free, and reports its granted and ended claims.
-    fn advance(
+    /// Grants a primitive to the next claims, if it is free, and returns them with their fencing tokens. Adds a change
+    /// to `step` that lists these grants and the claims that the caller has `ended`.
+    fn grant_next_and_report(
         &mut self,
         right: RightId,
         ended: Vec<(ClaimId, SessionId)>,
@@ -466,12 +475,12 @@ impl Rights {
     // ---- images ----
 
     /// Returns all primitives as records of a snapshot image: each primitive, then its items, then its claims.
-    pub(super) fn into_items(self) -> impl Iterator<Item = Part> {
+    pub(super) fn into_items(self) -> impl Iterator<Item = ImagePart> {
         let rights = self.records.into_iter().flat_map(|(right, record)| {
-            let items = record.items().map(|(key, value)| Part::Queued(key, value.clone()));
-            let claims = record.claims().map(|(id, claim)| Part::Claim(id, claim.clone()));
-            let parts: Vec<Part> = items.chain(claims).collect();
-            std::iter::once(Part::Right(right, record.head.clone())).chain(parts)
+            let items = record.items().map(|(key, value)| ImagePart::Queued(key, value.clone()));
+            let claims = record.claims().map(|(id, claim)| ImagePart::Claim(id, claim.clone()));
+            let parts: Vec<ImagePart> = items.chain(claims).collect();
+            std::iter::once(ImagePart::Right(right, record.head.clone())).chain(parts)
         });
         rights.chain(self.shards.into_items())
     }
@@ -501,6 +510,7 @@ impl Rights {
     /// Adds a claim from a snapshot image. Returns false if it is invalid, a duplicate, or contradicts another grant.
     pub(super) fn restore_claim(&mut self, right: &RightId, id: ClaimId, claim: Standing) -> bool {
         let Some(record) = self.records.get_mut(right).map(Arc::make_mut) else { return false };
+        // No two grants may share a fencing token or an item. A grant has an item exactly if the primitive is a queue.
         let is_free = match claim.held {
             Some(Held { fence, item, .. }) => {
                 let is_item_free = item.is_none_or(|key| record.is_free(key));
@@ -508,8 +518,9 @@ impl Rights {
             }
             None => true,
         };
-        let is_known = record.claim(id).is_some() || record.len() >= MAX_CLAIMS;
-        if !is_free || is_known || check_mode(right.kind, claim.mode).is_err() || claim.value.len() > MAX_CLAIM_VALUE {
+        let is_duplicate_or_excess = record.claim(id).is_some() || record.len() >= MAX_CLAIMS;
+        let is_malformed = check_mode(right.kind, claim.mode).is_err() || claim.value.len() > MAX_CLAIM_VALUE;
+        if !is_free || is_duplicate_or_excess || is_malformed {
             return false;
         }
         self.totals.add_claim(right, id, &claim);
@@ -521,6 +532,7 @@ impl Rights {
     }
 }
 
+// A prefix of names can have its own quota, so the size of the primitives is also counted for each such prefix.
 impl Charged for Rights {
     fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
         self.totals.by_prefix = prefixes.zeroed();
@@ -607,18 +619,19 @@ impl Rights {
         let mut fresh = Self::default();
         fresh.shards.keeps_times = self.shards.keeps_times;
         fresh.count_prefixes(&self.totals.by_prefix);
+        // Items and claims follow their primitive in the image, so the scan pairs each part with the last primitive.
         for part in self.clone().into_items().scan(None, |right, part| {
-            if let Part::Right(id, _) = &part {
+            if let ImagePart::Right(id, _) = &part {
                 *right = Some(id.clone());
             }
             Some((right.clone(), part))
         }) {
             let is_valid = match part {
-                (_, Part::Right(right, head)) => fresh.restore(right, head),
-                (Some(right), Part::Queued(key, value)) => fresh.restore_item(&right, key, value),
-                (_, Part::Shards(id, set)) => fresh.shards.restore(&id, set),
-                (_, Part::Revocations(id, times)) => fresh.shards.restore_revocations(&id, times),
-                (Some(right), Part::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
+                (_, ImagePart::Right(right, head)) => fresh.restore(right, head),
+                (Some(right), ImagePart::Queued(key, value)) => fresh.restore_item(&right, key, value),
+                (_, ImagePart::Shards(id, set)) => fresh.shards.restore(&id, set),
+                (_, ImagePart::Revocations(id, times)) => fresh.shards.restore_revocations(&id, times),
+                (Some(right), ImagePart::Claim(id, claim)) => fresh.restore_claim(&right, id, claim),
                 (_, other) => panic!("no part of a right: {other:?}"),
             };
             assert!(is_valid, "a record cannot be restored");

@@ -1,15 +1,22 @@
 //! Requests: a connection executes them in order, reads from the copy of the tree and writes through the log.
 //!
-//! This is the part of `Gateway` that works through the requests of one ZooKeeper client. `advance` repeats `take_turn`
-//! until the connection has to wait. A request that needs the cluster becomes a *call*. The connection is then
-//! `Calling` until `on_outcome` brings the response, and `Settling` until its replies are sent. In between, the
-//! gateway's copy of the tree may have to catch up, because the events of a write must reach the client before its
-//! reply.
+//! This is the part of `Gateway` that works through the requests of one ZooKeeper client. `advance` repeats
+//! `do_next_work` until the connection has to wait. A request that needs the cluster becomes a *call*. The connection
+//! is then `Calling` until `on_outcome` brings the response, and `Settling` until `reply_to_call` has sent its replies.
+//! In between, the gateway's copy of the tree may have to catch up, because the watch events of a write must reach the
+//! client before its reply.
 //!
-//! A *proof* shows that the copy is new enough for a linearizable read (see `freshness`). A *read point* is a copy of
-//! the tree between two writes of one batch (see `batch`). The *lease* is the time for which the gateway knows that the
-//! client's session is alive. An *xid* is the client's number for a request, and a *zxid* is a revision. The error
-//! `HangUp` closes the connection.
+//! Each request gets a *ticket*, which numbers the requests in the order of their arrival. A linearizable read waits
+//! for a *proof* for its ticket: evidence that the copy has every write that was acknowledged before the read arrived.
+//! `self.freshness` tracks these proofs.
+//!
+//! Consecutive requests of a connection go to the log as one *batch*. If a client sends a write, a read and another
+//! write, the read must see only the first write. So it is answered from a *read point*, a copy of the tree between the
+//! two writes, which this node's replica delivers.
+//!
+//! The *lease* is the time for which the gateway knows that the client's session is alive. `may_reply` holds replies
+//! back while the lease does not allow them. An *xid* is the client's number for a request, and a *zxid* is a revision.
+//! The error `HangUp` closes the connection, and may carry a line for the node's log.
 
 use std::time::Duration;
 
@@ -30,8 +37,9 @@ use crate::znodes::{ReadContext, Znodes};
 impl Gateway {
     /// Executes the requests of a connection until one has to wait.
     pub(super) fn advance(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<(), HangUp> {
+        // A connection rests after an expensive read, so that it does not starve the others (see `read`).
         connection.rests_until.take_if(|until| *until <= self.now);
-        while !connection.is_congested() && connection.rests_until.is_none() && self.take_turn(id, connection)? {}
+        while !connection.is_congested() && connection.rests_until.is_none() && self.do_next_work(id, connection)? {}
         // Include the session in the next renewal, if one is due.
         if let Some(session) = &mut connection.session
             && session.lease.take_due(self.now)
@@ -70,6 +78,8 @@ impl Gateway {
             (_, Some(Answer::Refused(why))) => return Err(why.into()),
             (_, _) => return Err(HangUp(Some("the cluster did not answer in time".into()))),
         };
+        // The call was sent after the request with this ticket had arrived. So its revision proves the ticket as soon
+        // as the copy has reached that revision, which may be the case already.
         self.freshness.prove_at(revision, ticket);
         self.freshness.reach(self.znodes.tree.revision());
         connection.phase = ConnectionPhase::Settling(revision, outcome);
@@ -78,7 +88,7 @@ impl Gateway {
 
     /// Does the next piece of work for a connection: answers a ping, sends a reply, or starts a call to the cluster.
     /// Returns false if the connection has to wait.
-    fn take_turn(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
+    fn do_next_work(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         let newest = self.znodes.tree.revision();
         if connection.pings > 0 && connection.session.is_some() && connection.may_reply(self.now) {
             connection.pings -= 1;
@@ -92,7 +102,7 @@ impl Gateway {
         let has_progressed = match connection.phase {
             ConnectionPhase::Greeting | ConnectionPhase::Calling(_) => false,
             ConnectionPhase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
-            // Without watches, no event can belong before the replies.
+            // Watches that take no memory do not exist. So no event can belong before the replies.
             ConnectionPhase::Settling(revision, ClusterCallOutcome::Written) if self.watches.bytes_of(id) == 0 => {
                 self.reply_to_call(id, connection, revision)?
             }
@@ -108,6 +118,7 @@ impl Gateway {
     /// each commit immediately.
     fn wait_for_commit(&mut self, id: ConnectionId, connection: &mut GatewayConnection) -> Result<bool, HangUp> {
         if connection.waits_since.is_none() && self.watches.is_empty() {
+            // Ask for a query to the leader, whose response brings the commit index.
             self.freshness.hurry();
         }
         self.wait(id, connection)
@@ -185,6 +196,7 @@ impl Gateway {
         connection: &mut GatewayConnection,
         current: state::Connection,
     ) -> bool {
+        // The size limit for the first write: a whole command of the log, less the space for the caller's identities.
         let first_write = TreeLimits::of(self.ensemble.version).command - IDENTITIES_RESERVE;
         // Read points save time but cost memory. They are used only while memory is plentiful, so that they never cause
         // a connection to be closed.
@@ -236,6 +248,7 @@ impl Gateway {
                 return Ok(false);
             }
             if lacks_proof {
+                // Make the gateway ask the cluster for a proof.
                 self.freshness.want(ticket);
                 return self.wait(id, connection);
             }

@@ -6,7 +6,11 @@ immediately, so that their results need not wait for an earlier poll to return. 
 smallest ones are merged.
 
 The *end* of a task is its final status, or the error that prevents reading it. A group is *due* while it waits for a
-thread to poll it. A ``Hangup`` stands for a request in flight, and lets another thread abort it.
+thread to poll it. A ``Hangup`` stands for a request in flight, and lets another thread abort it. The aborted request
+raises ``HungUp``.
+
+``_Watcher.add`` queues a new group. Each thread repeats two steps in ``_run``: ``_take_due_groups`` merges groups from
+the queue, and ``_poll_group`` polls them and completes the futures. The unfinished tasks then return to the queue.
 """
 
 from __future__ import annotations
@@ -69,7 +73,7 @@ class _Watcher:
         self.http = http
         self._changed = threading.Condition()
         #: The groups without a request, the most urgent one first.
-        self._due: deque[Group] = deque()
+        self._awaiting_poll: deque[Group] = deque()
         #: The requests in flight, the oldest first, each with the size of its group.
         self._in_flight: dict[Hangup, int] = {}
         self._threads = 0
@@ -83,7 +87,7 @@ class _Watcher:
         for id, future in tasks:
             group.setdefault(id, []).append(future)
         with self._changed:
-            self._due.appendleft(group)
+            self._awaiting_poll.appendleft(group)
             self._ensure_thread()
             self._abort_surplus_requests()
 
@@ -97,6 +101,7 @@ class _Watcher:
 
     def _abort_surplus_requests(self) -> None:
         """Abort some requests if there are too many. Their groups become due again, and are merged."""
+        # The requests for small groups, the smallest first.
         small = sorted(
             (one for one, size in self._in_flight.items() if size < GROUP_MAX // 4), key=self._in_flight.__getitem__
         )
@@ -113,28 +118,29 @@ class _Watcher:
         while True:
             with self._changed:
                 if group:
-                    self._due.append(group)
+                    self._awaiting_poll.append(group)
                 self._idle += 1
-                self._changed.wait_for(lambda: self._due, THREAD_IDLE_MAX)
+                self._changed.wait_for(lambda: self._awaiting_poll, THREAD_IDLE_MAX)
                 self._idle -= 1
-                if not self._due:
+                if not self._awaiting_poll:
                     self._threads -= 1
-                    self._failing_since = self._failing_since if self._threads else None
+                    if not self._threads:
+                        self._failing_since = None  # An earlier outage must not count against later tasks.
                     return
                 group, request = self._take_due_groups(), Hangup()
                 self._in_flight[request] = len(group)
                 # Beyond the limit of threads, the groups take turns.
-                wait = CROWDED_WAIT if self._due and self._threads == THREADS_MAX else WAIT
+                wait = CROWDED_WAIT if self._awaiting_poll and self._threads == THREADS_MAX else WAIT
             self._poll_group(group, wait, request)
 
     def _take_due_groups(self) -> Group:
         """Remove the first groups that are due, and merge them into one of at most ``GROUP_MAX`` tasks."""
-        group = self._due.popleft()
-        while self._due and len(group) + len(self._due[0]) <= GROUP_MAX:
-            for id, futures in self._due.popleft().items():
+        group = self._awaiting_poll.popleft()
+        while self._awaiting_poll and len(group) + len(self._awaiting_poll[0]) <= GROUP_MAX:
+            for id, futures in self._awaiting_poll.popleft().items():
                 group.setdefault(id, []).extend(futures)
-        if self._due:
-            with suppress(RuntimeError):  # The program ends.
+        if self._awaiting_poll:
+            with suppress(RuntimeError):  # No thread can start while the interpreter shuts down.
                 self._ensure_thread()
         return {id: futures for id, futures in group.items() if any(map(_is_open, futures))}
 
@@ -145,6 +151,7 @@ class _Watcher:
             ends = self._fetch_finished(list(group), wait, request) if group else {}
             self._failing_since = None
         except HungUp:
+            # `_abort_surplus_requests` aborts several requests at once. Wait for the other groups, to merge with them.
             time.sleep(MERGE_PAUSE)
         except Unavailable as error:
             failing = self._failing_since = self._failing_since or begin
@@ -172,7 +179,7 @@ class _Watcher:
         except Exception as error:
             if len(ids) == 1:
                 return {ids[0]: error}
-            # The error may concern a single task.
+            # The error may concern a single task, so ask for each task separately, without waiting.
             return {id: end for one in ids for id, end in self._fetch_finished([one], 0.0, request).items()}
 
 

@@ -61,11 +61,11 @@ class ScheduleSet:
         schedules, ``name`` must be unique in the cluster. In a Django project, ``tz`` defaults to ``TIME_ZONE``.
         """
         check_options(options, ScheduleOptions)
-        describe_schedule({}, options)
+        describe_schedule({}, options)  # Raises here, and not at the deployment, if the options are invalid.
         if name in self._declared:
             raise ValueError(f"`{self.app}` declares the schedule `{name}` twice; give each schedule its own name")
         call = call_of(task, (), {})
-        _kind_of(call)
+        _kind_of(call)  # Raises if this is not a task.
         self._declared[name] = call, options
 
     def periodic(self, name: str | None = None, **options: Unpack[ScheduleOptions]) -> Callable[[F], F]:
@@ -88,7 +88,7 @@ class ScheduleSet:
         block the later runs of its schedule. If such a run may have begun its work, it stays, and a warning is logged.
         """
         client = client or default_client()
-        wanted = self._described(client)
+        wanted = self._definitions(client)
         if dry_run:
             plan = self._plan(client, wanted, adopt)
             runs = _obsolete_runs(client, plan, wanted)
@@ -100,11 +100,13 @@ class ScheduleSet:
                 guard.check()
                 client.schedules._set(name, new)
             runs = _obsolete_runs(client, plan, wanted)
-            # If this deployment is interrupted after a removal, the next one cannot find the runs of that schedule.
+            # Runs are cancelled before their schedule is removed. If this deployment were interrupted in between, the
+            # next one could not find them otherwise.
             cancelled = _cancel(runs, runs.keys())
             for name in plan.removed:
                 guard.check()
                 client.schedules.remove(name)
+            # A schedule may have submitted another run just before its removal.
             cancelled += _cancel(runs, plan.removed)
         return replace(plan, cancelled=cancelled)
 
@@ -123,7 +125,8 @@ class ScheduleSet:
                 lines.append(f"`{name}` is deployed with another task type or timing")
         return sorted(lines)
 
-    def _described(self, client: Client) -> dict[str, dict[str, Any]]:
+    def _definitions(self, client: Client) -> dict[str, dict[str, Any]]:
+        """Return the JSON that defines each declared schedule in the cluster, by its name."""
         described = (
             client._describe_schedule((name, call), {**with_project_zone(options)})
             for name, (call, options) in self._declared.items()
@@ -175,6 +178,7 @@ def _cancel(
 
 
 def _kind_of(call: Call[Any]) -> str:
+    """Return the task type of a call. ``call.kind`` is its name, a task function, or a task of another library."""
     if isinstance(call.kind, str):
         return call.kind
     return (adapted.function if (adapted := adapt(call.kind)) else as_task(call.kind)).kind

@@ -11,9 +11,16 @@
 //! is the life of a task up to its result, its final failure or its next restart. The three `pause_before` functions
 //! check these points.
 //!
-//! A record has two positions: `number` counts the steps as they are created, and `end_order` as they end. An attempt
-//! with a checkpoint skips stored steps although its code is unchanged, so most checks do not apply to it. A
-//! **rollback** is a deployment that restores the earlier code.
+//! The record of a step has two positions: `number` counts the steps as they are created, and `end_order` as they end.
+//! It is zero until then. An attempt with a checkpoint skips stored steps although its code is unchanged, so most
+//! checks do not apply to it. Further terms:
+//!
+//! * A **rollback** is a deployment that restores the earlier code.
+//! * A wait is **withdrawn** when the handler has stopped awaiting it. A signal that it has taken, but that no code has
+//!   received, then returns to the queue.
+//! * The **sources** of a wait are the signals and steps that can end it, and its `winner` is the one that did.
+//! * The **journal** is the attempt's view of the stored steps, and an `ActiveStep` is the step that the handler is at.
+//! * `patched` is the call with which a handler chooses between old and new code. It stores its answer as a step.
 //!
 //! # Invariants
 //!
@@ -83,7 +90,8 @@ pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: 
 /// Returns the pause for a step that follows a loop which is cut short. The step must not run, because its outcome
 /// would stay stored even after a rollback.
 pub(super) fn pause_before_work(active: &ActiveStep<'_>) -> Option<TaskError> {
-    // A branch that is at a finished step may still be on its way to the wait.
+    // Suppose that the handler joins two branches. One begins this step, while the other is still at a step that has
+    // finished. That other branch may reach the wait next, so the loop is not evidently cut short.
     let has_finished_step = active.cx.journal().open().has_finished();
     if has_finished_step || active.reopening().is_some() {
         return None;
@@ -181,6 +189,8 @@ impl<'a> StepSurvey<'a> {
     fn has_left_loop(&self, wait: &StepRecord) -> bool {
         let (passed, path) = (self.passage.loop_of(&wait.name), &self.passage.path);
         let (Some(first), Some(last)) = (passed.first(), passed.last()) else { return false };
+        // `path` has the names of the reached steps in order, and `place` is a wait's index in it. The loop is
+        // unchanged if all steps from its first to its last passed wait were already stored before `wait` ended.
         let older: BTreeSet<&str> =
             self.known.all().filter(|step| !follows(step, wait)).map(|step| step.name.as_str()).collect();
         let is_unchanged = path[first.place..last.place].iter().all(|name| older.contains(name.as_str()));
@@ -200,7 +210,8 @@ impl<'a> StepSurvey<'a> {
 /// Returns true if an attempt has reached a step after the end of a wait.
 fn follows(step: &StepRecord, wait: &StepRecord) -> bool {
     let was_reached = step.began.is_some() || step.attempt > 0;
-    was_reached && step.position() > wait.position() && !(1..=wait.end_order).contains(&step.end_order)
+    let has_ended_before_wait = (1..=wait.end_order).contains(&step.end_order);
+    was_reached && step.position() > wait.position() && !has_ended_before_wait
 }
 
 /// Returns true for a restart, and for a final failure that the handler has chosen and no step has caused.
@@ -208,8 +219,9 @@ async fn ends_round(cx: &TaskCx, error: &TaskError) -> bool {
     if let Some(suspension) = error.suspension() {
         return matches!(suspension, Suspension::Restart(_));
     }
-    let is_own = error.fault() == ErrorCause::Work && error.step().is_none() && cx.journal().halted_by().is_none();
-    is_own && error.decline().is_none() && (!error.is_retryable() || !has_retry(cx).await)
+    let is_handlers_choice =
+        error.fault() == ErrorCause::Work && error.step().is_none() && cx.journal().halted_by().is_none();
+    is_handlers_choice && error.decline().is_none() && (!error.is_retryable() || !has_retry(cx).await)
 }
 
 /// Returns true if the cluster confirms that another attempt can follow a failure.
@@ -218,6 +230,7 @@ async fn has_retry(cx: &TaskCx) -> bool {
     explanation.ok().and_then(|it| it.budget).is_some_and(|budget| budget.failures < budget.retries)
 }
 
+/// Returns the error that pauses the task. Its message is `event`, followed by the name of the wait and the remedies.
 fn pause(event: &str, wait: &str, further_remedy: &str) -> TaskError {
     // The answer of an existing `patched` is stored, and may be the very reason for the pause.
     let why = format!(

@@ -5,7 +5,11 @@
 //!
 //! The decision depends on the `ErrorCause` of the error: `Work` is an ordinary failure, `Rule` an exceeded limit or a
 //! broken rule, and `Bug` a panic outside of steps or a result that cannot be sent. `Outcome` is a mistake after the
-//! code of a step has run, but before its outcome was stored.
+//! code of a step has run, but before its outcome was stored. `TaskError::fault` returns this cause.
+//!
+//! `run_handler` runs the handler, and passes any error to `prepare_report`. That function reports either a failure or
+//! a `Suspension`, which ends the attempt without using a retry. The handler may have asked for the suspension, for
+//! example to sleep, or `should_pause` may choose it. The *journal* is the attempt's view of the task's steps.
 
 use std::panic::AssertUnwindSafe;
 
@@ -55,8 +59,8 @@ pub(super) fn is_in_workflow(cx: &TaskCx) -> bool {
 /// says so, because a plain pause would run that code again each minute.
 fn after_panic(cx: &TaskCx, panic: TaskError) -> TaskError {
     let journal = cx.begun_journal();
-    // `cut_off` names a step whose code was dropped midway, and `ErrorCause::Outcome` marks code that has run without a
-    // stored outcome.
+    // `halted_by` is the error with which a step has already ended the attempt. `cut_off` names a step whose code was
+    // dropped midway.
     match (journal.and_then(StepJournal::halted_by), journal.and_then(|journal| journal.cut_off.get())) {
         (Some(halt), _) if halt.fault() == ErrorCause::Outcome => halt.clone(),
         (_, Some(step)) => panic.caused_by(ErrorCause::Outcome).at(step),
@@ -72,12 +76,14 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
         cx.log(error.message());
         pause_for(cx, &error)
     } else {
+        // Tell the cluster which step has caused the failure, if any, so that a replay knows what to repeat.
         blame_for(cx, &error).await;
         return error;
     };
     if let Suspension::Restart(restart) = &mut suspension {
         restart.effects = cx.effects().take();
     }
+    // An old cluster may be unable to pause a task. In that case, wait for its upgrade.
     if !is_relayed && !is_in_workflow(cx) {
         compat::steps::await_pauses(cx.client(), |why| cx.log(format!("the pause waits for an upgrade: {why}"))).await;
     }

@@ -5,7 +5,11 @@
 //! attempt watches this session, and cancels the task when the session has ended. A session ends when its client is
 //! killed, disconnected for too long, or lost with its machine.
 //!
-//! The node also reports what a cancelled command has printed. The cluster stores this output with the task.
+//! Attempts run inside `SessionWatcher::run`. The watcher has no client, so it only puts requests into a channel, and
+//! `SessionRequests::serve` executes them.
+//!
+//! The node also reports what a cancelled command has printed (`keep`). The cluster stores this output with the task,
+//! and clients read it with `output_of`.
 //!
 //! # Invariants
 //!
@@ -14,7 +18,7 @@
 //! * Storing its first step detaches a task from the session. If that happens before the session ends, the task is not
 //!   cancelled.
 //! * An attempt begins only if its session was alive at most `CHECK_INTERVAL` ago, or if the cluster does not respond
-//!   for `TIMEOUT`. It does not begin if it must stop in the meantime.
+//!   for `FIRST_CHECK_TIMEOUT`. It does not begin if it must stop in the meantime.
 
 use std::collections::HashMap;
 use std::future::Future;
@@ -90,7 +94,7 @@ impl SessionWatcher {
             biased;
             () = &mut cancelled => return None,
             // If the cluster does not respond, the attempt begins, and is cancelled later if necessary.
-            _ = tokio::time::timeout(TIMEOUT, liveness.wait_for(|liveness| *liveness != SessionLiveness::Unknown)) => {}
+            _ = tokio::time::timeout(FIRST_CHECK_TIMEOUT, liveness.wait_for(|liveness| *liveness != SessionLiveness::Unknown)) => {}
         }
         if *liveness.borrow() == SessionLiveness::Ended {
             let _ = self.requests.send(SessionRequest::Cancel(task));
@@ -125,7 +129,7 @@ impl SessionWatcher {
     /// Returns the state of a session. All attempts that are attached to it share one periodic check.
     fn follow(&self, session: SessionId) -> watch::Receiver<SessionLiveness> {
         let mut sessions = self.sessions.lock();
-        // Remove the sessions that are no longer watched.
+        // Remove the sessions whose `poll_session` has ended. `has_changed` fails once the sender is dropped.
         sessions.retain(|_, liveness| liveness.has_changed().is_ok());
         let liveness = sessions.entry(session).or_insert_with(|| {
             let (publisher, liveness) = watch::channel(SessionLiveness::Unknown);
@@ -214,6 +218,8 @@ async fn store_output(client: &Client, task: TaskId, fence: Fence, output: Bytes
     client.write(Operation::Report { task, fence, report: AttemptReport::Output(output) }).await.map(drop)
 }
 
+/// Reads the output of a cancelled task: from the key in which an older cluster has stored it, or else from the task's
+/// record. `hold_outputs` is true while the cluster still uses such keys.
 async fn stored_output(client: &Client, task: TaskId) -> Result<Option<Bytes>, Error> {
     match report_keys::output(client, task).await {
         None if !report_keys::hold_outputs(client).await? => {
@@ -265,7 +271,7 @@ const OUTPUT_TIMEOUT: Duration = Duration::from_millis(2_500);
 const OUTPUT_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Time for which an attempt waits for the first response about its session.
-const TIMEOUT: Duration = Duration::from_secs(3);
+const FIRST_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[cfg(test)]
 mod tests {

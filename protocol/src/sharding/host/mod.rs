@@ -5,8 +5,14 @@
 //!
 //! A *grant* gives this host one shard, and its *fence* identifies it. The session's *holding* is the list of all its
 //! grants. An *instance* is one run of a key's actor. A batch is *settled* when its sender has been told what became of
-//! its messages. The *depth* of a call counts the handlers that wait for it, and a fencing token is *spent* when an
-//! instance that had it has failed; see `shard`.
+//! its messages. The *depth* of a call counts the handlers that wait for it.
+//!
+//! Each instance gets a fencing token from its shard. The token is *spent* when an instance that had it has failed,
+//! because the successor needs a greater one. The host then writes to the cluster, and the new revision of its holding
+//! becomes the shard's next token (see `shard`).
+//!
+//! `on_batch` checks a batch with `admit`, and queues it at the key's actor. Actors are changed through `update`, which
+//! also releases a revoked shard once its last key has gone.
 //!
 //! An *order* is an instruction to the driver, which runs the actors. The host *quiesces* before its node shuts down:
 //! it refuses new work from other nodes, so that the running handlers can finish.
@@ -231,11 +237,11 @@ impl ShardHost {
     }
 
     fn on_batch(&mut self, now: Nanos, from: Endpoint, batch: Batch, callers: Option<Callers>) {
-        // A batch is late if a later request has overtaken it. Its sender may have given it up and sent later messages,
-        // so it must not run. Otherwise the sender sends it again.
-        let is_late = !self.responses.note_request(now, from, batch.id);
+        // A batch must not run if a later request has overtaken it, because its sender may have given it up and sent
+        // later messages. If the sender still wants the batch, the refusal makes it send the batch again.
+        let is_overtaken = !self.responses.note_request(now, from, batch.id);
         let depth = callers.as_ref().map_or(0, |callers| callers.depth);
-        match if is_late { Err(Response::Retry(batch.id)) } else { self.admit(now, from, &batch, depth) } {
+        match if is_overtaken { Err(Response::Retry(batch.id)) } else { self.admit(now, from, &batch, depth) } {
             Ok(()) => {
                 let key = batch.key.clone();
                 self.update(now, &key, |actor, cx| actor.enqueue(QueuedBatch::new(now, from, batch, callers), cx));
@@ -250,6 +256,8 @@ impl ShardHost {
         let number = shard_of(batch.key.as_bytes(), shards);
         let is_refused = self.is_new_work(from, depth) && !is_on(Bug::TakesWorkWhileQuiescing);
         let may_accept = self.has_room_for(batch) && !is_refused;
+        // The sender must have named a grant of this host for the key's shard, and the shard must still accept calls of
+        // this depth. Otherwise the sender tries again.
         let shard =
             self.shards.get_mut(&batch.fence).filter(|shard| shard.number == number && shard.takes(depth, None));
         let shard = shard.filter(|_| may_accept).ok_or(Response::Retry(batch.id))?;
@@ -257,6 +265,7 @@ impl ShardHost {
             return Err(Response::Rejected(batch.id, DeliveryFailure::OtherVersion { host: version }));
         }
         match self.actors.get(&batch.key) {
+            // A known key must run under the same grant, have buffer space, and hold no other batch of this sender.
             Some(actor) if actor.grant == batch.fence && actor.bytes < ACTOR_BYTES && !actor.has_batch_of(from) => {
                 Ok(())
             }
@@ -290,6 +299,7 @@ impl ShardHost {
     /// second, so expired calls need no timer.
     fn on_question(&mut self, now: Nanos, from: Endpoint, question: u64, mut ids: Vec<u64>) {
         self.responses.note_request(now, from, question);
+        // `key_of` finds the actor of an id that the host still has to respond to. All other ids are unknown.
         let keys = ids.iter().filter_map(|id| self.responses.key_of(from, *id)).cloned().collect_tree::<BTreeSet<_>>();
         ids.retain(|id| self.responses.key_of(from, *id).is_none());
         self.responses.send(from, Response::Unknown { question, ids });

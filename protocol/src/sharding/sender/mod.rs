@@ -9,6 +9,12 @@
 //! sender waits for a reply, and a *cast* is one without a reply. The *placement* says which host holds each shard. A
 //! host that stays silent is *given up*: its batches fail with an unknown outcome.
 //!
+//! `submit` appends a message to its lane, and `send_next_batch` sends the front of the lane. `on_response` passes the
+//! host's report to `settle`, which sends the next batch. If the host has returned messages, or the shard has no usable
+//! host, the key is *stalled* instead, until `retry_stalled` runs after a short delay or a new placement.
+//!
+//! Messages, batches and questions to hosts take their ids from one counter, so a greater id means a later creation.
+//!
 //! # Invariants
 //!
 //! * A key has at most one batch in flight.
@@ -49,9 +55,9 @@ pub struct ShardSender {
     retry_at: Option<Nanos>,
     review_at: Option<Nanos>,
     /// The last id at the time of the last review. Later requests are too young to be asked about.
-    reviewed: u64,
+    last_id_at_review: u64,
     /// True from [`SenderInput::Hurry`] on.
-    is_hurried: bool,
+    is_shutdown_urgent: bool,
 }
 
 /// A message that a sender shall deliver.
@@ -181,6 +187,7 @@ impl ShardSender {
         lane.bytes += message.size();
         self.totals.bytes += message.size();
         self.totals.messages += 1;
+        // The lane counts its *nested* calls, which are the calls that handlers have made.
         if depth > 0 {
             if lane.nested_calls.is_empty() {
                 lane.nested_since = now;
@@ -190,7 +197,7 @@ impl ShardSender {
         lane.waiting.push_back(Buffered { message, depth, deadline: now + timeout });
         self.review_at.get_or_insert(now + REVIEW);
         if !self.stalled.contains(key) {
-            self.advance(now, key, orders);
+            self.send_next_batch(now, key, orders);
         } else if depth > 0 {
             // The shard may be moving, and take this call although it did not take the earlier messages.
             self.retry_at.get_or_insert(now + RETRY);
@@ -204,7 +211,7 @@ impl ShardSender {
             SenderInput::Placed(placement) => {
                 self.ask(|host| !placement.hosts.contains(host), self.last_id, orders);
                 self.placement = Some(placement);
-                self.retry(now, orders);
+                self.retry_stalled(now, orders);
             }
             SenderInput::Refused => {
                 self.placement = None;
@@ -214,10 +221,10 @@ impl ShardSender {
                 responses.into_iter().for_each(|response| self.on_response(now, host, response, orders));
             }
             SenderInput::Disconnected(node) => self.ask(|host| host.node == node, self.last_id, orders),
-            SenderInput::Hurry => self.is_hurried = true,
+            SenderInput::Hurry => self.is_shutdown_urgent = true,
             SenderInput::Tick => {
                 if self.retry_at.is_some_and(|at| at <= now) {
-                    self.retry(now, orders);
+                    self.retry_stalled(now, orders);
                 }
                 if self.review_at.is_some_and(|at| at <= now) {
                     self.review(now, orders);
@@ -233,7 +240,7 @@ impl ShardSender {
     }
 
     /// Sends the next batch for a key, if it has one and none is in flight.
-    fn advance(&mut self, now: Nanos, key: &Arc<str>, orders: &mut SenderOrders) {
+    fn send_next_batch(&mut self, now: Nanos, key: &Arc<str>, orders: &mut SenderOrders) {
         let Some(lane) = self.lanes.get_mut(key).filter(|lane| !lane.is_in_flight) else { return };
         if lane.waiting.is_empty() {
             self.lanes.remove(key);
@@ -273,9 +280,10 @@ impl ShardSender {
             self.retry_at.get_or_insert(now);
         }
         match response {
-            Response::Handled(id) => self.settle(now, (host, id), usize::MAX, |_| None, orders),
-            Response::Retry(id) => self.settle(now, (host, id), 0, |_| None, orders),
+            Response::Handled(id) => self.settle(now, (host, id), ALL_DONE, |_| None, orders),
+            Response::Retry(id) => self.settle(now, (host, id), NONE_DONE, |_| None, orders),
             Response::Settled { batch, done, failed, is_moving } => {
+                // A shard that is moving counts as progress, which keeps the casts in the lane from expiring.
                 let flight = owed.batches.get(&batch).filter(|_| is_moving);
                 if let Some(lane) = flight.and_then(|flight| self.lanes.get_mut(&flight.key)) {
                     lane.progressed = Some(now);
@@ -285,9 +293,9 @@ impl ShardSender {
             }
             Response::Interrupted(id) => {
                 let failure = |message: &Message| (!message.is_call).then_some(DeliveryFailure::Unknown);
-                self.settle(now, (host, id), usize::MAX, failure, orders);
+                self.settle(now, (host, id), ALL_DONE, failure, orders);
             }
-            Response::Rejected(id, why) => self.settle(now, (host, id), usize::MAX, |_| Some(why.clone()), orders),
+            Response::Rejected(id, why) => self.settle(now, (host, id), ALL_DONE, |_| Some(why.clone()), orders),
             Response::Reply(id, outcome) => {
                 if let Some(ActorCall { key, .. }) = owed.calls.remove(&id) {
                     orders.push(match outcome {
@@ -312,14 +320,15 @@ impl ShardSender {
             if let Some(ActorCall { key, .. }) = owed.calls.remove(&id) {
                 orders.push(SenderOrder::Failed(id, key, DeliveryFailure::Unknown));
             } else if is_on(Bug::RepeatsLostBatches) {
-                self.settle(now, (host, id), 0, |_| None, orders);
+                self.settle(now, (host, id), NONE_DONE, |_| None, orders);
             } else {
-                self.settle(now, (host, id), usize::MAX, |_| Some(DeliveryFailure::Unknown), orders);
+                self.settle(now, (host, id), ALL_DONE, |_| Some(DeliveryFailure::Unknown), orders);
             }
         }
     }
 
-    /// Ends a batch in flight. The messages after the first `done` go back to their lane, unless they have a `failure`.
+    /// Ends a batch in flight. The first `done` messages have reached the actor, and the others go back to their lane.
+    /// But a message for which `failure` returns a reason fails, whatever its position.
     fn settle(
         &mut self,
         now: Nanos,
@@ -351,7 +360,7 @@ impl ShardSender {
         }
         lane.is_in_flight = false;
         if returned.is_empty() {
-            return self.advance(now, &key, orders);
+            return self.send_next_batch(now, &key, orders);
         }
         returned.into_iter().rev().for_each(|message| lane.waiting.push_front(message));
         // Expire the returned messages here. While an actor cannot start, its messages are at the host nearly all the
@@ -368,9 +377,9 @@ impl ShardSender {
         self.retry_at.get_or_insert(now + RETRY);
     }
 
-    fn retry(&mut self, now: Nanos, orders: &mut SenderOrders) {
+    fn retry_stalled(&mut self, now: Nanos, orders: &mut SenderOrders) {
         self.retry_at = None;
-        mem::take(&mut self.stalled).iter().for_each(|key| self.advance(now, key, orders));
+        mem::take(&mut self.stalled).iter().for_each(|key| self.send_next_batch(now, key, orders));
     }
 
     /// Asks these hosts about all that was sent to them up to the id `last`.
@@ -397,20 +406,22 @@ impl ShardSender {
             owed.silent_reviews = owed.silent_reviews.saturating_add(1);
             let limit = if holders.contains(&host) { SILENT_HOLDER } else { SILENT_FORMER_HOLDER };
             owed.is_given_up |= owed.silent_reviews > limit;
-            let ids = if owed.is_given_up { owed.open(self.reviewed) } else { owed.overdue_calls(now) };
+            let ids = if owed.is_given_up { owed.open(self.last_id_at_review) } else { owed.overdue_calls(now) };
             self.give_up(now, host, ids, orders);
         }
-        self.ask(|_| true, self.reviewed, orders);
-        self.reviewed = self.last_id;
+        self.ask(|_| true, self.last_id_at_review, orders);
+        self.last_id_at_review = self.last_id;
         self.review_at = (!self.lanes.is_empty() || !self.hosts.is_empty()).then(|| now + REVIEW);
     }
 
+    /// Fails the buffered messages that have expired. In an urgent shutdown, it also fails the calls of handlers,
+    /// unless their key has a batch in flight. The move of a shard counts as progress, so its casts wait longer.
     fn expire_waiting(&mut self, now: Nanos, orders: &mut SenderOrders) {
         let is_moving = |lane: &&mut KeyLane| self.placement.as_ref().is_some_and(|it| it.is_moving(&lane.key));
         self.lanes.values_mut().filter(is_moving).for_each(|lane| lane.progressed = Some(now));
         let why = if self.has_no_host() { DeliveryFailure::NoHost } else { DeliveryFailure::Expired };
-        let is_hurried = self.is_hurried;
-        let is_given_up = |lane: &KeyLane, buffered: &Buffered| is_hurried && buffered.depth > 0 && !lane.is_in_flight;
+        let is_shutdown_urgent = self.is_shutdown_urgent;
+        let is_given_up = |lane: &KeyLane, buffered: &Buffered| is_shutdown_urgent && buffered.depth > 0 && !lane.is_in_flight;
         self.fail_waiting(&why, |lane, it| lane.has_expired(it, now) || is_given_up(lane, it), orders);
     }
 
@@ -450,6 +461,10 @@ impl OwedResponses {
         self.calls.iter().filter(|(_, call)| is_overdue(call)).map(|(id, _)| *id).collect()
     }
 }
+
+/// The values of `done` in `settle` for a batch that the host has taken as a whole, or not at all.
+const ALL_DONE: usize = usize::MAX;
+const NONE_DONE: usize = 0;
 
 /// The capacity of the buffers, in bytes. A key may use no more than remains free, so one key takes at most half.
 const CAPACITY: usize = 64 << 20;

@@ -7,6 +7,16 @@ thread or to the event loop. An ``async`` function that waits may *lend* its slo
 A *job* here is one attempt in this child, and is unrelated to the jobs of the cluster. It is identified by its fencing
 token, the ``fence``. Its *work* is what its function has started: threads, coroutines and programs. A *hook* is a
 callback of the application, for example for the start of the process.
+
+An attempt passes through these methods of ``Runner``:
+
+1. ``_listen`` receives its ``Start``, and ``_start`` chooses the thread or the event loop for it.
+2. ``_serve_queue`` or ``_start_async`` calls the function.
+3. ``_finish`` takes the outcome. If some of the work may still be running, ``_await_work`` waits for it.
+4. ``_report`` sends the outcome to the supervisor.
+
+While the function runs, its ``Attempt`` calls a ``_RunnerHost``, for example to save a checkpoint. The hosts of one
+child reach the supervisor through a shared ``_Uplink``.
 """
 
 from __future__ import annotations
@@ -91,6 +101,7 @@ class Runner:
     function can use signals, and connections that are bound to the thread that has opened them.
     """
 
+    #: True if the child is a whole process, which the supervisor can kill, and not a thread.
     owns_process = False
 
     def __init__(
@@ -107,7 +118,8 @@ class Runner:
         self._context = Context()
         self._loop: LoopThread | None = None
         self._starting_loop = threading.Lock()
-        #: The ``async`` functions that wait. True for the first ``async_max``, which have lent their slots.
+        #: The ``async`` functions that wait, oldest first. The value is true if the function has lent its slot, which
+        #: only the first ``async_max`` of them may do.
         self._awaiting: dict[Job, bool] = {}
         self._async_max = async_max
         #: The number of children of this worker. They divide Django's connections among themselves.
@@ -163,7 +175,7 @@ class Runner:
         elif isinstance(message, Abandon) and (job := self.jobs.get(message.fence)):
             job.may_abandon_steps = True
         elif isinstance(message, Aborted):
-            self._tell_aborted(message)
+            self._call_abort_hooks(message)
         elif isinstance(message, Lease):
             self._uplink.lease = message
             if news := [one for job in self.jobs.copy().values() for one in _status_messages(job)]:
@@ -179,6 +191,7 @@ class Runner:
         """Call the hooks, and return the reason if the child cannot start."""
         try:
             for hook in START_HOOKS:
+                # A library such as gevent may have replaced threads with greenlets, which prevents the start.
                 if reason := green.obstacle():
                     return reason
                 if inspect.iscoroutine(called := hook()):
@@ -223,9 +236,10 @@ class Runner:
             while (messages := self.receive()) is not None and not any(isinstance(one, Exit) for one in messages):
                 for message in messages:
                     self.handle(message)
+            # The last batch of messages contains `Exit`. No attempt starts any more, but the abort hooks still run.
             for message in messages or ():
                 if isinstance(message, Aborted):
-                    self._tell_aborted(message)
+                    self._call_abort_hooks(message)
         finally:
             self._is_ending = True
             self._uplink.end_requests()
@@ -234,12 +248,12 @@ class Runner:
 
     def _start(self, start: Start) -> None:
         """Start an attempt in the event loop if it is ``async``, or else in an idle thread or a new one."""
-        job = self.jobs[start.fence] = Job(start, self._attempt(start), self._functions.get(start.kind))
+        job = self.jobs[start.fence] = Job(start, self._create_attempt(start), self._functions.get(start.kind))
         # An earlier task may have imported a library that replaces threads with greenlets.
         if reason := green.obstacle():
             self.channel.send(Broken(reason))
             self._finish(Failed(start.fence, reason))
-        elif start.gpu_ids and (holders := self._holders_of_gpus(job)):
+        elif start.gpu_ids and (holders := self._jobs_sharing_gpus(job)):
             threading.Thread(
                 target=self._call_when_gpus_are_free, args=(holders, job), name="tenure-task", daemon=threads.DAEMON
             ).start()
@@ -268,7 +282,7 @@ class Runner:
     def _call(self, job: Job) -> Outcome:
         return copy_for_attempt(self._context).run(job.call, self._event_loop)
 
-    def _holders_of_gpus(self, job: Job) -> set[int]:
+    def _jobs_sharing_gpus(self, job: Job) -> set[int]:
         """Return the fences of the other functions that have a GPU of this job. A thread can outlast its attempt."""
         own, jobs = set(job.start.gpu_ids), self.jobs.copy()
         return {fence for fence, other in jobs.items() if other is not job and own.intersection(other.start.gpu_ids)}
@@ -285,28 +299,30 @@ class Runner:
         running = job.spawn(job.call_async(), partial(self._finish_async, job))
         if self._async_max:
             # This runs after the coroutine has reached its first real wait, so a function without one keeps its slot.
-            running.get_loop().call_soon(self._note_wait, job, running)
+            running.get_loop().call_soon(self._lend_slot_if_waiting, job, running)
 
-    def _note_wait(self, job: Job, running: asyncio.Future[Outcome]) -> None:
+    def _lend_slot_if_waiting(self, job: Job, running: asyncio.Future[Outcome]) -> None:
         if not running.done():
             self._awaiting[job] = False
-            self._lend_awaiting()
+            self._lend_slots_of_waiting_jobs()
 
-    def _lend_awaiting(self) -> None:
+    def _lend_slots_of_waiting_jobs(self) -> None:
         for job, has_lent in list(itertools.islice(self._awaiting.items(), self._async_max)):
             if not has_lent:
                 self._awaiting[job] = True
+                # This message lends the slot. The attempt itself continues.
                 self.channel.send(Suspended(job.start.fence))
 
     def _finish_async(self, job: Job, running: asyncio.Future[Outcome]) -> None:
         # A coroutine that is cancelled before it has begun has no outcome.
         self._finish(job.failed(Stopped()) if running.cancelled() else running.result())
         if self._awaiting.pop(job, False):
-            self._lend_awaiting()
+            self._lend_slots_of_waiting_jobs()
 
     def _finish(self, outcome: Outcome) -> None:
         """Report the outcome of a function, but first wait for its work if the attempt was stopped or has timed out."""
         job = self.jobs[outcome.fence]
+        # `ending` records whether a step has ended the attempt. It is overdue if the function's code still goes on.
         attempt, ending = job.attempt, job.state.ending
         # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
         may_still_run = (
@@ -340,9 +356,9 @@ class Runner:
             self._uplink.steps.forget(job.start.task)
         self.end(outcome)
 
-    def _tell_aborted(self, aborted: Aborted) -> None:
+    def _call_abort_hooks(self, aborted: Aborted) -> None:
         """Call the hooks for a task that a stop, a crash or a refused result has ended permanently."""
-        attempt = self._attempt(Start(*aborted.start), is_aborted=True)
+        attempt = self._create_attempt(Start(*aborted.start), is_aborted=True)
         state_of(attempt).has_ended = True
         attempt.stop()
         error = TaskFailed(f"{attempt.task}: {aborted.message}", task=attempt.task, state=aborted.state)
@@ -357,7 +373,7 @@ class Runner:
         thread.start()
         self._abort_threads = [*filter(threading.Thread.is_alive, self._abort_threads), thread]
 
-    def _attempt(self, start: Start, *, is_aborted: bool = False) -> Attempt:
+    def _create_attempt(self, start: Start, *, is_aborted: bool = False) -> Attempt:
         attempt = Attempt(
             task=start.task,
             attempt=start.attempt,
@@ -386,7 +402,9 @@ class Runner:
             start.undoes,
             deadline=now() + (start.timeout or float("inf")),
         )
-        host = _RunnerHost(self._uplink, start, False if is_aborted else None, bool(function and function._is_async))
+        # An aborted task certainly has no retry left. For any other task, the host has to ask the cluster.
+        known_retry = False if is_aborted else None
+        host = _RunnerHost(self._uplink, start, known_retry, is_async=bool(function and function._is_async))
         state_of(attempt).assign(host, assignment, has_steps=start.has_steps)
         return attempt
 
@@ -415,6 +433,7 @@ class _Uplink:
     def connect(self, fence: int) -> Transport:
         self._refuse_forks()
         if self._http is None:
+            # The supervisor says how to reach its cluster. A pinned transport never switches to another cluster.
             self._http = Transport(Place.unpacked(self.request(fence, PLACE, {}))).pinned()
         return self._http
 
@@ -481,6 +500,7 @@ class _RunnerHost(Host):
             self.uplink.channel.send(Waiting(self.start.fence, is_waiting, self.is_async))
 
     def has_lease(self) -> bool:
+        # `survives` is the time in seconds for which this attempt may outlast the worker's lease.
         return now() < self.uplink.lease.until + self.start.survives
 
     def is_draining(self) -> bool:

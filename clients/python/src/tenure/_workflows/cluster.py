@@ -3,9 +3,18 @@
 The function's thread sends each request itself, on a persistent connection. Any node can serve the request, so it needs
 neither the worker's supervisor nor its registration. Going through the supervisor would wake four more threads.
 
-``Store`` in ``records.py`` describes the public methods. A request that fails permanently ends the attempt, usually
-with a pause of the task, because a failure would undo the steps. Much of this file handles clusters of earlier
-releases, which lack some requests and fields.
+``Store`` in ``records.py`` describes the public methods. Most of them call ``_change_step``, and get back the step's
+*record*, which is the JSON with which the cluster describes it. ``_send_until_answered`` does the retries.
+
+A request that fails permanently ends the attempt. Failing the task would undo its steps, so the store usually raises
+``Suspended``, which pauses the task. It raises ``Stopped`` if the attempt has lost its task, and ``Mistake`` if the
+cluster refuses the step itself.
+
+The *sources* of a wait are the signals and steps that can end it. A wait is *withdrawn* when the function has stopped
+awaiting it. A ``Snapshot`` holds the ended steps that this process has already read, and its *cursor* lets a node
+leave them out of the next response.
+
+Much of this file handles clusters of earlier releases, which lack some requests and fields.
 """
 
 from __future__ import annotations
@@ -56,6 +65,7 @@ class ClusterStore(TaskRequests):
         except TenureError as error:
             raise _pause_or_stop("", "the steps cannot be read", error) from None
         listed = {record["name"]: record for page in (first, *others) for record in page["steps"]}
+        # A partial response leaves out the cached steps. Any other response replaces them.
         base = known if first.get("is_partial") else Snapshot()
         self._snapshot = base.updated(first["cursor"], listed.values()) if first.get("cursor") else Snapshot()
         self._cache.put(self._attempt.task, self._snapshot)
@@ -80,13 +90,13 @@ class ClusterStore(TaskRequests):
         return pages
 
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
-        return self._change(name, "run", "undo", {"task": describe_undo(undo)})
+        return self._change_step(name, "run", "undo", {"task": describe_undo(undo)})
 
     def save(self, name: str, outcome: dict[str, Any]) -> Record:
-        return self._change(name, "run", "store", outcome)
+        return self._change_step(name, "run", "store", outcome)
 
     def retry(self, name: str, tries: int, error: str, pause_ms: int) -> Record:
-        return self._change(name, "run", "retry", {"tries": tries, "error": error, "pause_ms": pause_ms})
+        return self._change_step(name, "run", "retry", {"tries": tries, "error": error, "pause_ms": pause_ms})
 
     def blame(self, name: str) -> None:
         # An older cluster refuses this, and its replays run all failed steps again.
@@ -95,7 +105,7 @@ class ClusterStore(TaskRequests):
             self._connect().send("POST", f"{self._path}/blame", body, repeatable=True)
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
-        return self._change(name, kind, "wait", {"for": "time" if kind == "sleep" else kind, **end})
+        return self._change_step(name, kind, "wait", {"for": "time" if kind == "sleep" else kind, **end})
 
     def win(self, name: str, losers: Sequence[str], *, is_open: bool) -> bool:
         body = {"fence": self._attempt.fence, "name": name, "losers": losers, "is_open_race": is_open}
@@ -113,7 +123,7 @@ class ClusterStore(TaskRequests):
         if not record.get("can_withdraw"):
             return self._imitate_withdrawal(record, id)
         fields = {"is_cancelled": True, "requeued_as": id} if is_cancelled else {}
-        return self._change(record["name"], "signal", "withdraw", fields)
+        return self._change_step(record["name"], "signal", "withdraw", fields)
 
     def _imitate_withdrawal(self, record: Record, id: str) -> Record:
         """Imitate a withdrawal in a cluster before version 11.
@@ -139,13 +149,15 @@ class ClusterStore(TaskRequests):
     def add_children(
         self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
+        # `submitted` children exist already. The others are sent in parts, each of which is one request.
         total, parts = submitted + len(calls), parts_of(describe_member(call, (), options) for call in calls)
         # A step without children needs a request, too.
-        for part in chain([next(parts, [])], parts):
+        first_part = next(parts, [])
+        for part in chain([first_part], parts):
             body = {"total": total, "first": submitted + 1, "tasks": part}
             if undo is not None and not submitted:
                 body["undo"] = describe_undo(undo)
-            record = self._change(name, "children", "children", body)
+            record = self._change_step(name, "children", "children", body)
             submitted += len(part)
         return record
 
@@ -164,7 +176,7 @@ class ClusterStore(TaskRequests):
         """
         listed, only = record["children"].get("tasks"), record["children"].get("only")
         is_summary = listed is None and bool(only)
-        members = listed or ([_with_short_input(only)] if is_summary else self._members(record["children"]))
+        members = listed or ([_with_short_input(only)] if is_summary else self._read_job_members(record["children"]))
         if not has_ended(record):
             return list(members)
         children = list(with_whole_outputs(self._connect(), members))
@@ -173,22 +185,23 @@ class ClusterStore(TaskRequests):
             self._cache.put_children(self._attempt.task, self._snapshot, record, children)
         return children
 
-    def _members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
+    def _read_job_members(self, children: Mapping[str, Any]) -> Iterator[Mapping[str, Any]]:
         # The children form a job, whose members are numbered from 1. Without children, there is no page to read.
-        path, first = f"/v1/jobs/{escape(children['job'])}/tasks", min(1, children["total"])
+        path = f"/v1/jobs/{escape(children['job'])}/tasks"
+        first = 1 if children["total"] else 0
         while first:
-            page = self._page(path, {"id": children["job_id"], "from": first, "limit": PAGE})
+            page = self._read_job_page(path, {"id": children["job_id"], "from": first, "limit": PAGE})
             yield from map(self._with_input, page["tasks"])
             first = page.get("next")
 
-    def _page(self, path: str, query: dict[str, Any]) -> Any:
+    def _read_job_page(self, path: str, query: dict[str, Any]) -> Any:
         try:
             return self._send_until_answered("GET", with_query(path, {**query, "inputs": self._lists_inputs}), None)
         except TenureError as error:
             if not (self._lists_inputs and is_unknown_parameter(error)):
                 raise
         self._lists_inputs = False
-        return self._page(path, query)
+        return self._read_job_page(path, query)
 
     def _with_input(self, child: Mapping[str, Any]) -> Mapping[str, Any]:
         """Add the input and the headers, which a node of release 0.8.0 does not list."""
@@ -202,7 +215,7 @@ class ClusterStore(TaskRequests):
         except TenureError as error:
             raise _pause_or_stop("", "the steps cannot be read", error) from None
 
-    def _change(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
+    def _change_step(self, name: str, kind: str, verb: str, fields: dict[str, Any]) -> Record:
         """Send a change of one step, and return its record. Drop optional fields if an older node refuses them."""
         try:
             body = {"fence": self._attempt.fence, "name": name, **fields}
@@ -212,7 +225,7 @@ class ClusterStore(TaskRequests):
         except TenureError as error:
             if not OPTIONAL_FIELDS.isdisjoint(fields) and (is_unknown_field(error) or needs_upgrade(error)):
                 required = {key: it for key, it in fields.items() if key not in OPTIONAL_FIELDS}
-                return self._change(name, kind, verb, required)
+                return self._change_step(name, kind, verb, required)
             if _needs_version_9(fields) and (needs_upgrade(error) or is_unknown_field(error)):
                 why = f"the step `{name}` needs cluster version 9; the task resumes once all nodes are upgraded"
                 raise Suspended(blamed(name, kind), why) from None
@@ -233,13 +246,15 @@ class ClusterStore(TaskRequests):
         If the request stores the outcome of the step ``outcome_of``, it also waits while the cluster is full, because a
         pause would run the step's code again.
         """
-        pause, refusals = 0.0, 0
+        pause, internal_errors = 0.0, 0
         noted: set[str] = set()
         while True:
             try:
                 return self._connect().send(method, path, body, repeatable=True, once=True).json()
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
+                # Two kinds of requests do not wait for an upgrade. A cluster that only lacks version 9 can pause the
+                # task instead, and a task can continue without the `NO_WAIT_FIELDS`.
                 if needs_upgrade(error) and not _needs_version_9(body or {}) and NO_WAIT_FIELDS.isdisjoint(body or ()):
                     note = "the step waits for an upgrade"
                 elif outcome_of is not None and error.code == "quota":
@@ -248,10 +263,12 @@ class ClusterStore(TaskRequests):
                         QUOTA_PAUSE_MIN,
                         QUOTA_PAUSE_MAX,
                     )
-                    refusals = 0
+                    internal_errors = 0
                 else:
-                    refusals += not isinstance(error, Unavailable)
-                    if not is_transient(error) or refusals > REFUSALS_MAX:
+                    # An outage is waited out. Other transient errors are retried only a few times.
+                    if not isinstance(error, Unavailable):
+                        internal_errors += 1
+                    if not is_transient(error) or internal_errors > INTERNAL_ERRORS_MAX:
                         raise
                 if note and note not in noted:
                     noted.add(note)
@@ -307,4 +324,4 @@ QUOTA_PAUSE_MIN = 0.25
 QUOTA_PAUSE_MAX = 5.0
 
 #: The number of repetitions of a request that has met an internal error.
-REFUSALS_MAX = 5
+INTERNAL_ERRORS_MAX = 5

@@ -2,7 +2,12 @@
 
 To take a lock, :meth:`Claim.take` sends a claim under a session, and polls the claim until it is granted. It then
 returns a guard. One such claim is a *try*. If the client has opened the session itself and loses it during the wait,
-the next try uses a new session. A ``view`` is the JSON with which a node describes a claim.
+the next try uses a new session. A ``view`` is the JSON with which a node describes a claim, and ``end`` is the deadline
+of the wait, on the monotonic clock.
+
+Each try is one call of ``_claim_once``, which runs ``_send_claim`` and then ``_wait_for_grant``. The cleanup after a
+failed try depends on who owns the session. If the caller has passed one (``self.session``), the claim is released.
+Otherwise the try closes the session that it has opened, which also ends the claim.
 
 Invariants:
 
@@ -56,15 +61,18 @@ class Claim(Generic[G]):
         wait = wait.total_seconds() if isinstance(wait, timedelta) else None if wait is True else wait
         end, is_first = end_of(wait), True
         while True:
-            own_hangup()  # Raises if this thread waits for a coroutine that was cancelled.
+            # The async client runs this method in a thread. This call raises if its coroutine was cancelled.
+            own_hangup()
             try:
-                if guard := self._try(end, is_first):
-                    guard._claim_again, guard._wait = self._take_again, wait and max(wait, 0.0)
+                if guard := self._claim_once(end, is_first):
+                    guard._claim_again = self._take_again
+                    guard._wait = None if wait is None else max(wait, 0.0)
                     guard._is_exclusive = self.path.startswith(EXCLUSIVE_PATHS) and not self.fields.get("shared")
                     return guard
             except (Held, Unavailable) as error:
-                # A wrong address must not be taken for an outage.
-                if not (self.http.has_responded or error.code == "no-quorum") or not _pause_within(end):
+                # If no node has ever responded, the address may be wrong, and waiting would only hide that.
+                has_reached_cluster = self.http.has_responded or error.code == "no-quorum"
+                if not has_reached_cluster or not _pause_within(end):
                     raise
             is_first = False
 
@@ -72,14 +80,15 @@ class Claim(Generic[G]):
         """Make the same claim again, optionally with other fields."""
         return replace(self, fields=fields or self.fields).take(wait)
 
-    def _try(self, end: float, is_first: bool) -> G | None:
+    def _claim_once(self, end: float, is_first: bool) -> G | None:
         """Make one claim. Returns ``None`` if another one must follow."""
         # A claim made after the deadline does not queue, so that its refusal names the holders.
         may_wait = time.monotonic() < end
-        # Such a claim follows a response of the cluster, so it may take as long as the first one.
+        # The first claim gets the client's full timeout. So does a claim after the deadline, because it follows a
+        # response of the cluster. The requests of all other claims end soon after the deadline.
         requests_end = end if may_wait and not is_first else math.inf
-        with ExitStack() as undo:
-            session = self.session or undo.enter_context(self.open_session(self._timeout(requests_end)))
+        with ExitStack() as cleanup:
+            session = self.session or cleanup.enter_context(self.open_session(self._timeout(requests_end)))
             if self.session and not session.valid_for:
                 raise Lost(f"session {session.id} may have ended", code="lost", hint="open a new session")
             claim = None
@@ -87,10 +96,11 @@ class Claim(Generic[G]):
                 view = self._send_claim(session, may_wait, end, self._timeout(requests_end))
                 if self.session:
                     claim = f"{self.path}/claims/{view['claim']}"
-                    undo.callback(session._release, claim)
+                    cleanup.callback(session._release, claim)
                 view = self._wait_for_grant(session, view, end)
             except Unavailable:
-                undo.pop_all()
+                # The usual cleanup would block during the outage, so it is done in the background instead.
+                cleanup.pop_all()
                 if claim:
                     session._release(claim, may_block=False)
                 elif not self.session:
@@ -98,16 +108,16 @@ class Claim(Generic[G]):
                 raise
             except Lost:
                 # The cluster does not know the session, for example because it was restored.
-                if not self._may_replace(session, may_wait):
+                if not self._may_replace_session(session, may_wait):
                     raise
                 time.sleep(PAUSE)
                 return None
             # Cluster time stands still during an outage, so a grant can arrive after the session has expired here.
             if view.get("fence") is not None and session.valid_for:
                 guard = self.guard(session._http, session, self.path, view, owns_session=self.session is None)
-                undo.pop_all()
+                cleanup.pop_all()
                 return guard
-            self._check_next_try(session, view, may_wait)
+            self._raise_unless_may_claim_again(session, view, may_wait)
             if not self.session and not session.valid_for:
                 session._close_later()
             return None
@@ -118,6 +128,8 @@ class Claim(Generic[G]):
 
     def _send_claim(self, session: Session, may_wait: bool, end: float, timeout: float) -> Any:
         """Send the claim until a node responds, for as long as the wait and the session last."""
+        # `identity` holds the idempotency key. It `is_in_doubt` if a request may have been executed without a response,
+        # and it `may_repeat` if a further request cannot create a second claim. `stay` lets the claim wait in line.
         identity, body = WriteIdentity(), {**self.fields, "session": session.id, "stay": may_wait}
         send = partial(session._http.send, "POST", self.path, body, identity=identity)
         try:
@@ -132,10 +144,10 @@ class Claim(Generic[G]):
                 time.sleep(PAUSE)
                 timeout = self._timeout(end)
         except BaseException as error:
-            # A write is in doubt if one of its tries may have been executed. Only then is there a claim to withdraw.
+            # There is a claim to withdraw only if one of the requests may have been executed.
             if not identity.is_in_doubt:
                 raise
-            # A session that was opened for this claim is closed by the caller.
+            # `_claim_once` closes a session that it has opened itself, so only the caller's session needs care here.
             if self.session and identity.may_repeat:
                 session._withdraw_later(partial(self._withdraw, session, send), lambda: identity.may_repeat)
             elif self.session:
@@ -149,7 +161,7 @@ class Claim(Generic[G]):
             raise
 
     def _withdraw(self, session: Session, send: Callable[[], Reply]) -> None:
-        """Repeat a claim that got no response, and release it."""
+        """Repeat a claim that got no response in order to learn its id, and release it."""
         try:
             session._release(f"{self.path}/claims/{send().json()['claim']}")
         except TenureError as error:
@@ -171,7 +183,7 @@ class Claim(Generic[G]):
                     raise
         return view
 
-    def _check_next_try(self, session: Session, view: Any, may_wait: bool) -> None:
+    def _raise_unless_may_claim_again(self, session: Session, view: Any, may_wait: bool) -> None:
         """Raise an error unless a claim that has not become a guard may be made again."""
         state, is_valid = view.get("state"), session.valid_for > 0
         if state == "settled":
@@ -182,11 +194,11 @@ class Claim(Generic[G]):
         elif view.get("fence") is not None and not may_wait:
             message = f"session {session.id} expired before the response to its claim arrived"
             raise Lost(message, code="lost", hint="try again, or increase `wait` or `ttl`")
-        elif not self._may_replace(session, may_wait):
+        elif not self._may_replace_session(session, may_wait):
             message = f"the claim of session {session.id} ended before it was granted"
             raise Lost(message, code="lost", maybe_applied=self._is_barrier)
 
-    def _may_replace(self, session: Session, may_wait: bool) -> bool:
+    def _may_replace_session(self, session: Session, may_wait: bool) -> bool:
         """Return true if the claim may be made again with a new session. Closing the client ends the wait."""
         return may_wait and session._is_open() and not self.session and not self._is_barrier
 

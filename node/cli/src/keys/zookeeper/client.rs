@@ -3,6 +3,10 @@
 //! In ZooKeeper's protocol, an *xid* is the number of a request, which its reply repeats, and a *zxid* is the number of
 //! a change to the data. `Welcome` is the server's reply to the connect request; it has the id, password and timeout of
 //! the session.
+//!
+//! Requests are pipelined: `send` only queues one, and `receive` returns the replies in the same order. `call` does
+//! both. Its outer error means that the connection has failed, and the inner one that the server has refused the
+//! request. `require` treats both as errors.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -80,6 +84,7 @@ impl ZooKeeper {
         hello.encode(&mut client.unsent);
         client.session =
             Welcome::decode(&client.read_frame().await?).map_err(|error| connection_error(address, error))?;
+        // ZooKeeper refuses an expired session by granting it no time.
         if client.session.timeout_ms <= 0 {
             return Err(connection_error(address, wire::Code::SESSION_EXPIRED));
         }
@@ -97,6 +102,7 @@ impl ZooKeeper {
             _ => Err(refused()),
         };
         let (challenge, nonce) = (exchange(Bytes::new()).await?, format!("{:032x}", rand::random::<u128>()));
+        // `expected` is the reply with which the server proves that it knows the password, too.
         let (response, expected) = sasl::SaslResponse::to(&challenge, user, password, &nonce).ok_or_else(refused)?;
         if exchange(response.into()).await? == expected { Ok(()) } else { Err(refused()) }
     }
@@ -157,6 +163,7 @@ impl ZooKeeper {
             self.events.extend((self.events.len() < EVENTS_MAX).then_some(event));
             return Ok(None);
         }
+        // Replies arrive in order, so this one must belong to the oldest pending request.
         let (_, op) =
             self.pending.pop_front().filter(|(next, _)| *next == xid).ok_or(wire::Malformed).map_err(malformed)?;
         self.zxid = self.zxid.max(zxid);

@@ -7,6 +7,10 @@
 //! If that node is lost, the caller may run the command again. `CopiedPrefix` then holds the length and the hash of the
 //! part that was already printed, so the new output continues after that part, provided that it begins the same.
 //!
+//! A `CommandOutput` describes the streams of one finished command. Printing goes through `copy`, and writing to a
+//! temporary file through `copy_to_draft`. They differ only in the error for a damaged file. Both call `transfer`,
+//! which fetches each piece with `piece`.
+//!
 //! # Invariants
 //!
 //! * Each piece is a request of its own. So any node can send the next one, and a slow reader holds no connection.
@@ -53,7 +57,9 @@ pub(crate) struct OutputFetcher {
     output: Output,
     /// Time limit for a cluster that does not respond.
     outage_max: Option<Duration>,
+    /// The nodes whose files cannot be read, each with the time since which this reader has waited for it.
     absent: RefCell<Absences>,
+    /// The directory that receives the returned files.
     destination: Arc<Mutex<Destination>>,
 }
 
@@ -118,6 +124,7 @@ impl OutputFetcher {
             // The contacted node checks the hash of a file that fits into one piece.
             let whole = self.piece(file, request(command, stream, 0, LOAD_MAX)).await;
             match whole {
+                // A lost stderr is no error here. `copy_stderr` warns about it later.
                 Err(OutputError::Missing(_)) if stream == OutputStream::Stderr => {}
                 whole => command.complete(stream, whole?.to_vec()),
             }
@@ -193,7 +200,9 @@ impl OutputFetcher {
             if piece.is_empty() {
                 return Ok(false);
             }
-            sink(read.add_beyond(copied, &piece).ok_or_else(differs)?).map_err(OutputError::Other)?;
+            // `read` covers this run's stream from its beginning. Only the bytes beyond `copied` are passed on.
+            let new_bytes = read.add_beyond(copied, &piece).ok_or_else(differs)?;
+            sink(new_bytes).map_err(OutputError::Other)?;
             if read.bytes > copied.bytes {
                 copied.clone_from(&read);
             }
@@ -233,9 +242,10 @@ impl OutputFetcher {
             return since.elapsed() < ABSENCE_MAX;
         }
         let listed = cluster.fetch(MEMBERS.at(())).await;
-        let is_unknown = listed.is_ok_and(|listed| listed.members.iter().all(|member| member.node != file.node));
+        let is_not_a_member = listed.is_ok_and(|listed| listed.members.iter().all(|member| member.node != file.node));
         let now = Instant::now();
-        let since = self.absent.borrow_mut().begin(&file.node, is_unknown, now);
+        let since = self.absent.borrow_mut().begin(&file.node, is_not_a_member, now);
+        // Only the call that has begun the wait tells the user.
         if since == now {
             self.output.note(format!("{}; trying again for {ABSENCE_MAX:?}", why.message));
         }

@@ -1,10 +1,16 @@
 //! The table of task logs: the output that the attempts on a node have printed, stored within the node's limits.
 //!
 //! A log is a sequence of pieces. A piece is a file, or a buffer in memory on a node without a data directory. If a
-//! limit is exceeded, a piece is removed as a whole: the [shares](super::shares) choose an owner, which is a group of
-//! task types or a tenant. That owner loses the oldest piece of an attempt that has ended. If all its attempts are
-//! running, it loses the first piece of its largest log. When disk space is short, [`spare`] may also delete files
-//! without telling the table.
+//! limit is exceeded, a piece is removed as a whole. A log that exceeds the limit for one attempt loses its own oldest
+//! piece.
+//!
+//! For the limits of the node, each piece has an *owner*, which is a group of task types or a tenant. An owner's
+//! *share* is the set of its pieces, and [shares](super::shares) chooses the owner that must give up a piece. That
+//! owner loses the oldest piece of an attempt that has ended. If all its attempts are running, it loses the first piece
+//! of its largest log.
+//!
+//! The module [`spare`] keeps disk space free for the replicated log. It ranks expendable files by their `Worth`, and
+//! may delete pieces without telling the table. So the file of a piece can be missing at any time.
 //!
 //! # Invariants
 //!
@@ -85,6 +91,7 @@ pub(super) struct LogTable {
     pieces: BTreeMap<TaskLogId, VecDeque<LogPiece>>,
     /// The share of all owners together.
     all: LogShare<TaskLogId>,
+    /// The end position and the owner of each attempt's log. They outlast the pieces and a restart.
     index: LogIndex,
     is_running: Box<dyn Fn(Attempt) -> bool + Send>,
     next_serial: u64,
@@ -142,6 +149,7 @@ impl LogTable {
     /// Stores output that begins at position `at`.
     pub(super) fn append(&mut self, log: TaskLogId, owner: LogOwner, at: u64, bytes: &[u8]) -> io::Result<()> {
         self.make_room(bytes.len() as u64)?;
+        // The last piece is continued if it is not full, the output follows it without a gap, and its file exists.
         let exists =
             |last: &LogPiece| self.directory.as_ref().is_none_or(|directory| path(directory, log, last.start).exists());
         let can_continue =
@@ -173,9 +181,9 @@ impl LogTable {
         self.all.add(last.owner, last.serial, log, bytes.len() as u64);
         // The index is updated only at the first write of a piece, and when a log is removed.
         if at == start {
-            self.note_end(log, owner, at + bytes.len() as u64);
+            self.record_end_in_index(log, owner, at + bytes.len() as u64);
         }
-        self.shrink(log);
+        self.enforce_limits(log);
         Ok(())
     }
 
@@ -193,7 +201,7 @@ impl LogTable {
     /// Removes pieces until the disk of the data directory has space for `adding` more bytes. Returns true if it has.
     /// This precedes the removal by [`spare`], which knows no owners.
     pub(super) fn free_disk_space(&mut self, data: &Path, adding: u64) -> bool {
-        // Spare outputs are worth less than logs, so they are evicted before any piece.
+        // This call deletes only files that are worth less than logs. A piece is evicted if that is not enough.
         while !spare::make_room(data, adding, Worth::SpareOutput) {
             // The disk lacks either bytes or inodes. Each piece takes one inode.
             let excess =
@@ -311,7 +319,7 @@ impl LogTable {
         });
     }
 
-    fn note_end(&mut self, log: TaskLogId, owner: LogOwner, end: u64) {
+    fn record_end_in_index(&mut self, log: TaskLogId, owner: LogOwner, end: u64) {
         if log.stream.is_none() {
             self.index.set(log.attempt, LogIndexEntry { end, owner });
         }
@@ -323,7 +331,7 @@ impl LogTable {
     }
 
     /// Removes pieces until the limits are kept. `log` has just grown.
-    fn shrink(&mut self, log: TaskLogId) {
+    fn enforce_limits(&mut self, log: TaskLogId) {
         while self.size(log) > self.limits.attempt
             && let Some(serial) = self.pieces.get(&log).and_then(VecDeque::front).map(|oldest| oldest.serial)
         {
@@ -359,7 +367,7 @@ impl LogTable {
         if pieces.is_empty() {
             self.pieces.remove(&log);
             if piece.len > 0 {
-                self.note_end(log, piece.owner, piece.start + piece.len);
+                self.record_end_in_index(log, piece.owner, piece.start + piece.len);
             }
             // An open file would keep its space.
             self.open.take_if(|(open_log, _)| *open_log == log);
@@ -378,6 +386,7 @@ fn write(open: &mut Option<(TaskLogId, File)>, path: &Path, log: TaskLogId, len:
         }
     };
     file.write_all(bytes)?;
+    // This is true each time that the file grows past a multiple of `FLUSH_EVERY`.
     if len % FLUSH_EVERY + bytes.len() as u64 >= FLUSH_EVERY {
         platform::system().drop_cache(file);
     }

@@ -2,7 +2,12 @@
 //!
 //! This is a part of `tenure explain`, which tells a user why a task has not finished. For example, a workflow may wait
 //! for a signal that was never sent. The `read_` methods first fetch the facts from the cluster, and the other methods
-//! turn them into sentences. A `one_per` key is a concurrency key: of all tasks with that key, only one runs at a time.
+//! turn them into sentences, each of which is a `Reason`.
+//!
+//! The methods belong to `ExplanationFacts`. Its field `task` has the state and the history of the explained task, and
+//! `details` has its further data, if available. A task *sleeps* while it waits at a step without a running attempt,
+//! for example for a timer, a signal or its children. A `one_per` key is a concurrency key: of all tasks with that key,
+//! only one runs at a time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -70,7 +75,8 @@ impl ExplanationFacts {
         Ok(())
     }
 
-    /// Finds the closing and the sleeping tasks among those that the reasons name.
+    /// Finds out which of the tasks ahead of this one are closing or sleeping. The tasks ahead are its dependencies
+    /// (`plan.after`) and the holder of its `one_per` key.
     pub(super) async fn read_tasks_ahead(&mut self, client: &Client) -> Result<(), Error> {
         let Some(known) = &self.details else { return Ok(()) };
         let earlier = known.plan.iter().flat_map(|plan| &plan.after).copied().take(NAMED_MAX);
@@ -79,6 +85,7 @@ impl ExplanationFacts {
         if ahead.is_empty() {
             return Ok(());
         }
+        // A task that the client's token may not see comes back as `None`.
         for (known, id) in describe_own(client, &ahead).await?.into_iter().zip(ahead) {
             let Some(known) = known else { continue };
             self.steps.closing_ahead.extend(known.is_closing.then_some(id));
@@ -189,6 +196,7 @@ impl ExplanationFacts {
             "it has {signals} that only its replay can receive; run `tenure task replay {id}` when no other task with \
              its key is unfinished"
         );
+        // The advice applies only to a dead task that was not replayed yet, and is not the child of a step.
         is_listed(known).then(|| reason(ReasonCode::Failed, text))
     }
 
@@ -200,7 +208,7 @@ impl ExplanationFacts {
     }
 
     /// Returns the history of a pending task since its last suspension, newest first. Failures before that suspension
-    /// do not delay the task.
+    /// do not delay the task. A suspension shows as an *open grant*: an attempt whose end has no line in the history.
     pub(super) fn since_suspension(&self) -> impl Iterator<Item = &HistoryLine> {
         let history = &self.task.history;
         history.iter().rev().take_while(move |line| !line.is_open_grant(history))
@@ -216,6 +224,7 @@ impl ExplanationFacts {
             return format!("it has cancelled {}", self.children_of(step));
         }
         // Steps are undone from the last to the first, one at a time.
+        // `undone_by` is the id of a step's undo task, so the greatest id belongs to the newest undo task.
         let undone = self.steps.closing.iter().filter_map(|step| Some((step.undone_by?, &step.name)));
         match undone.max() {
             Some((by, name)) => format!("{by} undoes its step `{}`; see `tenure explain {by}`", name.escape_debug()),
@@ -250,6 +259,7 @@ pub fn paused_at(step: &str) -> String {
     if step.is_empty() { "paused".to_owned() } else { format!("paused at the step `{}`", step.escape_debug()) }
 }
 
+/// Finds the undo tasks without a result that these steps of the task `id` name, and reads the stage of each.
 async fn failed_undos(client: &Client, id: TaskId, steps: &[StepRecord]) -> Result<Vec<FailedUndo>, Error> {
     let undone = Vec::from_iter(failed_undos_of(id, steps).into_iter().take(FAILED_UNDOS_MAX));
     let known = describe_own(client, &Vec::from_iter(undone.iter().map(|(task, _)| *task))).await?;

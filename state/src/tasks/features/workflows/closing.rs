@@ -1,11 +1,17 @@
-//! The end of a workflow: its children are cancelled, its steps are undone, and finally its rows are removed (W7 and W8
-//! in `docs/internals/rules.md`).
+//! The end of a workflow: its children are cancelled, its steps are undone, and finally its *rows*, which are its
+//! steps and queued signals, are removed (W7 and W8 in `docs/internals/rules.md`).
 //!
 //! Suppose that an order is cancelled after it has charged a card, while a child is packing the parcel. The order is
-//! now **closing**: it waits until the child has stopped, and then runs its undo tasks in reverse order.
+//! then **closing**: it waits until the child has stopped, and then runs its undo tasks in reverse order.
 //!
 //! A child that is closing counts as stopping in its job, so the undo tasks of a tree run from its leaves to its root.
 //! Tasks that depend on a closing task wait, and so do other tasks with its `one_per` key (W11).
+//!
+//! `begin_closing` runs when the task ends. `go_on_closing` submits one undo task at a time, and calls `end_closing`
+//! when none is left. After the task's record is removed, `discard_steps` removes the rows in portions.
+//!
+//! The children of a step form a job, which the task *owns*. A task's *standing* says whether it sleeps, is paused or
+//! is closing. Undo tasks have two sources: steps, and the *undo records* that an attempt has stored outside of steps.
 //!
 //! The type `Step`, and parameters of that type, are the context of the command that is being applied. Everywhere else,
 //! a step is a step of a workflow. `by` is an undo task: the task by which a step is undone.
@@ -28,9 +34,10 @@ use crate::version::Version;
 impl Tasks {
     /// Prepares the end of a task, before its state changes. It is closing from then on, if anything is left to do.
     pub(in crate::tasks) fn begin_closing(&mut self, id: TaskId, has_result: bool) {
-        // The task stops sleeping or pausing. If it is itself an undo task, its outcome is recorded in the step that it
-        // undoes.
+        // The task stops sleeping or pausing.
         self.workflows.take_standing(id);
+        // If the task is itself an undo task, its outcome is recorded in the step that it undoes. A result clears an
+        // earlier failure, and a missing result records one.
         if has_result {
             let undone = self.workflows.failed_to_undo(id);
             self.workflows.edit_failed_undo(id, |step| step.has_failed_undo = false);
@@ -66,6 +73,7 @@ impl Tasks {
         let has_jobs = self.workflows.open_jobs_of(id).next().is_some() || self.jobs.has_leftovers(id);
         let has_children = has_jobs && !is_on(Bug::UndoesBesideChildren);
         // The undo records of the last attempt are newer than all steps, so they are undone first.
+        // `undo_next` submits the task of such a record, and returns false if there is none.
         if has_children || self.undo_next(id, ClusterTime::NEVER, Duration::ZERO, step) || self.undo_step(id, step) {
             return;
         }
@@ -124,11 +132,12 @@ impl Tasks {
         if self.version < Version::V11 || self.workflows.failed_undos.is_empty() {
             return false;
         }
+        // Every name sorts after the empty one, so this visits all steps of the task.
         let mut failed = self.workflows.steps_after(id, "").filter_map(|stored| stored.record.failed_undo());
         failed.any(|by| self.records.contains_key(&by))
     }
 
-    /// Returns the [`StepRecord::failed_undos_in_children`] of the steps of a task, by their names (W27).
+    /// Returns the [`StepRecord::failed_undos_in_children`] of the steps of a task, by their step_of_job (W27).
     ///
     /// Suppose that a child has charged a card and failed, and that its refund has failed too. A replay of the parent
     /// would charge the card again, so the operator must be told to replay the refund first.
@@ -137,18 +146,20 @@ impl Tasks {
         if self.workflows.failed_undos.is_empty() || !self.has_failed(task) {
             return found;
         }
-        let mut names: BTreeMap<JobId, &str> = BTreeMap::new();
+        // First map each job of children, present or former, to the name of its step.
+        let mut step_of_job: BTreeMap<JobId, &str> = BTreeMap::new();
         for step in self.workflows.steps_after(task, "").map(|stored| &stored.record) {
             let own = step.children.as_ref().map(|children| children.job);
             let jobs = own.into_iter().chain(step.former_children.map(|(job, _)| job));
-            names.extend(jobs.map(|job| (job, step.name.as_str())));
+            step_of_job.extend(jobs.map(|job| (job, step.name.as_str())));
         }
-        if names.is_empty() {
+        if step_of_job.is_empty() {
             return found;
         }
+        // Then climb from each task with a failed undo through the jobs of its ancestors, until one is in that map.
         for (by, (descendant, name)) in self.workflows.failed_undos.iter().rev().take(VISITED_MAX) {
             let jobs = successors(self.jobs.of(*descendant), |job| self.jobs.of(self.jobs.owner(*job)?));
-            let Some(step) = jobs.take(MAX_TREE_LEVELS).find_map(|job| names.get(&job).copied()) else { continue };
+            let Some(step) = jobs.take(MAX_TREE_LEVELS).find_map(|job| step_of_job.get(&job).copied()) else { continue };
             let listed = found.entry(step).or_default();
             if listed.len() < LISTED_MAX {
                 listed.push((UndoneStep { task: *descendant, name: name.to_string() }, *by));
@@ -208,6 +219,7 @@ impl Workflows {
         }
     }
 
+    /// Removes and returns the undo task of the last step that has one.
     pub(super) fn pop_undo(&mut self, task: TaskId) -> Option<StepUndo> {
         let key =
             if is_on(Bug::UndoesStepsForwards) { self.undos_of(task).next() } else { self.undos_of(task).next_back() }?;

@@ -4,7 +4,12 @@ For example, ``list[tuple[int, date]]`` becomes a ``Homogeneous`` list of a ``Fi
 ``Instance`` of ``int`` and a ``Parsed`` date. An annotation that is not understood becomes ``ANY``, which accepts all
 values.
 
-A *shape* is a parsed annotation that restores the types of a decoded value: see :mod:`.base`.
+A *shape* is a parsed annotation that restores the types of a decoded value (:mod:`.base`). For example, JSON has no
+tuples, so the shape of ``tuple[int, int]`` turns the list ``[1, 2]`` back into a tuple. A ``Scope`` is the namespace in
+which the names in a string annotation are looked up.
+
+``shape_of`` is the entry point. ``_read`` handles the constructs of ``typing``, ``_class_shape`` the generic
+containers, and ``_plain_class_shape`` all other classes.
 """
 
 from __future__ import annotations
@@ -33,9 +38,10 @@ class Reader:
     """Reads the annotations of one function. No cache outlives it, because a notebook may define a name again."""
 
     def __init__(self) -> None:
-        #: The shapes of classes, aliases and string annotations, by their name and the ``id`` of their owner. Each
-        #: entry also holds the owner, so that its ``id`` is not reused.
-        self._named: dict[tuple[Any, int], tuple[Shape, Any]] = {}
+        #: The shapes of classes, aliases and string annotations, by their name and the ``id`` of their *owner*: the
+        #: class or alias itself, or the scope of a string. Each entry also holds the owner, so that its ``id`` is not
+        #: reused.
+        self._cache: dict[tuple[Any, int], tuple[Shape, Any]] = {}
         #: The parts of annotations that this process cannot evaluate. Another process with the same code might.
         self.unresolved: list[ast.expr] = []
 
@@ -51,6 +57,7 @@ class Reader:
         if origin in UNIONS:
             return OneOf([self.shape_of(argument, scope) for argument in arguments])
         if origin is Literal:
+            # The values are grouped by their class, so `Literal[1, 2, "a"]` has two alternatives.
             classes = dict.fromkeys(map(type, arguments))
             return OneOf([LiteralValues([it for it in arguments if type(it) is cls]) for cls in classes])
         if origin is Annotated or getattr(origin, "_name", None) in _QUALIFIERS:
@@ -119,16 +126,21 @@ class Reader:
         return {name: self.shape_of(*field) for name, field in fields_of(cls).items()}
 
     def _cached(self, name: str, owner: Any, read: abc.Callable[[], Shape]) -> Shape:
-        """Return the cached shape for a name, or read it. A recursive reference to it gets a ``Deferred`` shape."""
+        """Return the cached shape for a name, or read it.
+
+        Suppose that the dataclass ``Tree`` has a field of type ``list[Tree]``. While ``Tree`` is being read, the cache
+        holds a ``Deferred`` placeholder for it, which looks up the finished shape when it is used.
+        """
         key = name, id(owner)
-        if key not in self._named:
-            self._named[key] = Deferred(name, lambda: self._named[key][0]), owner
+        if key not in self._cache:
+            self._cache[key] = Deferred(name, lambda: self._cache[key][0]), owner
             shape = ANY
             with suppress(Exception):
                 shape = read()
             # An annotation that refers only to itself says nothing, and would recurse forever.
-            self._named[key] = ANY if shape is self._named[key][0] else shape, owner
-        return self._named[key][0]
+            is_placeholder = shape is self._cache[key][0]
+            self._cache[key] = (ANY if is_placeholder else shape), owner
+        return self._cache[key][0]
 
 
 def _alias_value(alias: Any, arguments: tuple[Any, ...]) -> Any:

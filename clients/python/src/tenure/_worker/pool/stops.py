@@ -9,7 +9,12 @@ step's code is blocked. If only that code is left, the attempt does not wait for
 the code, and takes no more attempts.
 
 In this file, a *child* is a process or thread of the worker that runs functions, and a *parent* is an attempt that
-waits for other tasks.
+waits for other tasks. A ``Run`` is the pool's record of one attempt. The ``Plan`` holds the pool's settings, such as
+the number of children and of slots in each, and ``Processes`` holds a ``State`` for each child. To *retire* a child is
+to give it no more attempts.
+
+The pool calls ``begin`` for the first stage, and then ``enforce`` repeatedly for the other two. Children that are
+threads get only the first stage, because a thread cannot be killed.
 """
 
 from __future__ import annotations
@@ -55,7 +60,11 @@ class Stops:
         return any(not stop.is_killed for stop in self._stops.values())
 
     def begin(self, run: Run, grace: float, may_wait: bool) -> None:
-        """Ask a function to stop. A further call can only bring its end forward."""
+        """Ask a function to stop. A further call can only bring its end forward.
+
+        The interrupt follows after a third of ``grace`` seconds, and the kill after all of them. With ``may_wait``, the
+        kill may wait for neighbours for up to ``stop_wait`` further seconds.
+        """
         child = next((child for child, state in self._processes.states.items() if run.start.fence in state.runs), None)
         if child is not None and not run.is_stopped:
             child.send(Stop(run.start.fence))
@@ -92,6 +101,7 @@ class Stops:
         if not self._plan.has_processes:
             # Resources are held until the thread ends.
             return [(run, late[run].child) for run in late if not run.start.resources or self._processes.is_closed]
+        # Waiting for a neighbour makes no sense if it is late itself, or waits for a late attempt.
         blocked = self._blocked_by(set(late))
         for run, stop in late.items():
             others = (other for other in self._processes.states[stop.child].runs.values() if other not in blocked)
@@ -125,6 +135,7 @@ class Stops:
         if sum(not run.is_waiting for run in late) >= self._plan.children * self._plan.slots:
             # The late attempts fill all slots, so no awaited task can start here.
             return late | parents
+        # Add the parents that wait for a late task, then the parents that wait for those, and so on.
         blocked, found = set(late), late
         while tasks := {run.start.task for run in found}:
             found = {run for run in parents - blocked if not tasks.isdisjoint(run.awaited)}
@@ -133,7 +144,8 @@ class Stops:
 
     def _wait_for_neighbour(self, run: Run, stop: _Stop, neighbour: Run) -> None:
         text = f"it has not stopped; killing its process must wait for {neighbour.start.attempt}"
-        # Blocked code still holds the resources of its attempt.
+        # If the attempt already has its outcome (`ending`), the child may abandon the blocked code. An attempt with
+        # resources is excluded, because that code would still hold them.
         if stop.notice is None and run.ending is not None and not run.start.resources:
             stop.child.send(Abandon(run.start.fence))
         if stop.notice is None or stop.notice.text != text:
@@ -145,7 +157,11 @@ class Stops:
             stop.child.send(Ping())
 
     def _is_responsive(self, neighbour: Run, stop: _Stop) -> bool:
-        """Return true unless a function has ended, or is held up by the interpreter lock or a blocked event loop."""
+        """Return true if a neighbour is still making progress.
+
+        It is not if its function has already ended (``withheld``), or if it has not responded to pings for too long.
+        That happens when the interpreter lock or a blocked event loop holds it up.
+        """
         return not neighbour.withheld and now() < max(self._alive_at.get(neighbour, -inf), stop.kill_at) + PING_TIMEOUT
 
 

@@ -6,7 +6,11 @@
 //! `sep=;` can also occur in the middle.
 //!
 //! The parser of `csv_core` accepts any input: it drops misplaced quotes, and an open quote takes all later rows into
-//! its cell. So it gets one line at a time, and each row is compared with its text.
+//! its cell. So it gets one line at a time, and each row is compared with its text. For example, the parser reads
+//! `"a"b` as the cell `ab`. That cell would be written as `"ab"`, which differs from the text, so the row is refused.
+//!
+//! There are two layers. `DecodedLines` splits the input into lines and converts them to UTF-8. `InputTable::next_row`
+//! joins lines into a row (`read_row`), and then checks the row (`refusal`).
 //!
 //! # Invariants
 //!
@@ -63,6 +67,7 @@ pub(super) enum Quoting {
 /// A row with its text.
 #[derive(Debug)]
 pub(super) struct InputRow {
+    /// The text of the whole row, the number of its first line, and its refusal, if it has one.
     pub(super) line: InputLine,
     pub(super) cells: Vec<Vec<u8>>,
 }
@@ -93,7 +98,7 @@ impl<R: Read> InputTable<R> {
 
     /// Returns the next row that is not blank.
     pub(super) fn next_row(&mut self) -> Result<Option<InputRow>, Diagnostic> {
-        self.lines.is_after_mark = false;
+        self.lines.is_after_bom = false;
         while let Some(first) = self.lines.next_non_blank()? {
             // A later declaration counts only if the table began with one, or if a new file begins here. Otherwise it
             // is an ordinary row.
@@ -113,7 +118,7 @@ impl<R: Read> InputTable<R> {
 
     /// Returns true if the latest row follows a byte order mark within the input.
     pub(super) fn is_at_new_file(&self) -> bool {
-        self.lines.is_after_mark
+        self.lines.is_after_bom
     }
 
     /// Returns true if a cell of a row has blanks around it, outside of quotes.
@@ -128,29 +133,30 @@ impl<R: Read> InputTable<R> {
 
     /// Returns a part of a row without the blanks around its cells. `is_quoted` is true if it begins within quotes.
     fn without_padding(&self, text: &[u8], mut is_quoted: bool) -> Vec<u8> {
-        // The bytes from `filled` on are blanks, which are removed if the cell ends after them.
-        let (mut kept, mut filled) = (Vec::with_capacity(text.len()), 0);
-        // `is_at_start`: the cell has had only blanks so far. `may_open`: a quote would open quotes here, because it
-        // begins the cell or is the second half of a doubled quote.
-        let (mut is_at_start, mut may_open) = (!is_quoted, !is_quoted);
+        // The bytes from `content_end` on are blanks, which are removed if the cell ends after them.
+        let (mut kept, mut content_end) = (Vec::with_capacity(text.len()), 0);
+        // `is_at_cell_start`: the cell has had only blanks so far.
+        // `quote_may_open`: a quote would open quotes here, because it begins the cell or is the second half of a
+        // doubled quote.
+        let (mut is_at_cell_start, mut quote_may_open) = (!is_quoted, !is_quoted);
         for &byte in text {
             let ends_cell = !is_quoted && (byte == self.separator || has_line_end(&[byte]));
             let is_padding = !is_quoted && !ends_cell && b" \t".contains(&byte);
-            if is_padding && is_at_start {
+            if is_padding && is_at_cell_start {
                 continue;
             }
             if ends_cell {
-                kept.truncate(filled);
+                kept.truncate(content_end);
             }
             kept.push(byte);
             if !is_padding {
-                filled = kept.len();
+                content_end = kept.len();
             }
-            let is_quote = byte == b'"' && self.quoting != Quoting::Off && (is_quoted || may_open);
+            let is_quote = byte == b'"' && self.quoting != Quoting::Off && (is_quoted || quote_may_open);
             is_quoted ^= is_quote;
-            (is_at_start, may_open) = (ends_cell, is_quote || ends_cell);
+            (is_at_cell_start, quote_may_open) = (ends_cell, is_quote || ends_cell);
         }
-        kept.truncate(filled);
+        kept.truncate(content_end);
         kept
     }
 
@@ -189,7 +195,8 @@ impl<R: Read> InputTable<R> {
         false
     }
 
-    /// Returns the reason why a row must not run.
+    /// Returns the reason why a row must not run, or `None` for a good row. Returns an error, which ends the table, if
+    /// it is uncertain where the row ends.
     fn refusal(&self, row: &InputRow) -> Result<Option<String>, Diagnostic> {
         let (cells, columns) = (row.cells.len(), self.header.len());
         let has_extra_cells = columns > 0 && !row.cells.iter().skip(columns).all(|cell| is_blank(cell));
@@ -198,7 +205,7 @@ impl<R: Read> InputTable<R> {
             return Err(invalid(row.line.number, "its quotes enclose what may be several rows")
                 .hint("add --no-quotes if quotes are plain text, or --csv if this is one cell"));
         }
-        match misquoted(row).filter(|_| self.quoting != Quoting::Off) {
+        match first_misquoted_cell(row).filter(|_| self.quoting != Quoting::Off) {
             // A quote of a later row has probably closed the cell.
             Some(_) if has_line_end(&row.line.text) => Err(unclosed(row.line.number)),
             Some(index) => Ok(Some(format!("cell {} has text outside its quotes; {QUOTING}", index + 1))),
@@ -209,6 +216,7 @@ impl<R: Read> InputTable<R> {
 
 /// The decoded lines of a table, each with a CR or an LF at its end. The LF of a CRLF comes as a line of its own.
 struct DecodedLines<R> {
+    /// Splits the input at each CR or LF. An *entry* is the bytes of one line, with the byte that has ended it.
     entries: InputSplitter<R>,
     encoding: Option<&'static Encoding>,
     /// Lines that were read and put back.
@@ -217,7 +225,7 @@ struct DecodedLines<R> {
     number: u64,
     is_after_cr: bool,
     /// True if a byte order mark was skipped since the previous row.
-    is_after_mark: bool,
+    is_after_bom: bool,
     /// True after a byte order mark. From there on, a line that is valid UTF-8 is taken unchanged, and `encoding`
     /// applies only to the other lines.
     has_utf8: bool,
@@ -237,7 +245,7 @@ impl<R: Read> DecodedLines<R> {
             ahead: VecDeque::new(),
             number: 0,
             is_after_cr: false,
-            is_after_mark: false,
+            is_after_bom: false,
             has_utf8,
         })
     }
@@ -256,13 +264,13 @@ impl<R: Read> DecodedLines<R> {
     /// later rows, because the program that writes the input may not have produced them yet.
     fn find_separator(&mut self) -> Result<u8, Diagnostic> {
         let (mut found, mut row, mut size) = (BTreeSet::new(), VecDeque::new(), 0);
-        let (mut is_quoted, mut may_open) = (false, true);
+        let (mut is_quoted, mut quote_may_open) = (false, true);
         while let Some(line) = self.next_line()? {
             for &byte in &line.text {
-                let is_quote = byte == b'"' && (is_quoted || may_open);
+                let is_quote = byte == b'"' && (is_quoted || quote_may_open);
                 let separates = !is_quoted && b",;\t".contains(&byte);
                 is_quoted ^= is_quote;
-                may_open = is_quote || separates;
+                quote_may_open = is_quote || separates;
                 found.extend(separates.then_some(byte));
             }
             size += line.text.len();
@@ -272,6 +280,7 @@ impl<R: Read> DecodedLines<R> {
             }
         }
         self.ahead = row;
+        // Two different candidates are ambiguous. Without any, the table has one column, and the comma is assumed.
         match (found.pop_first(), found.pop_first()) {
             (Some(one), Some(other)) => {
                 let (one, other) = (one.escape_ascii(), other.escape_ascii());
@@ -285,7 +294,7 @@ impl<R: Read> DecodedLines<R> {
     /// Returns the next line that is not blank, without its byte order marks. The next row begins in it.
     fn next_non_blank(&mut self) -> Result<Option<InputLine>, Diagnostic> {
         while let Some(mut line) = self.next_line()? {
-            self.is_after_mark |= strip_marks(&mut line.text);
+            self.is_after_bom |= strip_marks(&mut line.text);
             if !is_blank(&line.text) {
                 return Ok(Some(line));
             }
@@ -326,17 +335,19 @@ impl<R: Read> DecodedLines<R> {
 /// Returns the separator of a line such as `sep=;`.
 fn declaration(line: &[u8]) -> Option<u8> {
     let bare: Vec<u8> = line.iter().filter(|byte| **byte != b'"').map(u8::to_ascii_lowercase).collect();
+    // Exactly two bytes must follow: the separator and the line end.
     let &[separator, _] = bare.strip_prefix(b"sep=")? else { return None };
     is_separator(separator).then_some(separator)
 }
 
 /// Returns the index of the first cell that has text after its closing quote, or blanks before its opening one.
-fn misquoted(row: &InputRow) -> Option<usize> {
+fn first_misquoted_cell(row: &InputRow) -> Option<usize> {
     let mut rest = row.line.text.as_slice();
     row.cells.iter().position(|cell| {
         let has_quotes = rest.starts_with(b"\"") || cell.trim_ascii_start().starts_with(b"\"");
         let written = if has_quotes { in_quotes(cell) } else { cell.clone() };
         let differs = !rest.starts_with(&written);
+        // Skip the cell and the separator after it.
         rest = rest.get(written.len() + 1..).unwrap_or_default();
         differs
     })
