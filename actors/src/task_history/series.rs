@@ -2,11 +2,16 @@
 //!
 //! New tasks are appended to the last segment, which is *open*. When it is full, it is closed and a new one begins.
 //! Each segment covers a range of serial numbers. If one segment ends at 100 and the next begins after 150, the series
-//! has a *gap*: it does not know the tasks in between.
+//! has a *gap*: it does not know the tasks in between. A task's serial number is its position in the order in which the
+//! tasks of the cluster finished.
 //!
 //! There are three *classes*: runs of schedules, other dead tasks, and all remaining tasks. They share one sequence of
 //! serial numbers, and a *mark* is a position in it. The type `Segment` is the *head* of a file, which summarises it
 //! and has its range, from the mark `after` to the mark `last`. A file is named after the serial number of `after`.
+//!
+//! An *excerpt* is a range of records with a head of its own, ready to be stored as a segment. It fills a gap
+//! (`insert`), or holds an intact part of a damaged file (`repair`). *Erased* tasks are those whose records must be
+//! deleted. A file is *evicted* if the node deletes it to free disk space.
 //!
 //! # Invariants
 //!
@@ -90,7 +95,7 @@ impl Series {
         if task.serial <= self.open.last.serial {
             return;
         }
-        // Leaves a gap if tasks are missing before this one.
+        // This leaves a gap if tasks are missing before this one.
         self.skip(Mark { serial: task.serial - 1, date: task.ended }, GapCause::Disk, now);
         self.open.last = task.into();
         if HistoryClass::of(task) == self.class && !erased.contains(task.id) {
@@ -159,6 +164,8 @@ impl Series {
     /// Stores an excerpt that lies within a gap.
     pub(super) fn insert(&mut self, gap: Gap, mut excerpt: Excerpt) -> io::Result<()> {
         // The segment before the gap may cover an empty range. It then has the same name, and is replaced.
+        // `cause` explains the gap before the new segment. Where there is none, `Removed` is stored, since a gap can
+        // appear there only by a removal.
         let cause = match self.starting_after(excerpt.head.after.serial) {
             Some(replaced) => replaced.cause,
             None if excerpt.head.after.serial > gap.after.serial => gap.cause,
@@ -167,7 +174,7 @@ impl Series {
         let head = Segment { cluster: self.cluster, cause, ..excerpt.head };
         excerpt.head = head;
         self.directory.publish(&[excerpt])?;
-        self.place(head);
+        self.put_closed_segment(head);
         self.set_cause(head.last, GapCause::Removed)
     }
 
@@ -177,8 +184,10 @@ impl Series {
             Err(error) if error.kind() == ErrorKind::NotFound => return self.remove(segment),
             records => records?,
         };
-        // `whole` is `None` for a damaged segment. An intact segment is rewritten only if it has an erased task.
-        match segment.whole(&records).map(|bodies| frames::tasks(bodies).any(|task| erased.contains(task.id))) {
+        // This is `None` for a damaged segment. An intact segment is rewritten only if it has an erased task.
+        let has_erased_task =
+            segment.whole(&records).map(|bodies| frames::tasks(bodies).any(|task| erased.contains(task.id)));
+        match has_erased_task {
             Some(false) => return Ok(()),
             Some(true) => {}
             None => {
@@ -194,10 +203,11 @@ impl Series {
             self.set_cause(segment.last, GapCause::Damage)?;
         }
         self.directory.publish(&excerpts)?;
+        // If the open segment was repaired, its last excerpt becomes the open segment. All others are closed.
         if let Some(last) = excerpts.pop_if(|_| segment == self.open) {
             (self.open, self.stored, self.unwritten) = (last.head, Some(last.head), Vec::new());
         }
-        excerpts.iter().for_each(|excerpt| self.place(excerpt.head));
+        excerpts.iter().for_each(|excerpt| self.put_closed_segment(excerpt.head));
         Ok(())
     }
 
@@ -278,7 +288,7 @@ impl Series {
     }
 
     /// Adds a closed segment, or replaces the one with its name.
-    fn place(&mut self, segment: Segment) {
+    fn put_closed_segment(&mut self, segment: Segment) {
         match self.closed.binary_search_by_key(&segment.after.serial, |closed| closed.after.serial) {
             Ok(index) => self.closed[index] = segment,
             Err(index) => self.closed.insert(index, segment),

@@ -4,6 +4,9 @@
 //! A "task" in this file is a Tokio task. There is one for each connection, one for the timer, and one for the *feed*,
 //! through which the replica passes the changes of the tree. All tasks run on one thread and share the gateway. The
 //! task that has an input also writes the replies, so a request passes no queue.
+//!
+//! `accept` starts `serve` for each client that `PortAdmission` lets in, and `poll_socket` then moves its bytes. Every
+//! input ends up in `step_in`, which runs the state machine and passes each effect to `carry_out`.
 
 use std::collections::{HashMap, VecDeque};
 use std::io;
@@ -37,7 +40,7 @@ struct SharedGatewayServer {
     /// Signals that the gateway has an earlier deadline than the timer.
     deadline_moved_up: Notify,
     /// One permit for each socket, also for one that is being closed.
-    files: Arc<Semaphore>,
+    socket_permits: Arc<Semaphore>,
     /// One permit for each byte that closed connections may still send.
     closing_bytes: Semaphore,
 }
@@ -50,7 +53,7 @@ struct GatewayServerState {
     /// The buffer for all reads.
     buffer: Vec<u8>,
     /// The start of the current second, and the number of log lines that clients have caused in it.
-    notes: (Instant, u32),
+    log_budget: (Instant, u32),
 }
 
 struct ClientSocket {
@@ -67,13 +70,13 @@ impl ZooKeeperServer {
     /// Creates the gateway, and starts the tasks that bring it the changes of the tree and the time. Must be called on
     /// a tokio runtime.
     pub(super) fn start(config: Config, feed: TreeFeed, client: ClientHandle) -> Self {
-        let files = Arc::new(Semaphore::new(config.max_connections + 1));
+        let socket_permits = Arc::new(Semaphore::new(config.max_connections + 1));
         let state = GatewayServerState {
             gateway: Gateway::new(config),
             sockets: HashMap::new(),
             timer: Nanos::NEVER,
             buffer: vec![0; READ_BYTES],
-            notes: (Instant::now(), 0),
+            log_budget: (Instant::now(), 0),
         };
         let (deadline_moved_up, closing_bytes) = (Notify::new(), Semaphore::new(CLOSING_BYTES_MAX));
         let server = Self(Arc::new(SharedGatewayServer {
@@ -81,7 +84,7 @@ impl ZooKeeperServer {
             feed,
             client,
             deadline_moved_up,
-            files,
+            socket_permits,
             closing_bytes,
         }));
         spawn(server.clone().follow_tree());
@@ -90,11 +93,11 @@ impl ZooKeeperServer {
     }
 
     /// Serves the clients that connect.
-    pub(super) async fn accept(self, listener: TcpListener, door: Arc<PortAdmission>) {
+    pub(super) async fn accept(self, listener: TcpListener, admission: Arc<PortAdmission>) {
         for id in (1..).map(ConnectionId) {
-            let file = self.0.files.clone().acquire_owned().await.expect("the semaphore is never closed");
+            let file = self.0.socket_permits.clone().acquire_owned().await.expect("the semaphore is never closed");
             let (stream, peer) = match listener.accept().await {
-                Ok((_, peer)) if !door.allows(peer.ip()) => {
+                Ok((_, peer)) if !admission.allows(peer.ip()) => {
                     self.0.state.lock().note(&format!("refused {peer}: it is in no network of --zookeeper-allow"));
                     continue;
                 }
@@ -105,9 +108,9 @@ impl ZooKeeperServer {
                     continue;
                 }
             };
-            let (server, door) = (self.clone(), door.clone());
+            let (server, admission) = (self.clone(), admission.clone());
             spawn(async move {
-                server.serve(id, (stream, peer), &door).await;
+                server.serve(id, (stream, peer), &admission).await;
                 drop(file);
             });
         }
@@ -140,8 +143,9 @@ impl ZooKeeperServer {
     }
 
     /// Serves one connection from its TLS handshake, if it has one, until its last replies have been sent.
-    async fn serve(&self, id: ConnectionId, (stream, peer): (TcpStream, SocketAddr), door: &PortAdmission) {
-        let (stream, subject) = match door.open(stream).await {
+    async fn serve(&self, id: ConnectionId, (stream, peer): (TcpStream, SocketAddr), admission: &PortAdmission) {
+        // `subject` is the identity in the client's certificate, if it has one.
+        let (stream, subject) = match admission.open(stream).await {
             Ok(Some(opened)) => opened,
             Ok(None) => return,
             Err(error) => return self.0.state.lock().note(&format!("refused {peer}: {error}")),
@@ -174,7 +178,8 @@ impl ZooKeeperServer {
                 return Poll::Ready(Ok(()));
             };
             socket.task.clone_from(cx.waker());
-            if let sent @ 1.. = socket.write()? {
+            let sent = socket.write()?;
+            if sent > 0 {
                 self.step_in(state, Input::Sent(id, sent));
                 continue;
             }
@@ -187,6 +192,7 @@ impl ZooKeeperServer {
             if len == 0 {
                 return Poll::Ready(Ok(()));
             }
+            // The buffer is taken out for a moment, because `step_in` borrows the whole state.
             let buffer = std::mem::take(&mut state.buffer);
             self.step_in(state, Input::Received(id, &buffer[..len]));
             state.buffer = buffer;
@@ -237,8 +243,8 @@ impl ZooKeeperServer {
     }
 }
 
-/// Starts a task of the port. All of them are vital, because a panic in one leaves the shared gateway in an unknown
-/// state.
+/// Starts a task of the port. All of them are *vital*: the node does not survive a panic in one, because that
+/// leaves the shared gateway in an unknown state.
 pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
     tokio::spawn(vital("the port for ZooKeeper's clients", task));
 }
@@ -246,11 +252,11 @@ pub(super) fn spawn(task: impl Future<Output = ()> + Send + 'static) {
 impl GatewayServerState {
     /// Writes a line to the log, unless clients have caused too many in this second.
     fn note(&mut self, line: &str) {
-        if self.notes.0.elapsed() >= Duration::from_secs(1) {
-            self.notes = (Instant::now(), 0);
+        if self.log_budget.0.elapsed() >= Duration::from_secs(1) {
+            self.log_budget = (Instant::now(), 0);
         }
-        self.notes.1 = self.notes.1.saturating_add(1);
-        if self.notes.1 <= NOTES_PER_SECOND {
+        self.log_budget.1 = self.log_budget.1.saturating_add(1);
+        if self.log_budget.1 <= NOTES_PER_SECOND {
             tracing::warn!(target: "tenure::zookeeper", "{line}");
         }
     }

@@ -5,9 +5,14 @@
 //! delay the messages on a link.
 //!
 //! 1. The caller sends four magic bytes, which name the type of its requests. With a secret, a TLS handshake follows.
-//! 2. Both sides send a hello, and check the other side's hello as for a link.
+//! 2. Both sides send a *hello*, which names the process, its cluster and its role. Each checks the other side's hello
+//!    as for a link.
 //! 3. The caller sends one request after the other, and gets a response to each. Every type of [`ExchangeRequest`] has
 //!    its own encoding, which never changes.
+//!
+//! On the calling side, `Exchange::call` takes an idle connection or opens one with `connect`. On the serving side,
+//! `Exchange::accept` checks the caller with `greet`, and `ExchangeConnection::serve` passes each request to the
+//! handler. `SharedLinkState` holds what all connections of this process share, such as its identity and TLS settings.
 //!
 //! A node may close a connection at any time. If it was a reused one, the caller repeats its request on a new
 //! connection, so a request can arrive twice.
@@ -78,6 +83,7 @@ pub(super) struct Exchanges {
     /// Limits the connections that this process opens concurrently, because the other node closes connections if too
     /// many from one address are in their handshake.
     handshakes: Semaphore,
+    /// Limits the requests with a large body, such as a part of a file, that this process holds in memory.
     long_requests: Arc<Semaphore>,
 }
 
@@ -166,6 +172,7 @@ impl<R: ExchangeRequest> Exchange<R> {
         let Some(connection) = greet(shared, stream, R::callers(shared.table.identity.role)).await? else {
             return Ok(());
         };
+        // Without a handler, or beyond the limit of connections, the connection is dropped.
         if let (Some(handler), Ok(permit)) = (self.handler.get().cloned(), self.connections.clone().try_acquire_owned())
         {
             shared.spawn(async move {
@@ -221,6 +228,8 @@ pub(super) async fn connect(
     hello::write(&mut stream, &shared.hello()).await?;
     let Answer { hello: theirs, refusal } = hello::read(&mut stream).await?;
     let wrong_node = (theirs.node != expected).then_some(Refusal::OtherNode { expected, found: theirs.node });
+    // The connection fails if the hello contradicts the peer's TLS credentials, if the peer refuses this process, or if
+    // another node listens at this address.
     match stream.contradicts(&theirs).or(refusal).or(wrong_node) {
         Some(why) => Err(refused(why)),
         None => Ok(stream),

@@ -151,7 +151,7 @@ class _Watcher:
             ends = self._fetch_finished(list(group), wait, request) if group else {}
             self._failing_since = None
         except HungUp:
-            # `_abort_surplus_requests` aborts several requests at once. Wait for the other groups, to merge with them.
+            # `_abort_surplus_requests` aborts several requests together. Wait for the other groups, to merge with them.
             time.sleep(MERGE_PAUSE)
         except Unavailable as error:
             failing = self._failing_since = self._failing_since or begin

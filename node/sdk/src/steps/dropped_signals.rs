@@ -90,8 +90,8 @@ pub(super) fn pause_before_wait(active: &ActiveStep<'_>, new: NewWait, sources: 
 /// Returns the pause for a step that follows a loop which is cut short. The step must not run, because its outcome
 /// would stay stored even after a rollback.
 pub(super) fn pause_before_work(active: &ActiveStep<'_>) -> Option<TaskError> {
-    // Suppose that the handler joins two branches. One begins this step, while the other is still at a step that has
-    // finished. That other branch may reach the wait next, so the loop is not evidently cut short.
+    // Suppose that the handler runs two branches concurrently. One begins this step, while the other is still at a step
+    // that has finished. That other branch may reach the wait next, so the loop is not evidently cut short.
     let has_finished_step = active.cx.journal().open().has_finished();
     if has_finished_step || active.reopening().is_some() {
         return None;

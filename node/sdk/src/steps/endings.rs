@@ -83,7 +83,7 @@ async fn prepare_report(cx: &TaskCx, error: TaskError, is_relayed: bool) -> Task
     if let Suspension::Restart(restart) = &mut suspension {
         restart.effects = cx.effects().take();
     }
-    // An old cluster may be unable to pause a task. In that case, wait for its upgrade.
+    // A cluster that knows no pauses would fail the task permanently, so wait for its upgrade.
     if !is_relayed && !is_in_workflow(cx) {
         compat::steps::await_pauses(cx.client(), |why| cx.log(format!("the pause waits for an upgrade: {why}"))).await;
     }

@@ -3,7 +3,11 @@
 //!
 //! For example, a long task saves a checkpoint every minute. If its worker dies, the next attempt reads that checkpoint
 //! and continues from there. An attempt is *live* while it holds its grant, and *stopping* after it has lost the grant
-//! until its handler has returned.
+//! until its handler has returned. A task with a live attempt is in the stage `Assigned`.
+//!
+//! `Tasks::report` checks a report and stores it in `TaskReports`. That type also keeps the size of all reports, for
+//! the quota, and their hash, by which replicas compare their states. A *weight* is a size as the quota counts it.
+//! `Step` is the context of the command that is being applied, and `step.grant()` takes the next revision.
 //!
 //! # Invariants
 //!
@@ -74,6 +78,7 @@ pub(in crate::tasks) struct TaskReports {
     digest: Sum,
 }
 
+// Each field has its number in the encoding, and the cluster version that introduced it.
 numbered! {
     /// The reports about one task, except for its checkpoint and its progress.
     #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -311,6 +316,7 @@ impl Tasks {
     /// Returns true if a task is cancelled, and its last attempt had this fencing token.
     fn is_cancelled_after(&self, id: TaskId, fence: Fence) -> bool {
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
+        // `fate` finds the attempt that had this token.
         let is_last = record.fate(fence).is_some_and(|(number, _)| number == record.attempts);
         is_last && record.state().stage() == TaskStage::Cancelled
     }
@@ -353,6 +359,7 @@ impl Tasks {
     /// Adds notes from a snapshot image. Returns false if they are invalid or a duplicate.
     pub(in crate::tasks) fn restore_notes(&mut self, id: TaskId, notes: Notes) -> bool {
         let is_new = notes != Notes::new() && !self.reports.notes.contains_key(&id);
+        // The notes are valid if the task's stage allows all of their fields.
         let is_sound = is_new && self.stage(id).is_some_and(|stage| notes.clone().kept_in(stage) == notes);
         if is_sound {
             self.reports.set_notes(id, notes);

@@ -248,7 +248,7 @@ class Runner:
 
     def _start(self, start: Start) -> None:
         """Start an attempt in the event loop if it is ``async``, or else in an idle thread or a new one."""
-        job = self.jobs[start.fence] = Job(start, self._create_attempt(start), self._functions.get(start.kind))
+        job = self.jobs[start.fence] = Job(start, self._attempt(start), self._functions.get(start.kind))
         # An earlier task may have imported a library that replaces threads with greenlets.
         if reason := green.obstacle():
             self.channel.send(Broken(reason))
@@ -322,7 +322,7 @@ class Runner:
     def _finish(self, outcome: Outcome) -> None:
         """Report the outcome of a function, but first wait for its work if the attempt was stopped or has timed out."""
         job = self.jobs[outcome.fence]
-        # `ending` records whether a step has ended the attempt. It is overdue if the function's code still goes on.
+        # `ending` records whether a step has ended the attempt. It is overdue if the function's code still runs.
         attempt, ending = job.attempt, job.state.ending
         # A timeout can leave the code of a step running, and neither its next try nor its undo task may overtake it.
         may_still_run = (
@@ -358,7 +358,7 @@ class Runner:
 
     def _call_abort_hooks(self, aborted: Aborted) -> None:
         """Call the hooks for a task that a stop, a crash or a refused result has ended permanently."""
-        attempt = self._create_attempt(Start(*aborted.start), is_aborted=True)
+        attempt = self._attempt(Start(*aborted.start), is_aborted=True)
         state_of(attempt).has_ended = True
         attempt.stop()
         error = TaskFailed(f"{attempt.task}: {aborted.message}", task=attempt.task, state=aborted.state)
@@ -373,7 +373,7 @@ class Runner:
         thread.start()
         self._abort_threads = [*filter(threading.Thread.is_alive, self._abort_threads), thread]
 
-    def _create_attempt(self, start: Start, *, is_aborted: bool = False) -> Attempt:
+    def _attempt(self, start: Start, *, is_aborted: bool = False) -> Attempt:
         attempt = Attempt(
             task=start.task,
             attempt=start.attempt,

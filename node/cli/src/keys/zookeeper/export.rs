@@ -32,12 +32,13 @@ pub(super) async fn run(cluster: &Cluster, top: &str, target: &mut ZooKeeper) ->
     // number of these, from which ZooKeeper derives the next sequence number.
     let (mut copied, mut unread, mut parents) = (CopySummary::default(), vec![top.to_owned()], Vec::new());
     while !unread.is_empty() {
-        let window = unread.split_off(unread.len().saturating_sub(WINDOW));
+        // Take up to `WINDOW` keys from the end of the list.
+        let batch = unread.split_off(unread.len().saturating_sub(WINDOW));
         let read = async |key: String| match read(cluster, &key).await {
             Err(error) if error.code == Code::NotFound => Ok(None),
             found => found.map(Some),
         };
-        let found: Vec<_> = stream::iter(window).map(read).buffered(READS).try_collect().await?;
+        let found: Vec<_> = stream::iter(batch).map(read).buffered(READS).try_collect().await?;
         let (ephemeral, lasting): (Vec<_>, Vec<_>) =
             found.into_iter().flatten().partition(|path| path.session.is_some());
         copied.ephemerals_left_out += ephemeral.len() as u64;
@@ -66,12 +67,13 @@ async fn read(cluster: &Cluster, key: &str) -> Result<TreePath, Diagnostic> {
     Ok(path)
 }
 
+/// Creates the znodes for these keys, with pipelined requests. Then overwrites those that existed already.
 async fn write(target: &mut ZooKeeper, paths: &[TreePath], copied: &mut CopySummary) -> Result<(), Diagnostic> {
     // If the root was never changed in this cluster, the root in ZooKeeper keeps its data and its access list.
     let needs_writing =
         |path: &&TreePath| !path.path.key.is_empty() || path.path.version > 0 || path.path.access_version > 0;
     let creates: Vec<Create> =
-        paths.iter().filter(needs_writing).map(|path| creation(&path.path)).collect::<Result<_, _>>()?;
+        paths.iter().filter(needs_writing).map(|path| create_request(&path.path)).collect::<Result<_, _>>()?;
     creates.iter().for_each(|create| target.send(&Request::Create(create.clone())));
     let mut existing = Vec::new();
     for create in creates {
@@ -95,7 +97,8 @@ async fn write(target: &mut ZooKeeper, paths: &[TreePath], copied: &mut CopySumm
     Ok(())
 }
 
-fn creation(key: &TreeKey) -> Result<Create, Diagnostic> {
+/// Returns the request that creates the znode for a key, with its data, access list and type.
+fn create_request(key: &TreeKey) -> Result<Create, Diagnostic> {
     let rules = key.access.iter().flatten().map(|rule| rule.parse::<Acl>());
     let acl = rules.collect::<Result<_, _>>().map_err(|code| refused("create", &key.key, code))?;
     let data = decoded(key.value.as_deref(), key.value_encoding.as_ref()).map(Bytes::from);
@@ -123,6 +126,7 @@ async fn advance_numbers(target: &mut ZooKeeper, key: &str, wanted: u64) -> Resu
     while missing > 0 {
         let count = missing.min(per_multi);
         let parts = pair.iter().cycle().take(2 * count as usize).cloned().collect();
+        // In a failed `multi`, the operations that were only rolled back report the code `OK`.
         let failure = match target.call(&Request::Multi(parts)).await? {
             Ok(Reply::Multi(parts)) => parts.into_iter().filter_map(Result::err).find(|code| *code != wire::Code::OK),
             other => other.err(),

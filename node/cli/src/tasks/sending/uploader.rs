@@ -3,6 +3,10 @@
 //! The client first *announces* the hashes of its archives. The cluster responds with the hashes that it lacks, and
 //! keeps each announced archive for a *lease*, during which the client can submit the tasks that need it.
 //!
+//! A `SentPath` is one of the user's paths, with the hash and the length of its archive. `ensure` announces the
+//! archives, and calls `send` for each missing one. `send` repeats `transfer` after errors, and `transfer` sends the
+//! archive part by part.
+//!
 //! # Invariants
 //!
 //! * Only an archive that the cluster lacks is transferred, and at most a few parts of it are in memory.
@@ -39,13 +43,14 @@ use crate::shell::progress_line::ProgressLine;
 pub(crate) struct Uploader {
     cluster: RefCell<Cluster>,
     owner: Option<String>,
+    /// The archives that are already stored in a local file. Any other one is packed from its path while it is sent.
     packed: Packed,
     output: Output,
     /// The archives that the cluster has, each with the time of its last announcement.
     announced: RefCell<HashMap<UploadHash, SystemTime>>,
     line: RefCell<ProgressLine>,
     /// The length of all archives that the cluster has lacked so far.
-    bytes_due: Cell<u64>,
+    bytes_to_send: Cell<u64>,
     bytes_sent: Cell<u64>,
     has_warned: Cell<bool>,
 }
@@ -63,7 +68,7 @@ impl Uploader {
             output: output.clone(),
             announced: RefCell::default(),
             line: RefCell::default(),
-            bytes_due: Cell::new(0),
+            bytes_to_send: Cell::new(0),
             bytes_sent: Cell::new(0),
             has_warned: Cell::new(false),
         }
@@ -80,7 +85,7 @@ impl Uploader {
             unannounced.retain(|path| !self.announced.borrow().contains_key(&path.sha256));
             let began = SystemTime::now();
             let missing = self.announce(&unannounced).await?;
-            self.bytes_due.set(self.bytes_due.get() + missing.iter().map(|path| path.bytes).sum::<u64>());
+            self.bytes_to_send.set(self.bytes_to_send.get() + missing.iter().map(|path| path.bytes).sum::<u64>());
             let transfers = stream::iter(missing).map(|path| self.send(path)).buffer_unordered(TRANSFERS_MAX);
             tokio::select! {
                 biased;
@@ -127,6 +132,7 @@ impl Uploader {
                 Err(error) if error.code == Code::Usage => return Err(error),
                 Err(error) => error,
             };
+            // The next transfer begins at zero, so the progress bar goes back.
             self.bytes_sent.set(self.bytes_sent.get() - offset);
             let has_outlasted_lease = error.code.is_retryable() && is_older(began, Upload::LEASE);
             // `DataFolder` means that the node lacks disk space. `Conflict` means that a part has reached a node that
@@ -169,14 +175,15 @@ impl Uploader {
             if end >= path.bytes && UploadHash::from(hash.clone().finalize()) != path.sha256 {
                 break;
             }
-            let mut progress = put(cluster, path, (transfer, *offset), part).await?;
+            let mut progress = send_part(cluster, path, (transfer, *offset), part).await?;
             let end = if progress.is_complete { path.bytes } else { end };
-            self.advance(end - std::mem::replace(offset, end));
+            let previous_end = std::mem::replace(offset, end);
+            self.count_sent(end - previous_end);
             if progress.is_complete {
                 while progress.is_copying {
                     self.show(&format!("copying `{source}` to a second node"));
                     // An empty part at the end of the archive only asks for the progress.
-                    progress = put(cluster, path, (0, path.bytes), Bytes::new()).await?;
+                    progress = send_part(cluster, path, (0, path.bytes), Bytes::new()).await?;
                 }
                 return Ok(progress);
             }
@@ -191,9 +198,9 @@ impl Uploader {
         self.cluster.borrow().clone()
     }
 
-    fn advance(&self, bytes: u64) {
+    fn count_sent(&self, bytes: u64) {
         self.bytes_sent.set(self.bytes_sent.get() + bytes);
-        self.show(&progress_bar(self.bytes_sent.get(), self.bytes_due.get()));
+        self.show(&progress_bar(self.bytes_sent.get(), self.bytes_to_send.get()));
     }
 
     fn show(&self, text: &str) {
@@ -202,7 +209,7 @@ impl Uploader {
 }
 
 /// Sends one part of an archive. `transfer` is the random number that all parts of one transfer share.
-async fn put(
+async fn send_part(
     cluster: &Cluster,
     path: &SentPath,
     (transfer, offset): (u64, u64),

@@ -4,6 +4,9 @@
 //! After the burst, one long task is submitted for each worker. Then the master is killed, a third of the workers are
 //! frozen, and a third of the remaining workers are killed. Each of these phases measures how long the cluster takes to
 //! recover, and whether the fault has harmed healthy nodes or their tasks.
+//!
+//! A `Figure` is one measured value of the report. `Fleet` is the cluster under test, and `fleet.rig` has its processes
+//! and a client. After each phase, `PhaseBaseline::count` returns the figures for the disturbances since the last one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -44,8 +47,9 @@ pub(super) async fn measure(
     }
     for (name, fault) in FAULTS {
         output.note(name);
-        figures.extend(survive(fleet, &mut baseline, &tasks, name, fault).await?);
-        figures.extend(baseline.count(fleet, name, u64::from(fault == FleetFault::MasterKilled)).await?);
+        figures.extend(measure_fault(fleet, &mut baseline, &tasks, name, fault).await?);
+        let expected_elections = u64::from(fault == FleetFault::MasterKilled);
+        figures.extend(baseline.count(fleet, name, expected_elections).await?);
     }
     Ok(figures)
 }
@@ -59,7 +63,7 @@ async fn burst(fleet: &Fleet) -> Result<[Figure; 2], Diagnostic> {
 }
 
 /// Causes a fault while `tasks` run, and waits until its consequences have ended.
-async fn survive(
+async fn measure_fault(
     fleet: &mut Fleet,
     baseline: &mut PhaseBaseline,
     tasks: &[TaskId],
@@ -71,6 +75,7 @@ async fn survive(
         FleetFault::MasterKilled => vec![fleet.rig.master().await?],
         FleetFault::ThirdFrozen | FleetFault::ThirdKilled => fleet.workers().into_iter().skip(2).step_by(3).collect(),
     };
+    // From here on, the victims do not count as healthy nodes.
     fleet.exclude(&victims);
     let attempts_before = attempts_on_healthy_nodes(fleet, tasks).await?;
 

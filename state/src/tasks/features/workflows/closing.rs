@@ -137,7 +137,7 @@ impl Tasks {
         failed.any(|by| self.records.contains_key(&by))
     }
 
-    /// Returns the [`StepRecord::failed_undos_in_children`] of the steps of a task, by their step_of_job (W27).
+    /// Returns the [`StepRecord::failed_undos_in_children`] of the steps of a task, by their names (W27).
     ///
     /// Suppose that a child has charged a card and failed, and that its refund has failed too. A replay of the parent
     /// would charge the card again, so the operator must be told to replay the refund first.
@@ -159,7 +159,9 @@ impl Tasks {
         // Then climb from each task with a failed undo through the jobs of its ancestors, until one is in that map.
         for (by, (descendant, name)) in self.workflows.failed_undos.iter().rev().take(VISITED_MAX) {
             let jobs = successors(self.jobs.of(*descendant), |job| self.jobs.of(self.jobs.owner(*job)?));
-            let Some(step) = jobs.take(MAX_TREE_LEVELS).find_map(|job| step_of_job.get(&job).copied()) else { continue };
+            let Some(step) = jobs.take(MAX_TREE_LEVELS).find_map(|job| step_of_job.get(&job).copied()) else {
+                continue;
+            };
             let listed = found.entry(step).or_default();
             if listed.len() < LISTED_MAX {
                 listed.push((UndoneStep { task: *descendant, name: name.to_string() }, *by));

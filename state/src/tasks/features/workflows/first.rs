@@ -11,6 +11,10 @@
 //! signals with its name. A *plain signal* is stored as a step with the signal's name. The field `of` of a wait lists
 //! its sources, and is empty for a plain wait.
 //!
+//! `look_for_winner` runs when a wait begins, and `offer_to_waits` when a candidate appears. Both finish with
+//! `end_with_winner`. The type `Step`, and parameters of that type, are the context of the command that is being
+//! applied. Everywhere else, a step is a step of a workflow.
+//!
 //! # Invariants
 //!
 //! * An open wait has no candidate, unless its task has ended or the wait is *due*: its timeout has passed.
@@ -30,7 +34,7 @@ use crate::sorting::OrderBy as _;
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
-use crate::{RefusalCode, Refused, Step, TaskStage};
+use crate::{RefusalCode, Refused, Step};
 
 /// A candidate: an event that can end a wait.
 struct WakeEvent {
@@ -45,13 +49,13 @@ struct WakeEvent {
 impl Tasks {
     /// Ends the waits that a new candidate of this source wins.
     pub(super) fn offer_to_waits(&mut self, task: TaskId, source: &str, step: &mut Step<'_>) {
-        for wait in self.workflows.listeners_of(task, source) {
+        for wait in self.workflows.waits_with_source(task, source) {
             let Some(first) = self.workflows.candidate(task, source) else { break };
             // A candidate is too late if the wait's timeout has passed, unless it is a sleep. Timers fire in the order
             // of their times, so a sleep that fires while the wait is still open was earlier than that timeout.
             let is_sleep = self.workflows.step(task, source).is_some_and(|it| it.record.kind == StepKind::Sleep);
             let is_in_time = !self.is_due(&wait, step.time) || (is_sleep && first.value.is_none());
-            let is_open = is_in_time && !self.stage(task).is_none_or(TaskStage::is_final);
+            let is_open = is_in_time && self.stage(task).is_some_and(|stage| !stage.is_final());
             let mut wait = Arc::unwrap_or_clone(wait);
             if is_open && self.workflows.end_with_winner(task, &mut wait.record, first, step.time).is_ok() {
                 let name = wait.record.name.clone();
@@ -86,6 +90,7 @@ impl Tasks {
     /// Wakes a task that has received a new signal while it waits for another one, because newly deployed code may
     /// accept the new signal in that wait.
     pub(super) fn wake_for_signal(&mut self, task: TaskId, step: &mut Step<'_>) {
+        // A race is woken since cluster version 10, and a plain wait since version 11.
         let since = |wait: &StepRecord| if wait.of.is_empty() { Version::V11 } else { Version::V10 };
         let wakes = |wait: &StepRecord| wait.kind == StepKind::Signal && self.version >= since(wait);
         let wait = self.workflows.awaited_by(task).find(|stored| wakes(&stored.record)).cloned();
@@ -96,7 +101,7 @@ impl Tasks {
 
     /// Returns true if a wait would take a signal with this name.
     pub(super) fn has_wait_for_signal(&self, task: TaskId, name: &str, now: ClusterTime) -> bool {
-        self.workflows.listeners_of(task, name).iter().any(|wait| !self.is_due(wait, now))
+        self.workflows.waits_with_source(task, name).iter().any(|wait| !self.is_due(wait, now))
     }
 }
 
@@ -110,6 +115,7 @@ impl Workflows {
         deadline: Option<ClusterTime>,
         now: ClusterTime,
     ) -> Result<(), Refused> {
+        // A plain wait lists no sources, and takes from the queue with its own name.
         let own = self.queued_candidate(task, &wait.name).filter(|_| wait.of.is_empty());
         let all = wait.of.iter().filter_map(|source| self.candidate(task, source)).chain(own);
         let first = all.min_by_key(WakeEvent::rank).filter(|first| deadline.is_none_or(|end| first.time <= end));
@@ -139,6 +145,7 @@ impl Workflows {
     /// Keeps a signal from winning again.
     fn consume_signal(&mut self, task: TaskId, candidate: &WakeEvent, wait: &str) {
         match candidate.number {
+            // A candidate without a value is a sleep or a step with children, and is not used up.
             _ if candidate.value.is_none() || is_on(Bug::TakesSignalTwice) => {}
             Some(number) => self.inbox.take(task, number),
             None => self.edit(task, &candidate.source, |signal| signal.record.taken_by = Some(wait.to_owned())),
@@ -170,8 +177,10 @@ impl Workflows {
     }
 
     /// Returns the open waits with this source, in the order of their numbers.
-    fn listeners_of(&self, task: TaskId, source: &str) -> Vec<Arc<StoredStep>> {
+    fn waits_with_source(&self, task: TaskId, source: &str) -> Vec<Arc<StoredStep>> {
         let key = (task, Arc::from(source));
+        // `listeners` indexes the open races by task, source and name. A plain wait is the step with the source's name,
+        // and is open while it has a timer.
         let races = self.listeners.range((key.clone(), Arc::default())..).take_while(|(found, _)| *found == key);
         let is_plain = |it: &StoredStep| it.record.kind == StepKind::Signal && it.record.of.is_empty();
         let plain = self.steps.get(&key).filter(|it| is_plain(it) && it.timer().is_some());
@@ -203,6 +212,7 @@ impl WakeEvent {
 
 /// Refuses sources that the wait with this name cannot have.
 pub(super) fn check_sources(wait: &str, of: &[String]) -> Result<(), Refused> {
+    // A source must have a valid name, differ from the wait itself, and be listed only once.
     let is_valid =
         |(place, name): (usize, &String)| name != wait && check_name(name).is_ok() && !of[..place].contains(name);
     require((1..=MAX_SOURCES).contains(&of.len()) && of.iter().enumerate().all(is_valid), RefusalCode::STEP_SOURCES, 0)
