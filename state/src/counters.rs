@@ -5,6 +5,10 @@
 //! a new mark does not fit, the addition is refused (F9 in `docs/internals/rules.md`). Marks may take only a share of
 //! the quota, so they leave space for other data (`QuotaShares` in `bounds`).
 //!
+//! `Step` is the context of the command that is being applied, and `step.grant()` takes the next revision. A *weight*
+//! is a size as the quota counts it. Every change also updates the total size, the size for each prefix of names that
+//! has its own quota (`by_prefix`), and the hash by which replicas compare their states (`digest`).
+//!
 //! # Invariants
 //!
 //! * `deadlines` contains every mark once, under its own deadline.
@@ -200,7 +204,8 @@ impl Counters {
         self.digest.remove(mark.fingerprint(&name));
         self.bytes -= name.weight();
         self.mark_bytes -= name.weight();
-        self.by_prefix.change(name.texts().0, |sum| *sum -= name.weight());
+        let (counter, _) = name.texts();
+        self.by_prefix.change(counter, |sum| *sum -= name.weight());
         true
     }
 
@@ -243,7 +248,7 @@ impl Counters {
         }))
     }
 
-    /// Adds a counter from a snapshot image. Returns false if its name is invalid or in use.
+    /// Inserts a counter, from a snapshot image or for `increase`. Returns false if its name is invalid or in use.
     pub(super) fn restore(&mut self, counter: Arc<str>, counted: Counted) -> bool {
         self.digest.add(fingerprint(Tag::Counter, &(&counter, counted)));
         self.bytes += weight(&counter);

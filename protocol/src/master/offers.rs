@@ -10,6 +10,10 @@
 //! also adds one part of its own to the recorded offer, `failing`, which reports the tasks that keep failing at this
 //! worker. That part is ignored when offers are compared.
 //!
+//! A *decision* is a command that the master has chosen, and is *pending* until the log has it. `self.openings` holds
+//! the pending openings, and `self.endings` the pending ends of sessions. In identifiers, `outside` describes an
+//! external worker, and is `None` for a node. A `Welcome` is the master's response to a `Hello`.
+//!
 //! # Invariants
 //!
 //! * As long as a worker reports, the log eventually holds the offer of its latest `Hello` (D21 in
@@ -100,6 +104,7 @@ impl Master {
             let failing_submitter = report.as_ref().and_then(|report| report.submitter.clone());
             let (failing, scope) = report.map(|report| (report.failing, report.scope)).unzip();
             let (failing, failing_scope) = (failing.map(Box::new), scope.filter(is_recorded).map(Box::new));
+            // Two reports count as the same if they began at the same time, and have the same scope and submitter.
             let is_same = session.offer.failing.as_ref().map(|it| it.since) == failing.as_ref().map(|it| it.since);
             let recorded = (&session.offer.failing_scope, &session.offer.failing_submitter);
             if is_same && recorded == (&failing_scope, &failing_submitter) {

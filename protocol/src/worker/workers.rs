@@ -4,6 +4,10 @@
 //! worker. This module routes the inputs to them. An external worker can move between nodes, and its time at one node
 //! is called a *stay*. An `Address` identifies one stay: it has the worker's id and the number of its moves.
 //!
+//! `step` routes an input in one of three ways. An input that names an address goes to `on_outside`. An input about an
+//! attempt goes to the external worker that `started` lists for the attempt's fencing token. All others go to
+//! `step_own`. Where a worker is changed directly, `Input::Tick` follows, so that it acts on the change.
+//!
 //! # Invariants
 //!
 //! * An input about an attempt goes to the worker that has started it. So a worker is not accepted while handlers of
@@ -79,15 +83,17 @@ impl Workers {
             (Input::Unsent { message, sender }, _) => drop(self.unsent.insert((message, sender))),
             (Input::Writable, _) => self.send_unsent(now, DATA_WINDOW, effects),
             (Input::Outside(address, input), _) => self.on_outside(now, address, input, effects),
-            (Input::Began { fence, ran }, Some((address, _, limit))) => self.step_at(now, address, effects, |worker| {
-                worker.machine.limit(now, fence, limit, ran);
-                Input::Tick
-            }),
+            (Input::Began { fence, ran }, Some((address, _, limit))) => {
+                self.step_if_same_stay(now, address, effects, |worker| {
+                    worker.machine.limit(now, fence, limit, ran);
+                    Input::Tick
+                })
+            }
             (input, Some((address, ..))) => {
                 if let Input::Finished { fence, .. } = input {
                     self.started.remove(&fence);
                 }
-                self.step_at(now, address, effects, |_| input);
+                self.step_if_same_stay(now, address, effects, |_| input);
             }
             (input, None) => self.step_own(now, input, effects),
         }
@@ -150,7 +156,7 @@ impl Workers {
     /// Gives an input to the node's own worker. The external workers also get the inputs that concern them: a change of
     /// a link to a master, the shutdown of the node, and the news of a master, which `ToWorker::Here` announces.
     fn step_own(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
-        let for_all = match input {
+        let for_external_workers = match input {
             Input::LinkUp { node } | Input::LinkDown { node } => self.masters.contains(&node).then(|| input.clone()),
             Input::Drain | Input::Stop => Some(input.clone()),
             Input::Message { from, ref message } => {
@@ -167,7 +173,7 @@ impl Workers {
             self.started.iter().for_each(|(&fence, &(_, task, _))| self.own.interrupted.add(task, fence));
         }
         self.owes_drained |= effects.publish.pop_if(|event| *event == Event::Drained).is_some();
-        let Some(input) = for_all else { return };
+        let Some(input) = for_external_workers else { return };
         self.is_leaving |= matches!(input, Input::Drain | Input::Stop);
         for id in self.outside.keys().copied().collect::<Vec<_>>() {
             match input {
@@ -180,25 +186,25 @@ impl Workers {
     fn on_outside(&mut self, now: Nanos, address: Address, input: OutsideInput, effects: &mut Effects) {
         match input {
             OutsideInput::Register(new) => self.register(now, address, *new, effects),
-            OutsideInput::Heard(number) => self.step_at(now, address, effects, |worker| {
+            OutsideInput::Heard(number) => self.step_if_same_stay(now, address, effects, |worker| {
                 worker.hear(now, number);
                 Input::Tick
             }),
-            OutsideInput::Slots(slots) => self.step_at(now, address, effects, |worker| {
+            OutsideInput::Slots(slots) => self.step_if_same_stay(now, address, effects, |worker| {
                 worker.machine.set_slots(now, slots);
                 Input::Tick
             }),
-            OutsideInput::AllowPrefetch => self.step_at(now, address, effects, |worker| {
+            OutsideInput::AllowPrefetch => self.step_if_same_stay(now, address, effects, |worker| {
                 worker.machine.prefetch.allow(now);
                 Input::Tick
             }),
-            OutsideInput::Close => self.step_at(now, address, effects, |worker| {
+            OutsideInput::Close => self.step_if_same_stay(now, address, effects, |worker| {
                 worker.machine.close(now);
                 Input::Tick
             }),
-            OutsideInput::Leave => self.step_at(now, address, effects, |_| Input::Drain),
+            OutsideInput::Leave => self.step_if_same_stay(now, address, effects, |_| Input::Drain),
             OutsideInput::Message { from, message } => {
-                self.step_at(now, address, effects, |_| Input::Message { from, message });
+                self.step_if_same_stay(now, address, effects, |_| Input::Message { from, message });
             }
         }
     }
@@ -213,6 +219,7 @@ impl Workers {
         if is_here || self.is_leaving {
             return effects.publish.push(Event::Outside(address, ExternalWorkerEvent::Ended(Some(Refused::Busy))));
         }
+        // Only the events after this position come from the new worker.
         let known = effects.publish.len();
         self.outside.insert(id, OutsideWorker::new(&self.own, address, new, now, effects));
         self.note_starts(&effects.publish[known..]);
@@ -220,7 +227,7 @@ impl Workers {
     }
 
     /// Does the same as [`Self::step_outside`], unless this stay of the worker has ended.
-    fn step_at(
+    fn step_if_same_stay(
         &mut self,
         now: Nanos,
         address: Address,
@@ -256,6 +263,7 @@ impl Workers {
         self.note_starts(&effects.publish[known..]);
     }
 
+    /// Records in `started` the attempts that these events tell external workers to start.
     fn note_starts(&mut self, events: &[Event]) {
         for event in events {
             if let Event::Outside(address, ExternalWorkerEvent::Start(run)) = event {

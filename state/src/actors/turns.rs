@@ -8,6 +8,11 @@
 //! result for each letter, the final state, and all effects. `step` is the context of the command that is being
 //! applied.
 //!
+//! `record_turns` first runs all checks and submits the tasks. It then calls `apply_turns`, or `refuse_turns` if
+//! anything was refused. An `Await` effect asks for a message to the actor when the task or message of the preceding
+//! effect has its outcome. `room` is the number of bytes that the quota still allows, and a *weight* is a size in these
+//! bytes.
+//!
 //! # Invariants
 //!
 //! * Turns are checked as a whole before anything changes (H6 in `docs/internals/rules.md`).
@@ -78,6 +83,7 @@ impl State {
         waits.try_for_each(|index| match effects[..index].last() {
             Some(TurnEffect::Send(to, _)) if to.kind.purpose == SetPurpose::Actors => Ok(()),
             Some(TurnEffect::Submit(spec)) => {
+                // With an idempotency key, the submission may match an existing task, which other actors await already.
                 let earlier =
                     self.tasks.earlier(spec).map_or(0, |task| self.actors.waits.ids(Awaited::Task(task)).count());
                 check_count(earlier + 1, MAX_TASK_WAITS, "waits for one task")
@@ -124,11 +130,11 @@ impl Actors {
             result.as_ref().is_err_and(|failure| !retry.is_reply(letter.message.is_call, failure))
         };
         let failure_index = results.iter().zip(self.letters_of(actor)).position(is_final_failure);
-        if !(1..=failure_index.map_or(self.waiting(actor) as usize, |failure_index| failure_index + 1))
-            .contains(&results.len())
-        {
+        let results_max = failure_index.map_or(self.waiting(actor) as usize, |failure_index| failure_index + 1);
+        if !(1..=results_max).contains(&results.len()) {
             return Err(Refused::Invalid("the turns do not fit the mailbox".into()));
         }
+        // A host with older code must not change a state that newer code has written.
         if let Some(newer) = stored.filter(|stored| stored.version > version && *state != StateChange::Keep) {
             return Err(Refused::Invalid(format!("the state has version {}, and the host {version}", newer.version)));
         }
@@ -142,6 +148,7 @@ impl Actors {
         self.check_receivers(effects)?;
         self.check_timers(actor, effects)?;
 
+        // The turns need space for the growth of the state, for their replies and for their effects.
         let old = stored.map_or(0, |stored| weight(actor, stored.value.len()));
         let state = state.map_or(0, |state| weight(actor, state.len()).saturating_sub(old));
         let replies = results.iter().filter_map(value_of).map(|reply| reply.len() as u64);
@@ -190,6 +197,8 @@ impl Actors {
         tasks: &[AnswerSource],
         step: &mut Step<'_>,
     ) {
+        // `complete` stores the results of the first letters. A failure in the last turn goes to `fail_first`, which
+        // applies the retry policy to the letter that is first by then.
         match &turns.results[..] {
             [Err(failure)] => return self.fail_first(actor, failure.clone(), code.retry, step),
             [earlier @ .., Err(failure)] => {

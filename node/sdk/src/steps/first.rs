@@ -3,6 +3,10 @@
 //! Suppose that a handler waits for the signal `approve` or the timer `end`. The attempt sends both names to the
 //! cluster, which picks the winner and stores it in the record of the wait (W17 in `docs/internals/rules.md`). This
 //! module then converts the winner's value with the function that the handler gave for that source.
+//!
+//! `First::wait` runs the race as a step, which an `ActiveStep` represents while the handler is at it.
+//! `find_or_begin_wait` takes the record that an earlier attempt has stored, or asks the cluster to begin the wait.
+//! When the record has an outcome, `event_of_winner` converts it.
 
 use std::future::{IntoFuture, ready};
 use std::time::{Duration, SystemTime};
@@ -81,6 +85,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
     ) -> Self {
         self.sources.push(name.into());
         self.arms.push(Box::new(move |active: &ActiveStep<'_>, value: &[u8]| {
+            // A hash map or set may iterate in another order in each attempt, which can change the order of steps.
             order::warn_if_reordered(active, || hashed::fills_hash_collection::<T>(value));
             decode::<T>(value).map(|value| ready(Ok::<E, TaskError>(event(value))).boxed())
         }));
@@ -119,6 +124,7 @@ impl<'a, E: Send + 'a> First<'a, E> {
             (PassedWait::of(&record), self.event_of_winner(&active, record).await)
         };
         let (passed, event) = active.run(work.boxed()).await;
+        // Remember that this wait has returned to the handler. `dropped_signals` needs that to detect skipped waits.
         cx.journal().note_wait(&active.name, passed);
         let Some(event) = event else { return Ok(None) };
         event.await.map(Some)

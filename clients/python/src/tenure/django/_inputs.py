@@ -6,6 +6,10 @@ about mismatches. Django allows only plain JSON, so a value that must keep its t
 
 Suppose that an application calls ``send_mail.enqueue(7)``. The task's input is then an envelope. A schedule or the CLI
 knows nothing of Django, and passes only the *bare* argument ``7``. The worker must accept both.
+
+``Parameters`` is the class that encodes and decodes the arguments of any task function, and ``parameters_of`` returns
+its instance for the function of a Django task. ``envelope_in`` returns the envelope if the arguments are one.
+``is_from_code`` is true for an input that this package has written, as opposed to JSON from the CLI, for example.
 """
 
 from __future__ import annotations
@@ -139,6 +143,7 @@ def _sent(task: Any, expected: Expected, value: Any, remarks: Remarks) -> tuple[
     plain, earlier_remarks = interface_of(task).plain(value), len(remarks)
     try:
         sent, matches = expected.sent(value, remarks)
+        # The value is clean if checking it has added no warning.
         is_clean = len(remarks) == earlier_remarks
         if not isinstance(sent, Exact):
             sent = Exact(value) if is_clean and expected.is_misfit(plain) else plain
@@ -162,7 +167,7 @@ def bare_input(call: Call[Any]) -> Input:
     if reason := misfit(task, call.args, call.kwargs):
         raise TypeError(f"the arguments do not fit `{task.module_path}`: {reason}")
     args, kwargs, claims = sent_arguments(task, call.args, call.kwargs)
-    return Input(_as_call(args, kwargs), MARK, claims, {}, max(len(args), 1))
+    return Input(_as_call(args, kwargs), ending=MARK, claims=claims, names={}, free_place=max(len(args), 1))
 
 
 def bare_call(args: Sequence[Any], kwargs: Mapping[str, Any]) -> tuple[Any, Any]:

@@ -3,7 +3,11 @@
 A result needs an id before the transaction commits, when the cluster does not know the task yet. The id is therefore
 random, and forms part of the task's idempotency key.
 
-The task's input is an *envelope*: the arguments together with Django's data about the call (see ``_results.py``).
+The task's input is an *envelope*: the arguments together with Django's data about the call (see ``_results.py``). Its
+output repeats the envelope, because the cluster drops the input of a task that is done.
+
+An *interface* is one of the two packages that offer Django's task API: ``django.tasks`` or the backport. In *immediate*
+mode, tasks run in the calling thread without a cluster. To ``announce`` an event is to send Django's signal for it.
 """
 
 from __future__ import annotations
@@ -81,6 +85,7 @@ class TenureBackend(_Base):
             envelope["args"], envelope["kwargs"], envelope["claims"] = sent_arguments(task, args, kwargs)
         call = function_of(task.module_path).with_args(envelope)
         options = {**options_of(task), "key": once_key_of(result.id)}
+        # `new` is the JSON of the submission. Users see the original arguments (`shown`), and not the envelope.
         new = describe(call, options=options, shown=Call(call.kind, tuple(args), kwargs))
         send = None if configured().is_immediate else sender(call, options, new)
 
@@ -92,8 +97,9 @@ class TenureBackend(_Base):
                 announce("task_enqueued", result)
 
         # In django-tasks before 0.10, a task can override this setting.
-        waits = getattr(task, "enqueue_on_commit", None)
-        if self.enqueue_on_commit if waits is None else waits:
+        override = getattr(task, "enqueue_on_commit", None)
+        waits_for_commit = self.enqueue_on_commit if override is None else override
+        if waits_for_commit:
             on_commit(submit, new)
         else:
             submit()

@@ -2,7 +2,11 @@
 //!
 //! An archive can *replace* a name, for example when a job is retried with a new version of a sent path. The earlier
 //! version is then removed first. The empty name stands for `.`, the whole directory. A *note* is an entry's metadata
-//! for which tar has no field, and a *tree* is one sent path with its files.
+//! for which tar has no field, and a *tree* is one sent path with its files. A *top* name is the first component of a
+//! path, so `data` for `data/a.csv`. A `Word` holds a path of the client.
+//!
+//! The caller creates an `Unpacker`, calls `add` for each archive, and then `finish`, which sets the modification
+//! times.
 //!
 //! # Invariants
 //!
@@ -122,12 +126,14 @@ impl<'a> Unpacker<'a> {
                 TarEntry::File { name, mode, note, content } => self.write(name, mode, time_of(note), content),
             }
         })?;
-        // Notes the names of an archive that is not `.`. Without a label, that is assumed if it has only one name at
-        // the top.
-        if replaced.is_none() && label.name.map_or(top_level_names.len() == 1, |name| name != Path::new(".")) {
+        // An archive of a named path, as opposed to `.`, counts as sent separately. If the label has no name, an
+        // archive with a single top name is taken for such a path.
+        let is_named_path = label.name.map_or(top_level_names.len() == 1, |name| name != Path::new("."));
+        if replaced.is_none() && is_named_path {
             self.separately_sent.extend(top_level_names);
         }
         self.unpacked.link_groups.extend(link_groups.into_values());
+        // If the archive has brought modification times, remember the client's path for the name at which it arrives.
         if let Some(name) = replaced.or_else(|| inner_name(label.name?)).filter(|_| has_times) {
             let path = label.source.cloned().unwrap_or_else(|| Word(name.clone().into()));
             self.trees.entry(name).or_insert(path);
@@ -211,6 +217,7 @@ impl<'a> Unpacker<'a> {
 
     fn write(&mut self, name: PathBuf, mode: u32, time_ns: Option<u64>, content: EntryContent<'_>) -> io::Result<()> {
         let path = self.root.join(&name);
+        // If an earlier file is in the way or the parent directory is missing, correct that and try once more.
         let mut file = File::create_new(&path).or_else(|error| {
             match (error.kind(), name.parent()) {
                 (ErrorKind::AlreadyExists, _) => fs::remove_file(&path)?,
