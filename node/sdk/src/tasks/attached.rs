@@ -94,7 +94,7 @@ impl SessionWatcher {
             biased;
             () = &mut cancelled => return None,
             // If the cluster does not respond, the attempt begins, and is cancelled later if necessary.
-            _ = tokio::time::timeout(FIRST_CHECK_TIMEOUT, liveness.wait_for(|liveness| *liveness != SessionLiveness::Unknown)) => {}
+            _ = tokio::time::timeout(FIRST_CHECK_TIMEOUT, liveness.wait_for(|it| *it != SessionLiveness::Unknown)) => {}
         }
         if *liveness.borrow() == SessionLiveness::Ended {
             let _ = self.requests.send(SessionRequest::Cancel(task));
