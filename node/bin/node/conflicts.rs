@@ -3,6 +3,10 @@
 //! The node's `Builder` checks the values. This module checks what only the command line knows: where a value comes
 //! from, and how it was written. A setting's *source* is a flag, an environment variable, the configuration file or the
 //! default. The source with the higher `rank` takes precedence.
+//!
+//! `StartArgs` has the parsed settings, and `resolve` runs all checks on them. `Sources` knows the origin of each
+//! setting by its key: `sources.name(key)` is the setting as the user has written it, for use in messages. A warning
+//! has the same type as an error, so `config_error` builds both.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -73,6 +77,7 @@ impl StartArgs {
             ("tls-key", self.tls_key.as_ref()),
             ("tls-ca", self.tls_ca.as_ref()),
         ];
+        // A file that does not exist yet cannot be canonicalized, so its absolute path is used.
         let resolved = |path: Option<&PathBuf>| path?.canonicalize().ok().or_else(|| std::path::absolute(path?).ok());
         for (one, path) in written {
             let Some(path) = resolved(path) else { continue };
@@ -90,9 +95,9 @@ impl StartArgs {
     /// Refuses settings that name only some of the three files that a certificate needs.
     fn check_certificate(&self, sources: &Sources) -> Result<(), Diagnostic> {
         let files = [("tls-cert", &self.tls_cert), ("tls-key", &self.tls_key), ("tls-ca", &self.tls_ca)];
-        // `first(true)` is the first file that is given, and `first(false)` is the first that is missing.
-        let first = |is_given: bool| files.iter().find(|(_, file)| file.is_some() == is_given).map(|(key, _)| *key);
-        let Some((given, missing)) = first(true).zip(first(false)) else { return Ok(()) };
+        let first_given = files.iter().find(|(_, file)| file.is_some());
+        let first_missing = files.iter().find(|(_, file)| file.is_none());
+        let (Some(&(given, _)), Some(&(missing, _))) = (first_given, first_missing) else { return Ok(()) };
         Err(config_error(format!("{} needs --{missing}", sources.name(given)))
             .hint("set --tls-cert, --tls-key and --tls-ca, or none of them"))
     }
@@ -134,6 +139,8 @@ fn without_unit(sources: &Sources) -> Vec<Diagnostic> {
         config_error(format!("{} has no unit, so it means {number} {unit}", sources.name(key)))
             .hint(format!("add a unit, as in {number}{example}"))
     };
+    // Without a unit, a time is in seconds and a size in bytes. Only implausible values get a warning: a very long
+    // timeout, a tiny size, or a history of a few minutes.
     let times = ["drain", "zookeeper-min-session", "zookeeper-max-session"].into_iter().filter_map(|key| {
         number(key).filter(|number| *number >= 1000).map(|number| warning(key, number, "seconds", "ms"))
     });

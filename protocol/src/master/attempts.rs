@@ -13,6 +13,15 @@
 //! processes whose client sessions may end) hold decisions that the log has not applied yet. The *ledger* of a worker
 //! lists the attempts that occupy it.
 //!
+//! `DispatchState` records what the worker can know of a grant. It is `Never` until the first dispatch, then
+//! `OnThisLink`, and `Earlier` if it must be sent again, for example on a new link. It becomes `Missing` if a report
+//! lacks the attempt, `Again` after the repeated dispatch, and `Judged` once the log has accepted or rejected the
+//! result.
+//!
+//! The usual path is `on_assigned`, `dispatch` and `end_grant`. `reconcile` repairs lost messages after each report.
+//! *Evidence* of a death is a closed link together with a refused connection, which can mislead; *proof* cannot. They
+//! are handled by `on_evidence` and `on_proof`, which use the `take_back_*` methods.
+//!
 //! # Invariants
 //!
 //! * An attempt is taken back for one reason at a time, and only by an entry in the log.
@@ -52,6 +61,7 @@ impl Master {
         }
         // The node's own session may have ended already, for example after a goodbye.
         self.releasing.insert(Host { node, incarnation }, ());
+        // The external workers that cannot move to another node are lost with this one.
         self.lose_outside_at(now, node);
         let Some(worker) = self.workers.get_mut(&node).filter(|worker| worker.session.is_some()) else { return };
         worker.is_dead = true;
@@ -77,6 +87,8 @@ impl Master {
         // of the session below would not do.
         self.on_evidence(now, node, incarnation, effects);
         for (fence, task) in self.grants_of(node) {
+            // `on_evidence` has skipped these tasks, because their worker might have returned from an outage. The proof
+            // rules that out.
             if self.awaits_return(now, task) && self.endings.get(&session).is_none() {
                 self.take_back_for_death(now, task, fence);
             }
@@ -92,6 +104,7 @@ impl Master {
             && worker.ledger.granted(fence) == Some(task)
         {
             let cause = if never_started { ReleaseCause::HandedBack } else { ReleaseCause::NotHeld };
+            // A worker that refuses to start an attempt counts as full until its next report.
             worker.is_full = never_started;
             worker.has_lost_attempt |= !never_started;
             self.releases.insert((task, fence), cause);
@@ -107,6 +120,7 @@ impl Master {
     /// Handles a grant that the log has applied. Dispatches the attempt, unless its worker has died or lost its link
     /// meanwhile.
     pub(super) fn on_assigned(&mut self, granted: LiveTask, effects: &mut Effects) {
+        // For an external worker, the log names only its node. From here on, the grant names the worker itself.
         let granted = self.with_worker(granted);
         let task = granted.id;
         let reserved = self.unreserve(task);
@@ -120,8 +134,9 @@ impl Master {
         }
     }
 
-    /// Handles a decision that the log has rejected because its preconditions no longer held. A task whose grant was
-    /// rejected is placed again after a heartbeat interval, so that repeated rejections cost little.
+    /// Handles a decision that the log has rejected because its preconditions no longer held. If the decision was to
+    /// take an attempt back, `released` is the fence of that attempt. Otherwise it was a grant, and the task is placed
+    /// again after a heartbeat interval, so that repeated rejections cost little.
     pub(super) fn on_void(&mut self, now: Nanos, task: Option<TaskId>, released: Option<Fence>) {
         let Some(task) = task else { return };
         if let Some(fence) = released {
@@ -259,6 +274,7 @@ impl Master {
 
     /// Ends the grant of a task. Its slot becomes free, and a worker that may still run the attempt is told to stop.
     pub(super) fn end_grant(&mut self, task: TaskId, effects: &mut Effects) {
+        // If the task is a member of a job, its result is not in flight any more.
         self.live_tasks.members.finishing.remove(&task);
         let Some((record, grant, dispatch)) = self.live_tasks.granted(task) else {
             self.unreserve(task);
@@ -268,6 +284,8 @@ impl Master {
             self.due.remove(&(self.due_time(&grant, record.spec.timeout), task, grant.fence));
         }
         if let Some(worker) = self.workers.get_mut(&grant.node) {
+            // `stopping` has the attempts that have lost their grant and may still run. Unless such an attempt has
+            // reported its result, it keeps its place in the ledger.
             let may_run = self.stopping.contains_key(&grant.fence)
                 && worker.ledger.stage(grant.fence) != Some(LedgerStage::Finishing);
             if may_run && !state::mutants::is_on(state::mutants::Bug::GrantsWhileStopping) {
@@ -353,6 +371,7 @@ impl Master {
     /// over one renewal period. A task that moved immediately could go from one dead worker to the next, and fail as
     /// the cause of their deaths (D27).
     pub(super) fn scale_loss_pause(&mut self, nodes: usize) {
+        // `stretch` is the factor by which a large cluster lengthens the renewal period, so this is two such periods.
         let renewals = if nodes <= FEW_NODES { 0 } else { 2 * stretch(nodes) };
         self.live_tasks.loss_pause = self.profile.renewal * renewals;
     }
@@ -382,7 +401,8 @@ impl Master {
             })
         };
         // The task is spared unless it is the only one on trial at this worker.
-        !self.grants_of(grant.node).into_iter().map(|(_, task)| task).filter(is_on_trial).eq([task])
+        let on_trial = self.grants_of(grant.node).into_iter().map(|(_, task)| task).filter(is_on_trial);
+        !on_trial.eq([task])
     }
 
     /// Returns the time at which an attempt has run for too long. The worker stops the attempt at its timeout, and

@@ -10,6 +10,14 @@
 //! renewal that is still to be passed on, and `proposed` the time of one that awaits the replica's confirmation. Both
 //! are the worker's own time of sending (`sent`). The welcome repeats it, and the worker counts its lease from there.
 //!
+//! A hello goes through `on_hello`, which adds the wanted session to `openings`, the decisions that the log has not
+//! applied yet. `on_node_opened` sees that entry applied. A renewal goes through `on_renew`, `request_renewals` and
+//! `on_renewed`. Both paths end in `welcome`.
+//!
+//! The hello and each renewal are *reports*: they list the attempts that the worker holds, and `reconcile` compares
+//! that list with its grants. `needs_placement` makes the master look for tasks to assign again. An external worker has
+//! an id of the type `NodeId`, too, and its `route` names the node that relays its messages.
+//!
 //! # Invariants
 //!
 //! * The master welcomes a worker when the opening that the worker requested is applied, or when the replica has
@@ -73,7 +81,8 @@ impl Master {
         }
         let worker = self.workers.entry(node).or_default();
         worker.greeted = Some(incarnation);
-        // In an older cluster, a child has the depth of its parent, and would not get the lent slot.
+        // `nesting` reserves the slots that waiting parents lend for tasks that are nested more deeply. It is dropped
+        // in an older cluster, where a child has the depth of its parent, and would not get the lent slot.
         worker.offer = WorkerOffer { nesting: offer.nesting.filter(|_| self.live_tasks.has_depths()), ..offer };
         worker.is_welcome = false;
         worker.is_dead = false;
@@ -98,12 +107,13 @@ impl Master {
     ) {
         let &WorkerReport { node, incarnation, sent, .. } = report;
         let worker = self.workers.entry(node).or_default();
-        if worker.session_of(incarnation).is_none_or(|own| own.session != session) {
+        if worker.session_of(incarnation).is_none_or(|current| current.session != session) {
             self.send(node, ToWorker::Unknown { epoch: self.epoch }, effects);
             return;
         }
         worker.asked = Some(sent);
         self.renew_at.get_or_insert(now + self.profile.heartbeat);
+        // Act on the report only if this process has sent its hello on the current link.
         if worker.greeted == Some(incarnation) {
             self.needs_placement |= std::mem::take(&mut worker.is_full);
             self.correct_offer(now, node);
@@ -111,7 +121,8 @@ impl Master {
         }
     }
 
-    /// Handles the leave message of a worker.
+    /// Handles the `Goodbye` of a worker, and decides to end its session. `begun` names the attempts that may have
+    /// started there.
     pub(super) fn on_goodbye(&mut self, node: NodeId, session: SessionId, begun: Begun) {
         if self.sessions.get(&session) == Some(&node) {
             let begun = begun.bounded();
@@ -127,6 +138,7 @@ impl Master {
         if !self.sessions.contains_key(&id) {
             let name = if offer.label.is_empty() { String::new() } else { format!(" ({})", offer.label) };
             effects.note(format!("{node}{name} has opened a session with {} slots", offer.slots));
+            // A new session begins without the failures that were counted against this node.
             self.faults.clear(node);
             if let Some(pause) = self.workers.flapping.on_opened(&session, self.clock.time(now)) {
                 effects.publish.push(Event::Warning(format!(
@@ -169,10 +181,11 @@ impl Master {
             self.extend_session(now, session, lease.deadline);
         }
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        let Some(own) = worker.session.as_ref().filter(|own| own.session == session) else { return };
-        let incarnation = own.incarnation;
+        let Some(current) = worker.session.as_ref().filter(|current| current.session == session) else { return };
+        let incarnation = current.incarnation;
         // Welcome the worker only if this response is for the renewal in flight, and the replica has confirmed it.
-        if let (Some(_), Some(Lease { ttl, .. })) = (worker.proposed.take_if(|proposed| *proposed == sent), lease) {
+        let was_in_flight = worker.proposed.take_if(|proposed| *proposed == sent).is_some();
+        if was_in_flight && let Some(Lease { ttl, .. }) = lease {
             self.welcome(node, ToWorker::Welcome { epoch: self.epoch, incarnation, session, ttl, sent }, effects);
         }
     }
@@ -180,21 +193,22 @@ impl Master {
     /// Records that a session lasts at least until this deadline.
     pub(super) fn extend_session(&mut self, now: Nanos, session: SessionId, deadline: ClusterTime) {
         let Some(&node) = self.sessions.get(&session) else { return };
-        let Some(own) = self.workers.get_mut(&node).and_then(|worker| worker.session.as_mut()) else { return };
+        let Some(current) = self.workers.get_mut(&node).and_then(|worker| worker.session.as_mut()) else { return };
         // Placements have left the worker out if its session seemed to have ended.
-        self.needs_placement |= own.deadline <= self.clock.time(now);
-        own.deadline = own.deadline.max(deadline);
+        self.needs_placement |= current.deadline <= self.clock.time(now);
+        current.deadline = current.deadline.max(deadline);
     }
 
     /// Handles a session that the log has ended, because its worker has left or was lost.
     pub(super) fn on_node_ended(&mut self, now: Nanos, session: SessionId) {
+        // `endings` has the sessions that the master has decided to end, as after a goodbye. Other sessions were lost.
         let has_left = self.endings.remove(&session).is_some();
         let Some(node) = self.sessions.remove(&session) else { return };
         if !has_left {
             self.lose_outside_at(now, node);
         }
         if let Some(worker) = self.workers.get_mut(&node)
-            && let Some(ended) = worker.session.take_if(|own| own.session == session)
+            && let Some(ended) = worker.session.take_if(|current| current.session == session)
         {
             (worker.asked, worker.proposed) = (None, None);
             // A worker that is lost again and again is *flapping*, and gets fewer tasks for a while.
@@ -212,14 +226,15 @@ impl Master {
         if self.renew_at.is_none_or(|at| now < at) {
             return;
         }
+        // A renewal is deferred while an earlier one of the same worker is in flight.
         let (due, has_deferred) = self.workers.due_renewals();
         self.renew_at = has_deferred.then_some(now + self.profile.heartbeat);
         let mut renewals = Vec::new();
         for node in due {
             let worker = self.workers.entry(node).or_default();
             worker.proposed = worker.asked.take();
-            if let (Some(own), Some(sent)) = (&worker.session, worker.proposed) {
-                renewals.push(WorkerRenewal { worker: node, session: own.session, sent });
+            if let (Some(current), Some(sent)) = (&worker.session, worker.proposed) {
+                renewals.push(WorkerRenewal { worker: node, session: current.session, sent });
             }
         }
         if !renewals.is_empty() {
@@ -269,7 +284,8 @@ impl Master {
     fn welcome(&mut self, node: NodeId, welcome: ToWorker, effects: &mut Effects) {
         self.send_if_linked(node, welcome, effects);
         let Some(worker) = self.workers.get_mut(&node) else { return };
-        if std::mem::replace(&mut worker.is_welcome, true) {
+        let was_welcome = std::mem::replace(&mut worker.is_welcome, true);
+        if was_welcome {
             return;
         }
         for (_, task) in self.grants_of(node) {
@@ -285,6 +301,7 @@ impl Master {
                 Some((_, _, DispatchState::OnThisLink | DispatchState::Missing | DispatchState::Again)) => {
                     self.live_tasks.set_dispatch(task, DispatchState::Earlier)
                 }
+                // The worker has never heard of this grant, so the task can safely go to another one.
                 Some((_, _, DispatchState::Never)) if !is_linked => self.take_back_unheard(task, fence),
                 _ => {}
             }

@@ -4,6 +4,10 @@
 //! violation is published, with the last changes before it, and the node continues. For example, it reports a grant
 //! whose fencing token is not greater than the previous one.
 //!
+//! The replica calls `follow` for each entry that it applies, `hear` for each message from another replica, and
+//! `skip_to` after it has installed a snapshot. A *fence* is the fencing token of a grant. A grant is *live* until its
+//! attempt ends, and the attempt was *taken back* if it has ended without a recorded result.
+//!
 //! # Invariants
 //!
 //! * A correct history is never reported. The monitor forgets old sessions, claims and tasks, and does not know the
@@ -58,9 +62,10 @@ pub(super) struct Monitor {
     ended_tasks: RecentValues<TaskId>,
     ended_sessions: RecentValues<SessionId>,
     ended_claims: RecentValues<ClaimId>,
+    /// The latest changes, oldest first. They are attached to a violation.
     history: VecDeque<MonitorLine>,
     /// The number of violations that were reported with their history.
-    histories: usize,
+    reported_histories: usize,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -106,7 +111,7 @@ impl Monitor {
             ended_sessions: RecentValues::default(),
             ended_claims: RecentValues::default(),
             history: VecDeque::new(),
-            histories: 0,
+            reported_histories: 0,
         }
     }
 
@@ -121,6 +126,7 @@ impl Monitor {
     pub(super) fn lead(&mut self, epoch: Epoch, node: NodeId, effects: &mut Effects) {
         let (first, is_reported) = match self.masters.get_mut(&epoch) {
             Some(known) => known,
+            // Such an epoch is invalid. Remembering it would displace a real one.
             None if epoch > EPOCH_MAX => return,
             None => {
                 self.masters.insert(epoch, (node, false));
@@ -128,15 +134,16 @@ impl Monitor {
                     self.masters.pop_first();
                 }
                 let at = self.latest_position();
-                return self.note(at, ObservedChange::Master(epoch, node));
+                return self.add_to_history(at, ObservedChange::Master(epoch, node));
             }
         };
+        // The same master is no violation, and a second one is reported only once for each epoch.
         if *first == node || std::mem::replace(is_reported, true) {
             return;
         }
         let evidence = format!("epoch {epoch} has two masters: {first} and {node}");
         let at = self.latest_position();
-        self.note(at, ObservedChange::Master(epoch, node));
+        self.add_to_history(at, ObservedChange::Master(epoch, node));
         self.report(Rule::OneMaster, evidence, effects);
     }
 
@@ -153,18 +160,18 @@ impl Monitor {
                 ClusterChange::Assigned(task) => self.on_grant(at, task, effects),
                 &ClusterChange::Judged { task, fence, recorded: true } => self.on_result(at, task, fence, effects),
                 &ClusterChange::Pending { attempt, fence, .. } => {
-                    self.note(at, ObservedChange::Returned(attempt, fence));
+                    self.add_to_history(at, ObservedChange::Returned(attempt, fence));
                     self.end_grant(attempt.task);
                 }
                 &ClusterChange::Ended { task, .. } => {
-                    self.note(at, ObservedChange::Ended(task));
+                    self.add_to_history(at, ObservedChange::Ended(task));
                     self.end_grant(task);
                     if !self.ended_tasks.add(task) {
                         self.report(Rule::OneResult, format!("{task} ended twice"), effects);
                     }
                 }
                 ClusterChange::NodeOpened(opened) => {
-                    self.note(at, ObservedChange::NodeOpened(opened.node, opened.session));
+                    self.add_to_history(at, ObservedChange::NodeOpened(opened.node, opened.session));
                     self.check_session(opened.session, "was opened again", effects);
                 }
                 ClusterChange::Renewed(sessions) => {
@@ -173,7 +180,7 @@ impl Monitor {
                     }
                 }
                 &ClusterChange::NodeEnded { session, .. } | &ClusterChange::ClientEnded { session, .. } => {
-                    self.note(at, ObservedChange::SessionEnded(session));
+                    self.add_to_history(at, ObservedChange::SessionEnded(session));
                     self.ended_sessions.add(session);
                 }
                 ClusterChange::Key(change) => {
@@ -213,7 +220,8 @@ impl Monitor {
     /// Continues after a snapshot with this revision was installed. The monitor has not seen the entries before it.
     pub(super) fn skip_to(&mut self, revision: Revision, effects: &mut Effects) {
         let at = self.latest_position();
-        self.note(at, ObservedChange::Installed(revision));
+        self.add_to_history(at, ObservedChange::Installed(revision));
+        // The skipped entries may have ended any of the known grants.
         self.grants.clear();
         if Fence::from(revision) < self.fence {
             let evidence = format!("a snapshot with revision {revision} was installed after fence {}", self.fence);
@@ -225,7 +233,7 @@ impl Monitor {
     fn on_grant(&mut self, at: (LogId, ClusterTime), task: &LiveTask, effects: &mut Effects) {
         let Some(grant) = task.assigned else { return };
         let attempt = Attempt { task: task.id, number: grant.number };
-        self.note(at, ObservedChange::Granted(attempt, grant.fence, grant.node, grant.session));
+        self.add_to_history(at, ObservedChange::Granted(attempt, grant.fence, grant.node, grant.session));
         self.check_fence(grant.fence, &attempt, effects);
         self.check_session(grant.session, "got a task", effects);
         if self.ended_tasks.has(task.id) {
@@ -240,7 +248,7 @@ impl Monitor {
     }
 
     fn on_result(&mut self, at: (LogId, ClusterTime), task: TaskId, fence: Fence, effects: &mut Effects) {
-        self.note(at, ObservedChange::Recorded(task, fence));
+        self.add_to_history(at, ObservedChange::Recorded(task, fence));
         if self.taken_back.has(fence) {
             let evidence = format!("a result of {task} counted under fence {fence}, which had been taken back");
             self.report(Rule::OneResult, evidence, effects);
@@ -255,11 +263,11 @@ impl Monitor {
 
     fn on_right(&mut self, at: (LogId, ClusterTime), change: &RightChange, effects: &mut Effects) {
         for &(claim, session) in &change.ended {
-            self.note(at, ObservedChange::ClaimEnded(claim, session));
+            self.add_to_history(at, ObservedChange::ClaimEnded(claim, session));
             self.ended_claims.add(claim);
         }
         for &(claim, fence) in &change.granted {
-            self.note(at, ObservedChange::ClaimGranted(claim, fence));
+            self.add_to_history(at, ObservedChange::ClaimGranted(claim, fence));
             self.check_fence(fence, &claim, effects);
             if self.ended_claims.has(claim) {
                 self.report(Rule::EndIsFinal, format!("claim {claim} was granted a right after its end"), effects);
@@ -288,8 +296,8 @@ impl Monitor {
     }
 
     fn report(&mut self, rule: Rule, evidence: String, effects: &mut Effects) {
-        let includes_history = self.histories < HISTORIES_MAX;
-        self.histories += usize::from(includes_history);
+        let includes_history = self.reported_histories < HISTORIES_MAX;
+        self.reported_histories += usize::from(includes_history);
         let history =
             if includes_history { self.history.iter().map(ToString::to_string).collect() } else { Vec::new() };
         effects.publish.push(Event::Violation(Box::new(Violation { rule, evidence, history })));
@@ -301,7 +309,7 @@ impl Monitor {
         self.history.back().map_or_else(Default::default, |line| line.at)
     }
 
-    fn note(&mut self, at: (LogId, ClusterTime), what: ObservedChange) {
+    fn add_to_history(&mut self, at: (LogId, ClusterTime), what: ObservedChange) {
         if self.history.len() == LINES_MAX {
             self.history.pop_front();
         }

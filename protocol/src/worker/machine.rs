@@ -12,6 +12,15 @@
 //! confirm it later. To *hand back* an attempt is to return its grant to the master. A handler that waits for other
 //! tasks *lends* its slot to another attempt. With *prefetching*, the master sends short tasks before a slot is free.
 //!
+//! A waiting handler is a *parent*, and the *depth* of a task is its nesting level below its parents. A worker *drains*
+//! when it shuts down: it finishes its attempts, and then leaves with a `Goodbye`. In identifiers, "outside" means an
+//! external worker, a program for which its node runs this state machine.
+//!
+//! `step` is the entry point. It calls `on_time`, then the `on_*` method for the input, and finally
+//! `send_due_messages`. An attempt begins in `on_dispatch`, returns in `on_finished`, and is forgotten when the master
+//! acknowledges its result. The methods that compute the offer are in the child module `offer`. `is_on(Bug::..)` is
+//! false except in tests that plant that bug on purpose.
+//!
 //! # Invariants
 //!
 //! * `seen` is the highest fence dispatched since the last hello. The master dispatches new grants in the order of
@@ -67,8 +76,12 @@ pub struct Worker {
     announcement: OfferAnnouncement,
     /// The reason why the cluster refuses this worker. Cleared by the next welcome.
     refused: Option<Refused>,
+    /// The attempts that are running, that were told to stop, or whose results are not judged yet.
     attempts: Attempts,
+    /// The attempts that were lost with a session although this process lived on. They are handed back after the next
+    /// welcome, so that the cluster does not count a worker's death against their tasks.
     pub(super) interrupted: Interrupted,
+    /// The resources and GPUs that each handler occupies until it returns.
     allocations: Allocations,
     /// The resources of the handlers that wait for other tasks.
     held_by_parents: Resources,
@@ -98,6 +111,7 @@ pub struct Worker {
     nesting: Option<Nesting>,
     /// The capacity for tasks that keep memory or devices while they wait. `None` unless such a task waits here.
     keeper_room: Option<KeeperRoom>,
+    /// Decides how many attempts the master may send beyond the slots.
     pub(super) prefetch: Prefetch,
     /// True if the attempts run in a program outside of this node.
     is_outside: bool,
@@ -162,7 +176,7 @@ impl Worker {
 
     /// Handles one input and adds the resulting effects to `effects`.
     pub fn step(&mut self, now: Nanos, input: Input, effects: &mut Effects) {
-        let prefetched = self.prefetch.size();
+        let prefetch_size_before = self.prefetch.size();
         // Deadlines come first: an input must not use a session that has already ended by this clock.
         self.on_time(now, effects);
         match input {
@@ -181,10 +195,12 @@ impl Worker {
             Input::Lend { fence, loan } => self.attempts.lend(fence, loan),
             Input::Began { .. } | Input::Outside(..) | Input::Unsent { .. } | Input::Writable => {}
         }
+        // Update the offer: the slots that waiting handlers lend, the resources that they and the handlers of earlier
+        // sessions hold, and the capacity for more tasks that hold resources while they wait.
         self.lend(now);
         self.review_resources(now);
         self.review_resource_holders(now);
-        if self.prefetch.size() != prefetched {
+        if self.prefetch.size() != prefetch_size_before {
             self.announce_offer(now);
         }
         self.send_due_messages(now, effects);
@@ -320,6 +336,7 @@ impl Worker {
             self.next_request_at = now;
         }
         match message {
+            // The master announces itself, for example on a new link.
             ToWorker::Here { .. } => self.schedule_hello(now),
             // A response to an earlier process of this node. It came too late and arrived on the link of this process.
             ToWorker::Welcome { incarnation, .. } if incarnation != self.config.incarnation => {}
@@ -348,6 +365,7 @@ impl Worker {
                     self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
                 }
             }
+            // The log has judged the result. This message lacks the number of the attempt, so 0 stands in for it.
             ToWorker::FinishAck { task, fence, .. } => self.attempts.forget(fence, Attempt { task, number: 0 }),
         }
     }
@@ -362,15 +380,17 @@ impl Worker {
         if self.run_state == RunState::Gone || offered.end <= now {
             return;
         }
-        let is_same = self.session.is_some_and(|own| own.id == offered.id);
-        let end = self.session.filter(|_| is_same).map_or(offered.end, |own| own.end.max(offered.end));
+        let is_same_session = self.session.is_some_and(|own| own.id == offered.id);
+        let end = self.session.filter(|_| is_same_session).map_or(offered.end, |own| own.end.max(offered.end));
         if self.lapsed.take().is_some_and(|lapsed| lapsed.id == offered.id) {
             effects.note(format!("the session of this worker continues, with {} attempts", self.running()));
-        } else if !is_same {
+        } else if !is_same_session {
             // Attempts of an older session lost their permission to run when that session ended.
             self.abort_all(effects);
         }
-        if is_same && self.is_welcome {
+        // A routine renewal clears the interrupted attempts that were already reported. Any other welcome is an
+        // occasion to report them.
+        if is_same_session && self.is_welcome {
             self.interrupted.forget_reported();
         } else {
             self.interrupted.report(offered.id).into_iter().for_each(|message| self.send_to_master(message, effects));
@@ -400,6 +420,7 @@ impl Worker {
     fn on_dispatch(&mut self, now: Nanos, grant: Grant, options: PackedOptions, effects: &mut Effects) {
         let (fence, attempt) = (grant.fence, grant.attempt);
         let has_session = self.session.is_some_and(|session| session.id == grant.session);
+        // A known fence may have been dispatched here before, so its attempt must not start again.
         let is_known = self.attempts.is_known(fence) && !is_on(Bug::StartsTwice);
         if !has_session && !is_known {
             // Either the response about our session is lost or in flight; then the master dispatches this again after
@@ -426,6 +447,8 @@ impl Worker {
         let may_start =
             is_depth_accepted && self.has_room(grant.delivery, options.depth()) && !is_known && !is_kind_withdrawn;
         let gpus = options.gpus_of(attempt.number);
+        // Hand the attempt back if it may not start, or if its resources are not free. The master may have chosen GPUs
+        // that are in use here; `review_gpus` then puts that into the offer.
         let Some(allocation) = self.find_allocation(&options, gpus).filter(|_| may_start) else {
             self.review_gpus(now, gpus);
             let never_started = self.attempts.decline(fence, attempt);
@@ -440,6 +463,7 @@ impl Worker {
         // executor reports nothing.
         let is_timed = !grant.timeout.is_zero() && !self.is_outside;
         let deadline = if is_timed { now + grant.timeout + LAST_WORDS } else { Nanos::NEVER };
+        // All slots, including the lent ones, are taken. So this is a prefetched attempt, which has to wait for one.
         if self.prefetch.is_expected() && self.running() >= self.slots_with(self.lent) as usize {
             self.prefetch.queue(now, fence);
         }
@@ -493,6 +517,7 @@ impl Worker {
         if matches!(outcome, Outcome::Done { .. }) {
             self.prefetch.on_result(now, self.running(), self.config.offer.slots);
         }
+        // The attempt has missed its deadline, so it fails as timed out, whatever its handler has returned.
         if let Some(&Running { attempt, is_late: true, .. }) = self.attempts.running().get(&fence) {
             let has_reported_timeout = matches!(outcome, Outcome::Faulted { cause: FailureCause::TimedOut, .. });
             let outcome =
@@ -502,6 +527,7 @@ impl Worker {
         if self.is_stopping() && matches!(outcome, Outcome::Failed { .. } | Outcome::Faulted { .. }) {
             self.attempts.stop(fence); // It is no longer held, so another node may start it.
         }
+        // The master has sent `Stop`, and waits for the confirmation that the handler has returned.
         if let Some(Stopping { attempt, is_awaited: true }) = self.attempts.on_returned(fence) {
             self.send_to_master(ToMaster::Stopped { task: attempt.task, fence }, effects);
         }

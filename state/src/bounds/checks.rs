@@ -3,6 +3,9 @@
 //! Input comes from clients and other nodes, so every name and list in it needs a limit. The limits themselves are the
 //! constants of `bounds`. The messages here are stored in the replicated state and must never change; the SDK rewords
 //! some of them for users.
+//!
+//! The *tree* is the hierarchy of keys that ZooKeeper clients use, and a *step* is one part of a transaction, not of a
+//! workflow. An *offer* is what a worker announces to the master: its task types and labels.
 
 use std::time::Duration;
 
@@ -86,6 +89,7 @@ pub fn fitting(tasks: &[TaskSpec], version: Version) -> usize {
         bytes <= version.max_command()
     };
     let count = tasks.iter().take(MAX_BATCH).take_while(fits).count();
+    // A first task that is too large still counts, so that a caller that splits a list always makes progress.
     count.max(tasks.len().min(1))
 }
 
@@ -138,6 +142,7 @@ pub fn storable(refused: Refused) -> Refused {
 /// already share a value, the result names all their units.
 #[must_use]
 pub fn unit_of(limit: u64) -> &'static str {
+    // These limits share their values, so one arm below stands for each group of them.
     const _: () = assert!(MAX_FORGOTTEN == MAX_KINDS && MAX_RENEWED == MAX_KINDS && crate::Hook::MAX_SIZE == MAX_BATCH);
     match usize::try_from(limit) {
         Ok(MAX_KEY) => "bytes of a key or name",
@@ -321,4 +326,5 @@ fn invalid(why: &str) -> Result<(), Refused> {
     Err(Refused::Invalid(why.into()))
 }
 
+/// The number of states that a task can have. A filter need not list more.
 const STAGES: usize = TaskStage::ALL.len();

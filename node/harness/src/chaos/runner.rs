@@ -8,6 +8,12 @@
 //! *aim* prefers the node of a *holder*, a process that holds a lock, a leadership or a shard. The *timeline* is the
 //! record of all faults.
 //!
+//! `run` loops over the rounds. A round without an aim goes straight to `inject_fault`. One with an aim goes through
+//! `inject_aimed_fault`, which chooses the victim first. `Aim::OneHolder` hits one holder, and `Aim::EveryLeader`
+//! repeats the fault until it has hit each *leader*: a holder that has kept a lock, a leadership or a singleton
+//! throughout the calm. Such a grant is its *role*, and is identified by its fencing token. A *proxy* is a TCP relay of
+//! the test, which can stall, delay or reset connections.
+//!
 //! # Invariants
 //!
 //! * A round undoes only its own fault. Nodes that the test has stopped or paused take no part, and its partitions
@@ -112,11 +118,11 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
         } else if !inject_aimed_fault(target, round.clone()).await? && round.aim == Aim::EveryLeader {
             missed = Some(round);
         }
-        if let Some(pause) = missed.clone()
-            && !holders(target, &pause).await.is_empty()
+        if let Some(missed_round) = missed.clone()
+            && !holders(target, &missed_round).await.is_empty()
         {
             missed = None;
-            inject_aimed_fault(target, pause).await?;
+            inject_aimed_fault(target, missed_round).await?;
         }
     }
     // The last victim may exit a moment after its fault has ended.
@@ -130,28 +136,34 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
 /// node is not known, the fault tries the nodes in turn until that leader has lost its role.
 async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
     await_successors(target, &round).await?;
-    let earlier = roles(&holders(target, &round).await);
+    let roles_before_calm = roles(&holders(target, &round).await);
     calm_down(target, round.calm).await?;
     let mut holders = holders(target, &round).await;
-    let (leaders, has_holder) = (&earlier & &roles(&holders), !holders.is_empty());
-    let is_leader = |holder: &Holder| holder.role.is_some_and(|role| leaders.contains(&role));
+    // The roles that have lasted throughout the calm.
+    let leader_roles = &roles_before_calm & &roles(&holders);
+    let has_holder = !holders.is_empty();
+    let is_leader = |holder: &Holder| holder.role.is_some_and(|role| leader_roles.contains(&role));
     if holders.iter().any(is_leader) {
         holders.retain(is_leader);
     }
+    // All nodes of the round that the fault has not hit yet, beginning with those that the schedule has drawn.
     let mut untried = [&round.victims[..], &round.others].concat();
     while let Some(&drawn) = untried.first() {
         let is_holder = |node: &usize| holders.iter().any(|holder| holder.node == Some(*node));
         let victim = untried.iter().copied().find(is_holder);
+        // If no holder is on a known node, a round against every leader tries the next node. Any other round keeps the
+        // victims that were drawn.
         if let Some(victim) = victim.or((round.aim == Aim::EveryLeader).then_some(drawn)) {
             untried.retain(|node| *node != victim);
             round.aim_at(victim);
         }
         inject_fault(target, &round).await?;
-        if round.aim != Aim::EveryLeader || leaders.is_empty() {
+        if round.aim != Aim::EveryLeader || leader_roles.is_empty() {
             break;
         }
         calm_down(target, round.calm).await?;
         holders = self::holders(target, &round).await;
+        // Continue while some leader still has its role, and may be on a node that was not hit.
         holders.retain(|holder| is_leader(holder) && holder.node.is_none_or(|node| untried.contains(&node)));
         if holders.is_empty() {
             break;
@@ -237,7 +249,10 @@ async fn partition(target: &mut impl Target, round: &Round) -> Result<(), Diagno
     // Only the links that this round cuts are restored. The test's own partitions stay.
     let mut own_cuts = Vec::new();
     for pair in pairs_across(&[&round.victims, &round.others]) {
-        own_cuts.extend((!target.set_cut(pair, true)?).then_some(pair));
+        let was_cut = target.set_cut(pair, true)?;
+        if !was_cut {
+            own_cuts.push(pair);
+        }
     }
     let waited = async {
         if round.fault == Fault::PartitionedRestart {

@@ -103,6 +103,7 @@ async fn time_to_next_write(rig: &mut Rig, fault: FailoverFault) -> Result<Durat
     }
     let written = client.kv().put(KEY, "after").await;
     let duration = begin.elapsed();
+    // Unfreeze a paused master before an error can return.
     processes.resume(master);
     written?;
     if let FailoverFault::Terminate = fault {
@@ -124,7 +125,7 @@ async fn time_to_new_task(rig: &mut Rig) -> Result<Duration, Diagnostic> {
     let begin = since_epoch();
     rig.own_mut()?.kill(master);
     let task = rig.client.submit_raw(KIND, exec.payload()).retries(5).await?.id();
-    let result = until(|| !attempt_starts(&ledger).is_empty(), "the new task did not start").await;
+    let result = wait_until(|| !attempt_starts(&ledger).is_empty(), "the new task did not start").await;
     let first = attempt_starts(&ledger).first().copied().unwrap_or_default();
     rig.client.task(task).cancel("measured").await?;
     result?;
@@ -136,14 +137,14 @@ async fn time_to_new_task(rig: &mut Rig) -> Result<Duration, Diagnostic> {
 async fn time_to_next_attempt(rig: &mut Rig, on_master: bool) -> Result<Duration, Diagnostic> {
     warm_up(&rig.client).await?;
     let master = rig.master().await?;
-    let node = rig.node(master).await?;
+    let master_id = rig.node(master).await?;
     let ledger = new_ledger(rig)?;
-    let (task, victim) = place_task(&rig.client, &node, on_master, &ledger).await?;
-    until(|| attempt_starts(&ledger).len() == 1, "the first attempt did not start").await?;
+    let (task, victim) = place_task(&rig.client, &master_id, on_master, &ledger).await?;
+    wait_until(|| attempt_starts(&ledger).len() == 1, "the first attempt did not start").await?;
     let index = index_of(rig, &victim).await?;
     let begin = since_epoch();
     rig.own_mut()?.kill(index);
-    let result = until(|| attempt_starts(&ledger).len() >= 2, "the task did not start again").await;
+    let result = wait_until(|| attempt_starts(&ledger).len() >= 2, "the task did not start again").await;
     let again = attempt_starts(&ledger).get(1).copied().unwrap_or_default();
     rig.client.task(task).cancel("measured").await?;
     result?;
@@ -201,6 +202,7 @@ async fn node_of(client: &Client, task: TaskId) -> Result<String, Diagnostic> {
     Err(Diagnostic::new(Code::Timeout, format!("{task} was not assigned within {} s", TIMEOUT.as_secs())))
 }
 
+/// Returns the index of the process that has this node id.
 async fn index_of(rig: &Rig, node: &str) -> Result<usize, Diagnostic> {
     for index in 0..rig.own()?.len() {
         if rig.node(index).await? == node {
@@ -210,7 +212,7 @@ async fn index_of(rig: &Rig, node: &str) -> Result<usize, Diagnostic> {
     Err(Diagnostic::new(Code::Internal, format!("no process has the node id {node}")))
 }
 
-async fn until(is_met: impl Fn() -> bool, failure: &str) -> Result<(), Diagnostic> {
+async fn wait_until(is_met: impl Fn() -> bool, failure: &str) -> Result<(), Diagnostic> {
     let begin = Instant::now();
     while !is_met() {
         if begin.elapsed() > TIMEOUT {
@@ -247,6 +249,7 @@ fn attempt_starts(ledger: &Path) -> Vec<Duration> {
 
 const KEY: &str = "bench/failover";
 
+/// The greatest number of filler tasks that `place_task` submits.
 const PLACEMENTS_MAX: usize = 12;
 
 const TIMEOUT: Duration = Duration::from_secs(30);

@@ -3,6 +3,9 @@
 //!
 //! A `TaskPart` selects how many facts about a task are read, for example only those for a row of a list. A task's
 //! *view* is the basic record that every release returns.
+//!
+//! `client.speaks(version)` is true if the cluster has at least that version. `read_if_known` returns `None` if the
+//! cluster is too old for the query. If the fact itself is optional, too, `flatten` merges the two cases.
 
 use std::time::Duration;
 
@@ -90,8 +93,8 @@ pub(crate) async fn schedules(client: &Client, range: ScheduleRange) -> Result<V
     let mut found: Vec<_> = views.into_iter().map(ScheduleDetails::from).collect();
     let skipping: Vec<_> = found.iter_mut().filter(|schedule| schedule.skipped > 0).collect();
     let names = skipping.iter().map(|schedule| schedule.name.clone()).collect();
-    let all: Vec<Skips> = client.read_if_known(Query::Skips(names)).await?.unwrap_or_default();
-    for (schedule, skips) in skipping.into_iter().zip(all) {
+    let skip_counts: Vec<Skips> = client.read_if_known(Query::Skips(names)).await?.unwrap_or_default();
+    for (schedule, skips) in skipping.into_iter().zip(skip_counts) {
         // The counts of skipped ticks by reason were read later than their total, so their sum may be greater.
         schedule.skipped =
             schedule.skipped.max(skips.overlap.saturating_add(skips.missed).saturating_add(skips.draining));

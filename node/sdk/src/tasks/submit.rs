@@ -1,4 +1,9 @@
 //! Submission of a task, and the handle that waits for its result.
+//!
+//! A `TaskDefinition` has three parts: the `spec` with the task type and the input, the `plan` with the start time, the
+//! deadline and the dependencies, and further `options`. `task.choose(..)` sets an option and records that the caller
+//! has chosen it, so that a default of the task type does not replace it. `Client::record` sends definitions to the
+//! cluster.
 
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
@@ -46,6 +51,7 @@ use crate::tasks::signals::{encode_signal, signal_with_start};
 #[must_use = "a task is recorded when this is awaited"]
 pub struct Submit<T> {
     client: Client,
+    /// The task, or the error from encoding its input. That error is returned when the builder is awaited.
     task: Result<TaskDefinition, Error>,
     decode: Decode<T>,
 }
@@ -69,6 +75,7 @@ pub struct Submit<T> {
 pub struct Handle<T> {
     client: Client,
     task: TaskId,
+    /// True if the submission that returned this handle has created the task.
     is_fresh: bool,
     expected: Option<Expected>,
     decode: Decode<T>,

@@ -8,6 +8,11 @@
 //! A *backend* is the part of a `Client` that delivers its calls, and this one wraps the node's own backend. The
 //! *holder* has the permissions of the token, and knows if the token has *ended*: expired, or been revoked (see
 //! `holder`).
+//!
+//! `read` handles queries, `change` all other calls, and `keep` opens a session. Each first confirms that the token is
+//! valid: `confirm_by_cluster` fails if only this node's own copy of the data vouches for it. Then `judge`, or
+//! `CheckedRead::begin` for a query, refuses what the token forbids, and returns the unnamed objects. `check` looks up
+//! their names before the request is passed on.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -49,8 +54,8 @@ impl Limited {
         self.check_with(object, Consistency::Linearizable, timeout).await
     }
 
-    /// Like [`Self::check`], for a read with this consistency. A stale read needs no quorum to find that the object is
-    /// missing.
+    /// Like [`Self::check`], for a read with this consistency. For a stale read, this node alone decides that an object
+    /// is missing, so no quorum is needed.
     async fn check_with(&self, object: Unnamed, consistency: Consistency, timeout: Duration) -> Result<(), Error> {
         let (access, client) = (&self.holder()?.access, self.client.clone().timeout(timeout));
         // The name of an object never changes, so a cheap stale read is tried first. If that does not find the object,
@@ -66,7 +71,7 @@ impl Limited {
 
     /// Executes a read. It checks the token's permissions, and removes from the response what the token may not see.
     async fn read(&self, query: Query, consistency: Consistency, timeout: Duration) -> Result<Answer, Error> {
-        let (holder, begun) = (self.valid_holder()?, Instant::now());
+        let (holder, started_at) = (self.valid_holder()?, Instant::now());
         if consistency != Consistency::Stale {
             holder.confirm_by_cluster().await?;
         }
@@ -83,7 +88,7 @@ impl Limited {
         // `reading` filters each response, and may need further queries before it has one for the client.
         let answer = loop {
             let work = CallWork::Read(reading.query().clone(), consistency);
-            let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
+            let answer = self.client.backend().call(work, timeout.saturating_sub(started_at.elapsed())).await?;
             if let Some(answer) = reading.take(answer) {
                 break answer;
             }
@@ -100,7 +105,7 @@ impl Limited {
     async fn change(&self, mut work: CallWork, timeout: Duration) -> Result<Answer, Error> {
         // A request whose token has ended must still be able to withdraw its waiting claim.
         let is_release = matches!(work, CallWork::Write(Operation::Right(RightOperation::Release { .. })));
-        let (holder, begun) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
+        let (holder, started_at) = (if is_release { self.holder()? } else { self.valid_holder()? }, Instant::now());
         holder.confirm_by_cluster().await?;
         let mut unnamed = judge(&holder.access, AccessRequest::from(&work)).map_err(denied)?;
         // An erasure also applies to tasks that are only in the history, so it has a look-up of its own.
@@ -127,6 +132,7 @@ impl Limited {
                 (checked, _) => checked?,
             }
         }
+        // An operation that starts a schedule makes the cluster submit its task, so the token must allow that task.
         if let CallWork::Write(operation) = &work
             && let Some(name) = started_schedule(operation).filter(|_| !holder.access.prefix.is_empty())
         {
@@ -144,7 +150,7 @@ impl Limited {
         {
             operation.set_submitter(&holder.name);
         }
-        let answer = self.client.backend().call(work, timeout.saturating_sub(begun.elapsed())).await?;
+        let answer = self.client.backend().call(work, timeout.saturating_sub(started_at.elapsed())).await?;
         Ok(holder.access.visible(answer))
     }
 
@@ -236,8 +242,10 @@ impl Backend for Limited {
 /// Returns the name that decides about the access to this object.
 async fn name_of(client: &Client, object: Unnamed) -> Result<String, Error> {
     match object {
+        // A wait without any time returns the task as it is.
         Unnamed::Task(task) => Ok(client.wait(task, Duration::ZERO).await?.kind),
         Unnamed::Session(session) => {
+            // Sessions can only be listed, so read a page of one session, beginning after the previous id.
             let found = client.sessions(SessionId(session.0.saturating_sub(1)), 1).await?;
             let view = found.into_iter().find(|view| view.id == session).ok_or(Error::NoSession(session))?;
             Ok(view.about.label)

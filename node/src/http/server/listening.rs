@@ -5,6 +5,10 @@
 //! request, and refuses requests that wait. So renewals of sessions, releases, `status` and health checks work, even if
 //! very many clients wait.
 //!
+//! `serve` accepts connections, and gives each a `ConnectionPermit`, from the unrestricted ones or from the reserve.
+//! `OpenConnections::add` spawns its task, which does the TLS handshake if there is one, and then runs `serve_stream`.
+//! An `App` is the function that responds to a request. Reserved connections get a wrapper of it, `reserved_app`.
+//!
 //! # Invariants
 //!
 //! * At most [`ConnectionLimits::connections`] plus [`ConnectionLimits::reserve`] connections are open. A further one
@@ -139,7 +143,9 @@ pub(crate) async fn serve(
                         let permit = ConnectionPermit { _capacity: capacity, head, is_short: true };
                         open_connections.add(stream, connection, &reserve_app, permit);
                     } else if open_connections.handshakes.is_none() {
-                        // The request itself is not read. Most clients still read this response.
+                        // The reserve is full, too. Plain HTTP can be refused without reading the request, and most
+                        // clients still read that response. HTTPS would need a handshake first, so such a connection is
+                        // just closed.
                         let _ = stream.try_write(problem::unread(&busy(&limits)).as_bytes());
                     }
                 }
@@ -231,6 +237,7 @@ where
     });
     let (stream, is_flushed) = FlushWatch::new(stream);
     let mut connection = builder.serve_connection(TokioIo::new(stream), service);
+    // `None` means that the node is stopping, and the connection is still open after the wait for a last request.
     let ended = tokio::select! {
         ended = &mut connection => Some(ended),
         () = stop.cancelled() => tokio::time::timeout(LAST_REQUEST_WAIT, &mut connection).await.ok(),

@@ -3,6 +3,11 @@
 //! A schedule submits a task repeatedly, like a cron job. These handlers convert between the JSON types of the crate
 //! `api` and the types of the replicated state, which have the prefix `state::` here. `state.answer(..)` awaits a call
 //! to the cluster, and converts its error.
+//!
+//! Each handler checks the caller's permissions through its client: `state.client(..)` is restricted to what the
+//! request's token allows. `admission` answers further questions about that token, such as whether its prefix `covers`
+//! a task type. `naming` puts the name of the schedule into an error. An error is marked `maybe_applied` if the change
+//! may have taken effect although the request fails.
 
 mod leftovers;
 mod settings;
@@ -48,6 +53,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     });
 }
 
+/// Creates or replaces a schedule. With `compare_only`, it only reports whether the stored one equals the request.
 async fn set(
     state: HttpState,
     headers: HeaderMap,
@@ -86,6 +92,8 @@ fn is_stored_as(mut new: ScheduleDefinition, stored: &ScheduleDefinition) -> boo
     new == *stored
 }
 
+/// Changes some settings of a schedule. It reads the schedule, edits it, and replaces it if no other client has changed
+/// it meanwhile. Otherwise it tries again.
 async fn configure(
     state: HttpState,
     headers: HeaderMap,
@@ -154,10 +162,12 @@ async fn add_last_states(
     views: &[ScheduleDetails],
     schedules: &mut [Schedule],
 ) -> Result<(), Diagnostic> {
-    // The client of a token with a prefix would look up each task, and refuse all if one has another team's kind.
+    // Use a client without the token's restrictions, and filter below. The client of a token with a prefix would look
+    // up each task, and refuse all if one has another team's task type.
     let client = state.report_reader(headers);
     let tasks: Vec<_> = views.iter().filter_map(|view| view.last_task).collect();
     let found = state.answer(client.describe(&tasks)).await?;
+    // `found` has one element for each schedule that has a last task, in the same order.
     for (schedule, task) in schedules.iter_mut().filter(|schedule| schedule.last_task.is_some()).zip(found) {
         let visible = task.filter(|task| admission::covers(&task.definition.spec.kind));
         schedule.last_task_state = visible.map(|task| task.stage.into());
@@ -170,9 +180,9 @@ async fn remove(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> Han
     let client = state.client(&headers);
     let schedule = state.answer(named(&client, &name)).await.map_err(|why| naming("schedule", &name, why))?;
     state.answer(client.remove_schedule(&name)).await.map_err(|why| naming("schedule", &name, why))?;
-    let (tasks, is_whole) = leftovers::find(&client, &state.report_reader(&headers), &schedule).await;
+    let (tasks, has_found_all) = leftovers::find(&client, &state.report_reader(&headers), &schedule).await;
     let waiting_tasks = Some(tasks.iter().map(ToString::to_string).collect());
-    Ok(Schedule { waiting_tasks, more_may_wait: Some(!is_whole), ..schedule_response(&schedule, 0) })
+    Ok(Schedule { waiting_tasks, more_may_wait: Some(!has_found_all), ..schedule_response(&schedule, 0) })
 }
 
 async fn run(state: HttpState, headers: HeaderMap, name: Name, (): ()) -> HandlerResult<CustomResponse<StartedTask>> {

@@ -3,6 +3,11 @@
 //! Suppose that a client asks for the result of an archived task, and this node's copy of its file is missing or
 //! damaged. The read is then *parked*: it waits while the archiver fetches the file from another node. The *catalog* is
 //! the replicated list of the archive's bundles, and `copies` are the files on this node's disk.
+//!
+//! A *bundle* is a group of archived tasks that share one file. `view` is the archiver's latest knowledge of the
+//! cluster, including the catalog. The `fetcher` downloads one file at a time from other nodes, and remembers which
+//! downloads have failed. `answer` is the entry point. It lets the read look up its tasks through `frames`, or calls
+//! `part_for_backup`. Both return `Unavailable` for a file that must be fetched first.
 
 use std::time::Duration;
 
@@ -38,8 +43,10 @@ impl<S: ArchiveDisk> Archiver<S> {
 
     /// Begins to fetch a file for which a read waits.
     pub(super) fn fetch_for_readers(&mut self, effects: &mut Effects) {
+        // Nothing begins while another fetch is in progress. A file whose fetch has just failed is skipped.
         let mut wanted = self.parked.iter().map(|(_, name, _)| *name).filter(|_| self.fetcher.is_idle());
         let Some(name) = wanted.find(|name| !self.fetcher.has_just_failed(self.now, *name)) else { return };
+        // The view is taken out only so that `fetch` can borrow `self` mutably.
         if let Some(view) = self.view.take() {
             self.fetch(name, None, &view, effects);
             self.view = Some(view);
@@ -114,6 +121,7 @@ impl<S: ArchiveDisk> BundleFiles for Archiver<S> {
         if self.is_removed(file) {
             Ok(Some(Vec::new()))
         } else if self.is_lost(file) {
+            // This is `None`, except in a test that plants this bug.
             Ok(is_on(Bug::HidesLostResults).then(Vec::new))
         } else {
             Err(Unavailable(file))

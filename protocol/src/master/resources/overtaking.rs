@@ -13,6 +13,12 @@
 //!
 //! In a job with a concurrency limit, a larger member also reserves a *place*: one of the concurrent attempts that the
 //! limit allows. Otherwise the job could be at its limit whenever a worker has enough free resources.
+//!
+//! The placement calls `pass` for a task that has found no worker, `is_job_taken` to check the places of a job, and
+//! `prevent` once it has picked a worker for `next`. `Candidates` has the workers with the capacity that this placement
+//! has left. A task's `class` has its requirements, which it shares with similar tasks. A task *collects* resources
+//! when it waits at an earmarked worker until enough of them are free. A *waiting parent* is an attempt that keeps its
+//! resources while it waits for its children.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,18 +63,19 @@ impl<'a> Overtaking<'a> {
         let passed =
             self.passed.iter().filter(|passed| passed.class.requirements.job == Some(job) && !passed.yields_to(next));
         let earmarked = cluster.workers.earmarks().of_job(job).map(|task| (task.id, &task.requirements));
+        // The larger members of this job: those that this placement has passed over, and those that have an earmark.
         let larger: BTreeMap<_, _> =
             passed.map(|passed| (passed.task, passed.class.requirements)).chain(earmarked).collect();
         if larger.len() < places_left || larger.contains_key(&next.task) {
             return false;
         }
         // All places are taken if at least `places_left` of the larger members could ever start.
-        let last = larger
+        let member_for_last_place = larger
             .into_iter()
             .filter(|(_, requirements)| cluster.can_collect_anywhere(requirements))
             .nth(places_left - 1);
-        self.kept_places.extend(last.map(|member| (job, member)));
-        last.is_some()
+        self.kept_places.extend(member_for_last_place.map(|member| (job, member)));
+        member_for_last_place.is_some()
     }
 
     /// Returns true if `next` must not overtake a larger task at this worker. In that case, the larger task earmarks

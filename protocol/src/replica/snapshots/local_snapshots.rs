@@ -7,6 +7,11 @@
 //! continues with the image that it has begun, even if the leader announces (*names*) newer ones. Otherwise, it might
 //! never complete one.
 //!
+//! A received image passes through three fields. `named` begins a `fetch`, `chunk` receives its chunks, and `staged`
+//! moves the complete image to `ready`. When consensus accepts it, `installing` moves it to the field of that name, and
+//! `install` finally returns the state. The *store* is the driver that writes to the disk. `SnapMeta` describes a
+//! snapshot, and its `last` is the last log entry that the snapshot includes. The `place` of a chunk is its index.
+//!
 //! # Invariants
 //!
 //! * One image is received at a time, from one source. Chunks of two images are never mixed (F23 in
@@ -57,17 +62,18 @@ struct IncomingImage {
     /// A newer snapshot that the same source has named since.
     newer: Option<SnapMeta>,
     /// The number of this fetch. It distinguishes the chunks in the store from the chunks of the previous fetch.
-    turn: u64,
+    number: u64,
     /// The number of chunks, known from the first one.
     count: Option<u32>,
     /// The number of chunks that were requested.
-    asked: u32,
+    requested: u32,
     /// The number of chunks that were given to the store.
-    taken: u32,
+    given_to_store: u32,
     /// The number of chunks that are staged.
     staged: u32,
     /// Chunks that arrived out of order.
     out_of_order: LiteMap<u32, Bytes>,
+    /// The decoder, which builds the state from the chunks.
     restore: ImageRestorer,
     /// The time at which missing chunks are requested again.
     ask_at: Nanos,
@@ -164,13 +170,14 @@ impl LocalSnapshots {
     ) -> Result<(), String> {
         let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == from) else { return Ok(()) };
         match message {
+            // The source has discarded this image. Continue with the newer one that it has named, if there is one.
             Message::Gone { last } if last == fetch.meta.last => {
                 if let Some(newer) = self.fetch.take().and_then(|fetch| fetch.newer) {
                     self.begin(now, from, newer, effects);
                 }
             }
             Message::Chunk { last, place, count, crc, chunk } if last == fetch.meta.last => {
-                let is_wanted = place >= fetch.taken && place < fetch.asked;
+                let is_wanted = place >= fetch.given_to_store && place < fetch.requested;
                 let is_intact = crc32c::crc32c(&chunk) == crc && place < count;
                 if !is_wanted || !is_intact || fetch.count.is_some_and(|known| known != count) {
                     return Ok(()); // It is asked for again if it is still wanted.
@@ -179,7 +186,7 @@ impl LocalSnapshots {
                 fetch.out_of_order.insert(place, chunk);
                 fetch.ask_at = now + self.timeout;
                 fetch.timeouts_in_a_row = 0;
-                if let Err(why) = fetch.take(effects) {
+                if let Err(why) = fetch.pass_on_chunks(effects) {
                     self.fetch = None;
                     return Err(format!("the snapshot at {last} from {from} cannot be used: {why}"));
                 }
@@ -190,12 +197,13 @@ impl LocalSnapshots {
         Ok(())
     }
 
-    /// Records that the store has staged a chunk. Chunks of an earlier fetch are ignored, even if they belong to the
-    /// same image. The store has dropped them, or does so with the first chunk of this fetch.
+    /// Records that the store has staged a chunk. `turn` is the number of the fetch to which the chunk belongs. Chunks
+    /// of an earlier fetch are ignored, even if they belong to the same image. The store has dropped them, or does so
+    /// with the first chunk of this fetch.
     pub(in crate::replica) fn staged(&mut self, now: Nanos, turn: u64, effects: &mut Effects) -> Result<(), String> {
-        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.turn == turn) else { return Ok(()) };
+        let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.number == turn) else { return Ok(()) };
         fetch.staged += 1;
-        assert!(fetch.staged <= fetch.taken, "staged what was not taken");
+        assert!(fetch.staged <= fetch.given_to_store, "staged what was not taken");
         if fetch.count != Some(fetch.staged) {
             self.ask(now, effects);
             return Ok(());
@@ -227,7 +235,7 @@ impl LocalSnapshots {
     /// Repeats the requests that were lost with the previous link.
     pub(in crate::replica) fn link_up(&mut self, now: Nanos, node: NodeId, effects: &mut Effects) {
         if let Some(fetch) = self.fetch.as_mut().filter(|fetch| fetch.from == node) {
-            fetch.asked = fetch.taken;
+            fetch.requested = fetch.given_to_store;
             self.ask(now, effects);
         }
     }
@@ -235,7 +243,7 @@ impl LocalSnapshots {
     /// Requests missing chunks again, and gives up a source that has not answered for long.
     pub(in crate::replica) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
         let Some(fetch) = self.fetch.as_mut().filter(|fetch| now >= fetch.ask_at) else { return };
-        if fetch.asked == fetch.taken {
+        if fetch.requested == fetch.given_to_store {
             fetch.ask_at = now + self.timeout;
             return; // The source has sent all that was requested. The disk of this node is slow.
         }
@@ -244,7 +252,7 @@ impl LocalSnapshots {
             self.fetch = None;
             return;
         }
-        fetch.asked = fetch.taken;
+        fetch.requested = fetch.given_to_store;
         self.ask(now, effects);
     }
 
@@ -263,26 +271,26 @@ impl LocalSnapshots {
         let Some(fetch) = &mut self.fetch else { return };
         // Only the first chunk is requested until it has revealed the number of chunks.
         let end = fetch.count.map_or(1, |count| count.min(fetch.staged + WANTED_MAX));
-        for place in fetch.asked..end {
+        for place in fetch.requested..end {
             if !fetch.out_of_order.contains_key(&place) {
                 effects.send(fetch.from, Message::Want { last: fetch.meta.last, place });
             }
         }
-        fetch.asked = fetch.asked.max(end);
+        fetch.requested = fetch.requested.max(end);
         fetch.ask_at = now + self.timeout;
     }
 }
 
 impl IncomingImage {
-    fn new(from: NodeId, meta: SnapMeta, turn: u64, now: Nanos) -> Self {
+    fn new(from: NodeId, meta: SnapMeta, number: u64, now: Nanos) -> Self {
         Self {
             from,
             meta,
             newer: None,
-            turn,
+            number,
             count: None,
-            asked: 0,
-            taken: 0,
+            requested: 0,
+            given_to_store: 0,
             staged: 0,
             out_of_order: LiteMap::new_vec(),
             restore: ImageRestorer::default(),
@@ -292,11 +300,16 @@ impl IncomingImage {
     }
 
     /// Gives the chunks in their order to the decoder and to the store.
-    fn take(&mut self, effects: &mut Effects) -> Result<(), crate::state::ImageError> {
-        while let Some(chunk) = self.out_of_order.remove(&self.taken) {
+    fn pass_on_chunks(&mut self, effects: &mut Effects) -> Result<(), crate::state::ImageError> {
+        while let Some(chunk) = self.out_of_order.remove(&self.given_to_store) {
             self.restore.take(&chunk)?;
-            effects.images.push(ImageWork::Stage { last: self.meta.last, turn: self.turn, place: self.taken, chunk });
-            self.taken += 1;
+            effects.images.push(ImageWork::Stage {
+                last: self.meta.last,
+                turn: self.number,
+                place: self.given_to_store,
+                chunk,
+            });
+            self.given_to_store += 1;
         }
         Ok(())
     }

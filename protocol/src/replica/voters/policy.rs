@@ -10,6 +10,11 @@
 //! A node is *heard* if it has answered the leader lately, and *lost* if the leader has given it up. It is *excluded*
 //! or *preferred* if the roster says that it should not or should vote, and *barred* if it must never vote.
 //!
+//! `next` is the entry point. `Seats::of` sorts the nodes into voters that stay and nodes that are to get a vote.
+//! `Seats::voters` and `Seats::learners` derive the next configuration from that, and `why_stuck` explains why none is
+//! possible. A *zone* is a group of nodes that may fail together. The module `choice` picks among the possible voters,
+//! so that no zone has a majority. An *observer* is a node that needs the log even without a vote.
+//!
 //! # Invariants
 //!
 //! * The voters change only if a majority of the old ones **and** of the new ones was heard (F27 in
@@ -205,11 +210,14 @@ impl Seats {
     /// are wanted, the second one is added alone only if an operator named it. If the second voter lost its disk, the
     /// first one would never have a majority again, whereas a single voter needs no other node.
     fn waits_for_another_learner(&self, view: &PolicyView<'_>) -> bool {
-        let count = self.staying.len() + self.ready.len();
+        let new_voter_count = self.staying.len() + self.ready.len();
+        // The cluster only gains voters: none leaves, and at least one is ready to join.
         let is_growth = self.staying.len() == view.voters.len() && !self.ready.is_empty();
         let is_another_coming = self.catching_up.iter().any(|node| view.heard.contains(node));
-        let is_risky_pair = count == 2 && view.roster.target > 2 && self.ready.is_disjoint(&view.roster.preferred);
-        is_growth && (is_risky_pair || is_another_coming && count.is_multiple_of(2))
+        let is_risky_pair =
+            new_voter_count == 2 && view.roster.target > 2 && self.ready.is_disjoint(&view.roster.preferred);
+        let is_even_for_now = is_another_coming && new_voter_count.is_multiple_of(2);
+        is_growth && (is_risky_pair || is_even_for_now)
     }
 
     /// Returns the voters after the next change.
@@ -232,6 +240,7 @@ impl Seats {
                 unfilled -= 1;
             }
         }
+        // The last voters never leave without a successor.
         if voters.is_empty() { view.voters.clone() } else { voters }
     }
 
@@ -243,7 +252,8 @@ impl Seats {
         all.filter(|node| !voters.contains(node)).copied().collect()
     }
 
-    /// Returns the reason why no step is possible although the configuration is not as wanted.
+    /// Returns what the policy waits for if the configuration is not as wanted, in words that complete "waiting for".
+    /// `moves_votes` is true if a change of the voters is ready, but lacks a majority.
     fn why_stuck(&self, view: &PolicyView<'_>, moves_votes: bool) -> Option<String> {
         if moves_votes {
             return Some("a majority of the voters, old and new".into());
@@ -254,6 +264,7 @@ impl Seats {
         if self.vacancies == 0 {
             return self.catching_up.first().map(|node| format!("{node} to keep up for a while"));
         }
+        // `zones` has an entry for each node with a session, so this finds a running node that is preferred but barred.
         if let Some(node) = view.roster.preferred.intersection(view.barred).find(|node| view.zones.contains_key(node)) {
             return Some(format!("{node} to run without --never-vote, or to be demoted"));
         }

@@ -10,6 +10,10 @@
 //! `Step` is the context of the command that is being applied, and `step.grant()` takes the next revision. A *weight*
 //! is the size that a record counts for in the quota.
 //!
+//! A member's `holding` lists its grants, with the revision of their last change. Every operation edits a copy of the
+//! set, in `join` or `change`, and ends in `balance_and_store`, which redistributes the shards (see `balance`). In
+//! identifiers, a *right* is a coordination primitive, such as a lock.
+//!
 //! # Invariants
 //!
 //! * Every member is a live session, and a set without members has no record.
@@ -44,6 +48,7 @@ pub(crate) struct Shards {
     pub(super) sets: Table<Arc<ShardSet>>,
     /// The sets of each session.
     joined: OrdMap<SessionId, BTreeSet<SetId>>,
+    /// For each set, the times at which its grants were revoked. They show holders that are slow to release.
     revocations: Table<Revocations>,
     /// True if the version of the cluster has the times of revocations.
     pub(super) keeps_times: bool,
@@ -125,7 +130,9 @@ impl Shards {
         if self.joined_by(session) >= MAX_JOINED_SETS {
             return Err(Refused::Quota(format!("a session joins at most {MAX_JOINED_SETS} sets of shards")));
         }
-        if member.weight() + if set.members.is_empty() { base_weight(id, count) } else { 0 } > room {
+        // The first member also creates the record of the set.
+        let new_set_weight = if set.members.is_empty() { base_weight(id, count) } else { 0 };
+        if member.weight() + new_set_weight > room {
             return Err(full());
         }
         member.holding.revision = step.grant();
@@ -151,6 +158,7 @@ impl Shards {
         member.holding.revision = step.grant();
         if member.is_draining && member.holding.grants.is_empty() {
             set.members.remove(index);
+            // Remove the set from the session's index, and the session itself if that was its last set.
             if self.joined.get_mut(&session).is_some_and(|sets| sets.remove(id) && sets.is_empty()) {
                 self.joined.remove(&session);
             }

@@ -11,6 +11,10 @@
 //! cluster time, so they know the date at every command. That offset comes from the module `calendar`, which tracks the
 //! leader's wall clock, or in cluster version 3 from the command `SetDate`.
 //!
+//! Two further terms appear below. The *digest* is the hash by which replicas compare their states; every change of a
+//! plan adds its `fingerprint` to that hash or removes it. In the indexes of pairs, `others(index, task)` returns the
+//! second tasks of all pairs that begin with `task`.
+//!
 //! # Invariants
 //!
 //! * Starts, deadlines and followers have indexes, so no command visits all tasks with a plan.
@@ -93,6 +97,7 @@ pub(crate) struct Conditions {
 /// The plans of all tasks that have not ended.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Plans {
+    /// One entry for each task that has a plan.
     conditions: OrdMap<TaskId, Conditions>,
     /// Tasks that wait only for their start.
     starts: OrdSet<(Moment, TaskId)>,
@@ -105,6 +110,7 @@ pub(in crate::tasks) struct Plans {
     ended: OrdSet<TaskId>,
     /// The time in milliseconds by which the date is ahead of cluster time, if a node has reported the date.
     ahead_ms: Option<u64>,
+    /// The sum of the fingerprints of the date, the conditions and the needs.
     digest: Sum,
 }
 
@@ -118,6 +124,7 @@ impl TaskPlan {
     /// Returns an upper bound of the size in the log, in bytes.
     #[must_use]
     pub fn size(&self) -> usize {
+        // An allowance for the fixed fields, and at most 10 bytes for each encoded task id.
         60 + 10 * self.after.len() + self.limits.size()
     }
 
@@ -201,6 +208,7 @@ impl Plans {
             return None;
         }
         if self.has_news() {
+            // Followers are waiting to be told, so the work is due immediately.
             return Some(ClusterTime(0));
         }
         let firsts = [self.first(&self.starts), self.first(&self.deadlines)];
@@ -336,9 +344,11 @@ impl Tasks {
         if let Some((place, _)) = plans.last_key_value().filter(|(place, _)| **place as usize >= specs.len()) {
             return invalid(format!("there is a plan for task {place}, and the submission has {} tasks", specs.len()));
         }
-        let all: usize = plans.values().map(|plan| plan.after.len()).sum();
-        if all > MAX_BATCH {
-            return invalid(format!("the tasks of a submission wait for {all} others, and {MAX_BATCH} are allowed"));
+        let need_count: usize = plans.values().map(|plan| plan.after.len()).sum();
+        if need_count > MAX_BATCH {
+            return invalid(format!(
+                "the tasks of a submission wait for {need_count} others, and {MAX_BATCH} are allowed"
+            ));
         }
         for plan in self.fresh_plans(specs, plans) {
             plan.limits.check()?;

@@ -7,6 +7,11 @@
 //!
 //! Retained records, and the records whose outcome a client has acknowledged, are evicted when memory is short. Done
 //! and cancelled tasks may move to the `archive` instead.
+//!
+//! `expire_one` handles the end of a retention period. `give_way` evicts records early, in the order that
+//! `next_to_give_way` chooses. `Removal::Room` names that reason for a removal, and `may_remove` says whether anything
+//! still needs the record. A *follower* of a task is a task that depends on it. A *team* is a prefix of names that has
+//! a quota of its own.
 
 use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
@@ -21,6 +26,7 @@ impl Tasks {
     /// some tasks have not been told yet that a task they wait for has finished. Telling them needs the record of that
     /// task.
     pub(crate) fn expire_one(&mut self, time: ClusterTime, pressure: Pressure) -> bool {
+        // `has_news` is true while some followers have not been told.
         let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
         let Some(&(_, id)) = first else { return false };
         // Most tasks are done, and this check avoids unpacking their records.
@@ -40,13 +46,15 @@ impl Tasks {
     pub fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
         // Acknowledged results are evicted once half of the quota is in use, but retained records only at three
         // quarters. So a flood of results does not displace last night's failures.
-        let is_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
+        let is_memory_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
         if self.version < Version::V11 || self.prefix_quotas.is_empty() {
-            let retained = self.queues.first_retained().filter(|_| is_short());
+            let retained = self.queues.first_retained().filter(|_| is_memory_short());
             return self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Room));
         }
+        // Prefixes have quotas, so the same two classes of records are tried, but each is chosen by team. The *settled*
+        // ones are the acknowledged results.
         let settled = Some(self.records.evictable_settled_by_prefix()).filter(|_| self.bytes() + others > quota.0 / 2);
-        let dead = Some(self.records.evictable_dead_by_prefix()).filter(|_| is_short());
+        let dead = Some(self.records.evictable_dead_by_prefix()).filter(|_| is_memory_short());
         let result = settled.and_then(|records| self.choose_by_team(records)).filter(|id| !self.awaits_archive(*id));
         result.or_else(|| self.choose_by_team(dead?))
     }

@@ -1,6 +1,13 @@
 """A worker's connection to the node at which it is registered.
 
 If that node fails, the worker *moves*: it resumes the same registration at another node, and keeps its attempts.
+
+A *poll* is the request with which the worker fetches attempts. An attempt that waits for other tasks *lends* its slot,
+so that the worker can run another attempt meanwhile.
+
+``ask`` sends one request to the current node. ``send_until_delivered`` repeats such a request across moves. ``move``
+performs a move; the caller decides when one is needed. Among the options of the transport, ``repeatable`` says that a
+request is safe to send twice, and ``once`` turns its retries off.
 """
 
 from __future__ import annotations
@@ -86,7 +93,9 @@ class Link:
     @property
     def lent_max(self) -> int:
         """The number of attempts that may lend their slots to other tasks while they wait."""
-        return LENT_MAX if self.knows_parents else OLD_LENT_MAX if self.can_move else 0
+        if self.knows_parents:
+            return LENT_MAX
+        return OLD_LENT_MAX if self.can_move else 0
 
     def place(self) -> Place:
         """Return the cluster, with the current node first."""
@@ -102,6 +111,7 @@ class Link:
         view = self.read_task(task)
         if view.get("state") == "assigned":
             workers = [event.get("worker") for event in view.get("history") or () if event.get("event") == "assigned"]
+            # The last assignment in the history names the worker that has the task.
             return workers[-1:] == [self.registered.get("id", "")]
         if view.get("state") != "pending" or view["kind"] not in self._description["kinds"]:
             return False

@@ -5,6 +5,10 @@ next attempt makes the same call. ``Children`` matches the stored children with 
 submits only the other 400. If a stored child fits no input, the task pauses.
 
 A *call* is a task function with its arguments, and its *place* is its position in the list of this attempt's calls.
+
+A *record* is the stored step, as a node describes it, and the ``Store`` reads and changes the steps of the task.
+``places_of`` returns for each stored child the place of the call that it matches, or ``None``. To *pause* the task, the
+code raises ``Suspended`` with a reason.
 """
 
 from __future__ import annotations
@@ -54,10 +58,10 @@ class Children:
             return record
         # The idempotency key of a child includes its position, so a set needs the same order in each attempt.
         calls = in_fixed_order(self._calls) if self._is_set else self._calls
-        taken = set(self._places(list(self._store.children(record)), calls) if record else ())
-        missing = [call for place, call in enumerate(calls) if place not in taken]
+        submitted_places = set(self._places(list(self._store.children(record)), calls) if record else ())
+        missing = [call for place, call in enumerate(calls) if place not in submitted_places]
         undo = None if undo is None else checked(undo, "`undo`")
-        return self._store.add_children(self._name, missing, len(taken), undo, given(options))
+        return self._store.add_children(self._name, missing, len(submitted_places), undo, given(options))
 
     def outcomes(self, record: Record) -> list[Any]:
         """Return for each input the outcome of its own child."""

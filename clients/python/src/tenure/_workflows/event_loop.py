@@ -11,6 +11,11 @@ other timer counts as a *timeout*.
 
 Attempts can share an event loop. The context variable ``CURRENT`` tells to which attempt a callback belongs, and
 ``STEP`` is set if it belongs to the code of a step.
+
+In ``asyncio``, a *handle* is a scheduled callback. A loop keeps the handles that are ready to run in ``_ready``, and
+its timers in ``_scheduled``. A task keeps the future that it awaits in ``_fut_waiter``. From ``stacks.py``,
+``calls_of`` yields the frames of a task's nested coroutines, and ``callbacks_of`` the callbacks of a future, each with
+its context. ``state.steps.root`` is the task that runs the function itself.
 """
 
 from __future__ import annotations

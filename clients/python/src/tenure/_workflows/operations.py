@@ -22,6 +22,10 @@ waits at a *gate* before it begins new work, and for its *turn* before it return
 
 A *branch* is an asyncio task of the function. It is *left behind* if the function ends before it. The methods whose
 names begin with ``refuse`` raise an exception if the operation must not continue, and otherwise do nothing.
+
+A *race* is a wait for the first of several branches, as in ``asyncio.wait`` with ``FIRST_COMPLETED``. The operations
+that the function then cancels or leaves behind are its *losers*. A *pause* is a suspension that stops the task because
+its code cannot continue, for example after a change of that code.
 """
 
 from __future__ import annotations
@@ -61,7 +65,9 @@ class Operations:
         self.end = end
         #: The names of the steps that this attempt has reached.
         self.names: set[str] = set()
+        #: Tracks the steps that a new version of the code has added in front of stored steps.
         self.deployments = Deployments(store, records, self.names)
+        #: The races that the function has decided. Later attempts must see the same winners.
         self.races = Races(store, records, self.names)
         self.active: set[Operation] = set()
         #: The parked operations, each with the step that it awaits.
@@ -78,6 +84,7 @@ class Operations:
         self.progress = Progress()
         #: False if the last outcome that the function has seen has no number.
         self.is_ordered = True
+        #: The errors, timeouts and failed children that steps have returned. A replay may run these steps again.
         self.setbacks = Setbacks()
         #: The name of an operation that has lost a race which the next attempt may decide differently.
         self.loser: str | None = None
@@ -128,13 +135,17 @@ class Operations:
         """Make an operation active, park it, or else remove it."""
         with self._lock:
             self.changes += 1
-            (self.active.add if is_active else self.active.discard)(operation)
+            if is_active:
+                self.active.add(operation)
+            else:
+                self.active.discard(operation)
             self.parked.pop(operation, None)
             if awaits is not None:
                 self.parked[operation] = awaits
             self.changed.notify()
             if not self.active:
                 self.idle.notify()
+                # If the attempt has an ending, the function gets only this much more time to return.
                 self.state.ending.stop_within(self.grace)
 
     def wake(self, *operations: Operation) -> None:
@@ -199,6 +210,8 @@ class Operations:
         if self.cancellation is None or self.cancellation is not self.state.ending.error:
             return False
         return isinstance(error, Exception) and not any(
+            # `members_of` unpacks an exception group. An error that was raised while a timeout was being handled counts
+            # as that timeout.
             isinstance(it, asyncio.TimeoutError) for one in members_of(error) for it in (one, one.__context__)
         )
 

@@ -6,6 +6,9 @@
 //! The placeholders are the same as in GNU parallel. Braces are also syntax of shells, `awk` and JSON, so every
 //! placeholder except `{}` must be enabled by a flag, such as `--paths` or `--csv`. Even then, `${1}` stays as it is,
 //! and `{{1}}` becomes `{1}`.
+//!
+//! `Template::parse` runs once, and splits each word of the command into pieces (`push_word`). `Template::command` then
+//! fills in these pieces for each row. The *header* is the list of column names, and is empty if the input has none.
 
 use std::ffi::OsString;
 use std::os::unix::ffi::{OsStrExt as _, OsStringExt as _};
@@ -60,6 +63,7 @@ impl Template {
         has_line_numbers: bool,
         header: &[String],
     ) -> Result<Self, Diagnostic> {
+        // In GNU parallel, `:::` introduces a list of arguments. Here it is an ordinary word, which deserves a hint.
         let has_list = words.iter().any(|word| matches!(word.as_bytes(), b":::" | b"::::"));
         let mut template = Self::of_words(words, syntax, has_line_numbers, header)?;
         template.hint = has_list.then(|| LIST_HINT.to_owned()).or(template.hint);
@@ -104,22 +108,24 @@ impl Template {
         // The bytes of `word` before `consumed` are already in `pieces`.
         let (mut pieces, mut consumed) = (Vec::new(), 0);
         for (open, close) in braces(word) {
+            // For `out/{2/.}`, `before` is `out/` and `inner` is `2/.`, which selects the column `2` and the stem of
+            // its path.
             let (before, inner) = (&word[consumed..open], String::from_utf8_lossy(&word[open + 1..close]));
             let (column, part) = split(&inner, header);
             let is_shell_variable = before.ends_with(b"$") && !inner.is_empty();
             if is_shell_variable {
                 continue;
             }
-            let is_column = header.iter().any(|name| name == column);
-            let is_line_number = inner == "#" && !is_column && self.has_line_numbers;
+            let is_header_name = header.iter().any(|name| name == column);
+            let is_line_number = inner == "#" && !is_header_name && self.has_line_numbers;
             if let Some((_, advice)) =
-                PARALLEL_PLACEHOLDERS.iter().find(|(sign, _)| inner == *sign && !is_column && !is_line_number)
+                PARALLEL_PLACEHOLDERS.iter().find(|(sign, _)| inner == *sign && !is_header_name && !is_line_number)
             {
                 self.hint.get_or_insert_with(|| unchanged_hint(&inner, advice));
             }
-            let Some(needed) =
-                is_line_number.then_some(Syntax::Line).or_else(|| Syntax::required_for(&inner, column, header))
-            else {
+            let needed = if is_line_number { Some(Syntax::Line) } else { Syntax::required_for(&inner, column, header) };
+            let Some(needed) = needed else {
+                // No flag makes this a placeholder, so it stays text.
                 if syntax == Syntax::Names && may_mean_column(column, header) {
                     self.hint.get_or_insert_with(|| unchanged_hint(&inner, &known_columns(header)));
                 }
@@ -137,7 +143,7 @@ impl Template {
             } else {
                 let placeholder = match index_from_end(column) {
                     _ if is_line_number => TemplatePiece::LineNumber,
-                    Some(index) if !is_column => TemplatePiece::CellFromEnd(index, part),
+                    Some(index) if !is_header_name => TemplatePiece::CellFromEnd(index, part),
                     _ if column.is_empty() => TemplatePiece::Row(part),
                     _ => TemplatePiece::Cell(index(column, header)?, part),
                 };

@@ -1,4 +1,8 @@
 //! The crontabs that an import reads: stdin, files, and directories such as `/etc/cron.d`.
+//!
+//! `tenure schedule import` turns the lines of crontabs into schedules. There are two formats. A *system* crontab, such
+//! as `/etc/crontab`, names a user before each command. A *user* crontab does not. It is usually kept in cron's *spool*
+//! directory, under the name of its owner.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt as _;
@@ -69,6 +73,7 @@ fn files_in(directory: &Path, output: &Output) -> Result<Vec<PathBuf>, Diagnosti
 }
 
 fn read_file(file: &Path, is_system: Option<bool>) -> Result<FoundCrontab, Diagnostic> {
+    // The path `-` stands for stdin.
     let bytes = ByteSource::of(None, Some(file), ShortForms::None).map_or(Ok(Vec::new()), ByteSource::read)?;
     let text = parse::lines_of_file(&bytes);
     let absolute_path = std::path::absolute(file).unwrap_or_default();
@@ -79,6 +84,7 @@ fn read_file(file: &Path, is_system: Option<bool>) -> Result<FoundCrontab, Diagn
         if is_system.unwrap_or(is_of_system) { CrontabFormat::System } else { CrontabFormat::User },
     );
     let is_format_guessed = is_system.is_none() && !is_in_spool(&absolute_path);
+    // A system crontab that is read in the user format would run the names of its users as programs.
     if is_format_guessed && !crontab.jobs.is_empty() && crontab.jobs.iter().all(begins_with_user) {
         return Err(Diagnostic::new(Code::Usage, "each command of the crontab begins with the name of a user")
             .hint("add --system if its lines name users, as in /etc/crontab, or else --system=false"));
@@ -97,6 +103,7 @@ fn is_in_spool(file: &Path) -> bool {
 /// Returns true if the first of several words is a user of this machine, and not a program. `sync` and `mail` are both.
 fn begins_with_user(job: &CronJob) -> bool {
     let mut words = job.command.split(u8::is_ascii_whitespace).filter(|word| !word.is_empty());
+    // This applies only to a line that was read without a user, and whose command has at least two words.
     let (None, Some(Ok(first)), Some(_)) = (&job.user, words.next().map(str::from_utf8), words.next()) else {
         return false;
     };

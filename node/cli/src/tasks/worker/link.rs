@@ -9,6 +9,11 @@
 //! The type `WorkerLink` is this registration over HTTP, and is unrelated to the links between nodes. Attempts are
 //! named by their fencing tokens, so the lists `held` and `waiting` contain such tokens.
 //!
+//! `keep_lease` runs for the whole life of the registration, and calls `renew` in a loop. `renew` sends a heartbeat,
+//! and calls `move_to_any_node` if that fails, or if the last heartbeat has shown that the node is leaving. If the
+//! lease ends nevertheless, `resume_after_outage` keeps trying to move, for as long as some attempt may survive without
+//! a lease. A *poll* is the request that fetches new attempts, and a *report* delivers the outcome of one.
+//!
 //! # Invariants
 //!
 //! * [`WorkerLink::keep_lease`] lets no program run beyond the lease, except for tasks that survive outages.
@@ -43,22 +48,26 @@ use crate::shell::retry::{PAUSE, retrying};
 /// A registration of this process.
 pub(super) struct WorkerLink {
     cluster: Cluster,
+    /// The body of the registration request. Each move sends it again.
     description: NewWorker,
     /// The secret id of the registration.
     worker: String,
     pub(super) ttl: Duration,
+    /// The time from which the first lease counts.
     registered: Instant,
     /// True if the registration can be resumed at another node. False in cluster version 3, and after the end of the
     /// registration.
     can_move: AtomicBool,
+    /// True if the present node accepts the list `parents` in a poll.
     knows_parents: AtomicBool,
+    /// True once the worker has begun to shut down.
     is_draining: AtomicBool,
     /// True if the last response to a heartbeat calls for a move.
     should_move: AtomicBool,
     /// True from the end of the lease until the registration is resumed.
     has_lapsed: AtomicBool,
     /// The node at which the worker is registered. Each change interrupts the requests in flight.
-    place: watch::Sender<RegisteredNode>,
+    location: watch::Sender<RegisteredNode>,
     pub(super) output: Output,
 }
 
@@ -109,14 +118,14 @@ impl WorkerLink {
             is_draining: AtomicBool::new(false),
             should_move: AtomicBool::new(false),
             has_lapsed: AtomicBool::new(false),
-            place: watch::Sender::new(RegisteredNode { node: reply.node, moves: 0, is_settled: true }),
+            location: watch::Sender::new(RegisteredNode { node: reply.node, moves: 0, is_settled: true }),
             output: output.clone(),
         })
     }
 
     /// Returns the address of the present node.
     pub(super) fn node(&self) -> String {
-        self.place.borrow().node.clone()
+        self.location.borrow().node.clone()
     }
 
     pub(super) fn can_move(&self) -> bool {
@@ -145,7 +154,7 @@ impl WorkerLink {
 
     /// Waits until no move is in progress.
     pub(super) async fn settled(&self) {
-        drop(self.place.subscribe().wait_for(|place| place.is_settled).await);
+        drop(self.location.subscribe().wait_for(|location| location.is_settled).await);
     }
 
     /// Asks for attempts. `key` is the poll's idempotency key. The caller changes it only after it has read a response,
@@ -201,6 +210,7 @@ impl WorkerLink {
 
     /// Returns true if this worker is ending and has a free slot, and yet no worker runs this task.
     pub(super) async fn is_held_up_by(&self, awaited: TaskId, running: &RunningAttempts) -> bool {
+        // Each waiting attempt lends its slot, which adds one to the number of slots.
         let slots = self.description.slots.unwrap_or(1) as usize + running.waiting().len();
         if !self.is_draining.load(Ordering::Relaxed) || running.fences().len() >= slots {
             return false;
@@ -211,12 +221,12 @@ impl WorkerLink {
 
     /// Renews the lease, stops the attempts that must stop, and moves if the node fails. Returns when all must stop.
     pub(super) async fn keep_lease(&self, running: &RunningAttempts) {
-        let mut renewed = Some(self.registered);
+        let mut lease_start = Some(self.registered);
         // The worker's lease is shorter than the node's, so that its programs have stopped before the node gives their
         // tasks to another worker.
         let lease = shortened(self.ttl) - self.grace_period_without_lease();
-        while let Some(at) = renewed {
-            renewed = match timeout_at(at + lease, self.renew(running, at + lease)).await {
+        while let Some(at) = lease_start {
+            lease_start = match timeout_at(at + lease, self.renew(running, at + lease)).await {
                 Ok(renewed) => renewed,
                 Err(_) if self.can_move() => self.resume_after_outage(running, at + lease).await,
                 Err(_) => None,
@@ -225,15 +235,16 @@ impl WorkerLink {
         self.can_move.store(false, Ordering::Relaxed);
     }
 
-    /// Tries to resume after the end of the lease, while an attempt survives. Returns the time at which a new lease
-    /// began.
+    /// Tries to resume the registration after its lease has ended at `since`. Meanwhile, stops each attempt when the
+    /// outage has lasted longer than that attempt may survive. Returns the time at which a new lease began, or `None`
+    /// if no attempt is left or the registration has ended.
     async fn resume_after_outage(&self, running: &RunningAttempts, since: Instant) -> Option<Instant> {
         self.has_lapsed.store(true, Ordering::Relaxed);
         loop {
-            let has_stopped = running.give_up(since.elapsed());
+            let has_stopped_attempts = running.give_up(since.elapsed());
             let until = since + running.shortest_survival()?;
-            self.place.send_modify(|place| place.is_settled = false);
-            if has_stopped {
+            self.location.send_modify(|location| location.is_settled = false);
+            if has_stopped_attempts {
                 // A move hands these attempts back, so their programs must have ended.
                 sleep(self.grace_period_without_lease() + PAUSE).await;
             }
@@ -260,7 +271,8 @@ impl WorkerLink {
         }
         loop {
             let sent_at = Instant::now();
-            // After a slow move, little of the new lease is left.
+            // The node may delay its response by `wait`. That is shortened if little of the lease is left, as after a
+            // slow move.
             let wait = (self.ttl / 10).min(lease_end.saturating_duration_since(sent_at) / 4);
             let body = WorkerHeartbeat {
                 held: running.unstopped(),
@@ -273,7 +285,7 @@ impl WorkerLink {
             match timeout(heartbeat_timeout, heartbeat).await {
                 Ok(Ok(orders)) => {
                     running.stop(&orders.stop);
-                    let should_move = orders.is_leaving || !self.place.borrow().is_settled;
+                    let should_move = orders.is_leaving || !self.location.borrow().is_settled;
                     self.should_move.store(should_move && self.can_move(), Ordering::Relaxed);
                     return Some(sent_at);
                 }
@@ -301,8 +313,8 @@ impl WorkerLink {
             if !timeout_at(search_end, self.reaches_master(node)).await.map_err(|_| Code::Unreachable)? {
                 continue;
             }
-            self.place.send_modify(|place| (place.moves, place.is_settled) = (place.moves + 1, false));
-            let (sent_at, moves, (held, last_fence)) = (Instant::now(), self.place.borrow().moves, running.held());
+            self.location.send_modify(|location| (location.moves, location.is_settled) = (location.moves + 1, false));
+            let (sent_at, moves, (held, last_fence)) = (Instant::now(), self.location.borrow().moves, running.held());
             let resume = Some(ResumedWorker { worker: self.worker.clone(), moves, held, last_fence });
             // This request is not marked as repeatable, because the node would then get only a part of the time.
             let request =
@@ -312,7 +324,7 @@ impl WorkerLink {
                     let knows_parents = reply.json::<RegisteredWorker>().is_ok_and(|it| it.knows_parents);
                     self.knows_parents.store(knows_parents, Ordering::Relaxed);
                     self.output.note(format!("continuing with the node at {node}"));
-                    self.place.send_replace(RegisteredNode { node: node.clone(), moves, is_settled: true });
+                    self.location.send_replace(RegisteredNode { node: node.clone(), moves, is_settled: true });
                     if self.is_draining.load(Ordering::Relaxed) {
                         self.drain().await;
                     }
@@ -328,6 +340,7 @@ impl WorkerLink {
     /// Returns true if a node can reach the master. The probe is a linearizable read, which needs a master but no
     /// commit. A permanent error counts as true, so that the move itself reports it.
     async fn reaches_master(&self, node: &str) -> bool {
+        // The page of workers after the highest possible id is always empty, so it is cheap to read.
         let empty_page = PageQuery { after: Some(format!("{:x}", u64::MAX)), limit: None };
         let reply =
             self.cluster.clone().timeout(self.ttl / 5).send_to(node, workers::LIST.request((), &empty_page)).await;
@@ -340,14 +353,14 @@ impl WorkerLink {
 
     /// Sends a request whose response may take as long as `wait`. A move ends it with a retryable error.
     async fn send<A: DeserializeOwned>(&self, request: Request<A>, wait: Duration) -> Result<A, Diagnostic> {
-        let mut place = self.place.subscribe();
-        let (node, cluster) = (place.borrow().node.clone(), self.cluster.waiting(wait));
+        let mut location = self.location.subscribe();
+        let (node, cluster) = (location.borrow().node.clone(), self.cluster.waiting(wait));
         let moving = || {
             Diagnostic::new(Code::Unreachable, format!("the worker is moving from the node at {node} to another one"))
         };
         tokio::select! {
             biased;
-            _ = place.changed() => Err(moving()),
+            _ = location.changed() => Err(moving()),
             reply = cluster.send_to(&node, request.waits(wait)) => match reply {
                 Err(error) if error.code == Code::NotFound && self.can_move() => Err(moving()),
                 reply => reply?.answer(),

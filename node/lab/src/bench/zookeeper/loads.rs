@@ -1,5 +1,9 @@
 //! The measurements of the benchmark that compares Tenure's gateway with ZooKeeper. Each returns one number:
 //! milliseconds, or requests per second.
+//!
+//! A *load* repeats one operation on a *znode*, which is a node of ZooKeeper's tree. `Roles` has the addresses of the
+//! leader and of the followers among the servers under test. On a client, `send` and `receive` are the two halves of a
+//! request, so several can be in flight. `require` does both, and fails if the server refuses the request.
 
 use std::time::{Duration, Instant};
 
@@ -77,8 +81,10 @@ pub(super) async fn watch(roles: &Roles, duration: Duration) -> Result<f64, Diag
         watcher.require(&Request::GetData { path: writer.path.clone(), watch: true }).await?;
         let sent = Instant::now();
         writer.send();
+        // The time is taken when the event arrives, even if the response to the write comes later.
         let notified = async { watcher.event().await.map(|_| sent.elapsed()) };
-        times.push(ms(tokio::try_join!(writer.receive(), notified)?.1));
+        let ((), event_delay) = tokio::try_join!(writer.receive(), notified)?;
+        times.push(ms(event_delay));
     }
     watcher.require(&Request::CloseSession).await?;
     writer.end().await.map(|()| median(times))
@@ -150,6 +156,7 @@ impl LoadConnection {
             LoadOperation::Create => Request::Create(create(format!("{path}/{}", self.sent), DATA)),
             LoadOperation::Get | LoadOperation::GetOld => Request::GetData { path, watch: false },
             LoadOperation::Mixed if self.sent % 2 == 1 => Request::GetData { path, watch: false },
+            // The version -1 matches any version of the znode.
             LoadOperation::Set | LoadOperation::Mixed => Request::SetData { path, data: DATA, version: -1 },
         });
         self.sent += 1;
@@ -162,8 +169,8 @@ impl LoadConnection {
 
     /// Removes the znodes, so that each load finds the same tree, and ends the session.
     async fn end(mut self) -> Result<(), Diagnostic> {
-        let children = (0..if self.kind == LoadOperation::Create { self.sent } else { 0 })
-            .map(|number| format!("{}/{number}", self.path));
+        let child_count = if self.kind == LoadOperation::Create { self.sent } else { 0 };
+        let children = (0..child_count).map(|number| format!("{}/{number}", self.path));
         let deletes: Vec<_> =
             children.chain([self.path.clone()]).map(|path| Request::Delete { path, version: -1 }).collect();
         for part in deletes.chunks(1_000) {

@@ -10,6 +10,9 @@
 //!
 //! There are two kinds of *port*. The router's `Port` is the address at which this sender exchanges frames with hosts.
 //! A *reply port* is ractor's channel for the reply to one call.
+//!
+//! A message takes this path: `submit` gives it to the sender, which returns *orders*, such as a frame to send or an
+//! outcome to deliver, and `carry_out` executes them. `receive` passes the responses of the hosts to the sender.
 
 use std::collections::{HashMap, HashSet};
 use std::pin::pin;
@@ -36,12 +39,14 @@ use crate::error::Error;
 
 /// The outgoing messages for one kind.
 pub(super) struct OutgoingMessages {
+    /// The set of shards over which the keys of this kind are spread.
     set: SetId,
+    /// The version of the kind, as this program declares it. A host with another version may refuse its messages.
     version: u32,
     port: Port,
     state: Mutex<OutgoingState>,
     /// Notified when messages have left the buffers.
-    progress: Notify,
+    buffer_drained: Notify,
     /// Notified when the sender has an earlier deadline.
     deadline_changed: Notify,
     buffered_metric: Gauge,
@@ -96,7 +101,7 @@ impl OutgoingMessages {
             version,
             port,
             state: Mutex::new(OutgoingState { sender: ShardSender::new(version), ..OutgoingState::default() }),
-            progress: Notify::new(),
+            buffer_drained: Notify::new(),
             deadline_changed: Notify::new(),
             buffered_metric: metrics::gauge!("tenure_sharded_buffered_messages", &labels),
             dropped_metric: metrics::counter!("tenure_sharded_dropped_total", &labels),
@@ -157,10 +162,11 @@ impl OutgoingMessages {
         if state.has_ended {
             return Err(Error::Invalid("the node of this client has stopped".into()));
         }
-        let ((caller, call_depth), deadline) = (call.unzip(), state.sender.next_deadline());
+        let (caller, call_depth) = call.unzip();
+        let deadline_before = state.sender.next_deadline();
         let submission = MessageToSend { body, call_depth, timeout: timeout.min(WAIT_MAX) };
         let id = state.sender.submit(actors::now(), key, submission, &mut orders);
-        if state.sender.next_deadline() != deadline {
+        if state.sender.next_deadline() != deadline_before {
             self.deadline_changed.notify_one();
         }
         state.callers.extend(caller.map(|caller| (id, caller)));
@@ -254,7 +260,7 @@ impl OutgoingMessages {
         };
         while !is_done() {
             // Check again after subscribing, or a notification between the check and the wait would be missed.
-            let progress = self.progress.notified();
+            let progress = self.buffer_drained.notified();
             if !is_done() {
                 progress.await;
             }
@@ -301,7 +307,7 @@ impl OutgoingMessages {
         let (mut state, mut orders, now) = (self.state.lock(), Vec::new(), actors::now());
         inputs.into_iter().for_each(|input| state.sender.step(now, input, &mut orders));
         self.carry_out(&mut state, orders);
-        self.progress.notify_waiters();
+        self.buffer_drained.notify_waiters();
         self.warn_of_missing_host(&mut state, now);
         state.sender.next_deadline()
     }
@@ -363,7 +369,7 @@ impl Drop for EndSenderOnDrop {
         state.callers.clear();
         outgoing.dropped_metric.increment(casts);
         outgoing.update_metric(&mut state);
-        outgoing.progress.notify_waiters();
+        outgoing.buffer_drained.notify_waiters();
     }
 }
 

@@ -6,6 +6,12 @@
 //!
 //! A node *declines* an attempt that it cannot start, which uses no retry. A decline is *optional* if the node could
 //! try to run the command after all, for example without its preferred directory.
+//!
+//! `run` calls `attempt`, which creates the report files and removes them afterwards. In between, `run_command`
+//! prepares the *workspace*, the directory with the files that were sent with the task, and lets the `CommandRunner`
+//! execute the command. `may_pass_on` is true if the attempt may be left to another node, which allows optional
+//! declines. When its disk is short of space, the node *evicts* large files from the directory of the report files: it
+//! empties or removes them.
 
 use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
@@ -177,12 +183,15 @@ impl ExecHandler {
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),
         };
         let command = self.command(&exec, Variables::at_node(cx).await, files)?;
+        // Completes when the command must stop, and returns its grace period.
         let stop = async {
             cx.cancelled().await;
             // The command gets four fifths of the attempt's grace period. The rest is for killing it and reporting.
             cx.grace() / 5 * 4
         };
+        // Says where the command's output goes if it is too large for a result.
         let written = self.store.as_ref().map(|store| Written::stored_in(store, cx, &exec)).unwrap_or_default();
+        // `meter` measures the command's peak use of resources.
         let (meter, has_resources) = (PeakUsage::new(cx.resources()), !cx.resources().is_empty());
         let hold = has_resources.then(|| cx.hold_resources());
         let io = Io { input, written, log: cx.reports().log().clone(), meter, has_resources, may_pass_on, hold };

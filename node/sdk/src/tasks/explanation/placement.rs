@@ -9,6 +9,12 @@
 //! A *waiting parent* is an attempt that waits for its children. Meanwhile it *lends* its slot, so that the worker can
 //! run another attempt. The *depth* of a task is its nesting level below its parents. A *trial* is the isolated run of
 //! a task that is suspected of killing its workers.
+//!
+//! The methods belong to `ExplanationFacts`, which has everything that was read about one task. `read_answer` fetches
+//! the master's reasons (a `TaskWait`) into the field `answer`. `placement` converts them for programs, and `unplaced`
+//! for people. `unplaced` takes its sentences from `without_worker` if an operator must act, from `next_in_line` if
+//! nothing is in the way, and otherwise from `held` and `refusal`. Resources are *earmarked* if the master has reserved
+//! them for a waiting task.
 
 use api::text::counted;
 use api::types::{Placement, PlacementGroup, Reason, ReasonCode};
@@ -75,7 +81,7 @@ impl ExplanationFacts {
         if !matches!(self.task.state, TaskState::Pending { .. }) {
             return None;
         }
-        let (wait, mut placement) = (self.wait(), Placement::default());
+        let (wait, mut placement) = (self.wait_reasons(), Placement::default());
         placement.is_from_master = wait.is_from_master;
         placement.holds = wait.holds.iter().map(|hold| name_of_code(HOLD_WORDS, hold.code).to_owned()).collect();
         for group in closest_first(&wait) {
@@ -83,7 +89,7 @@ impl ExplanationFacts {
             shown.reason = group.unfit.map_or("fits", |unfit| name_of_code(UNFIT_WORDS, unfit)).to_owned();
             shown.count = group.count;
             shown.names = group.examples.iter().map(|it| self.name(it.worker)).collect();
-            shown.tasks = blockers(ends(group));
+            shown.tasks = blockers(wait_ends(group));
             placement.workers.push(shown);
         }
         Some(placement)
@@ -93,7 +99,7 @@ impl ExplanationFacts {
     /// something else holds the task back, such as its plan or a limit. Then the result is empty, unless no suitable
     /// worker exists at all.
     pub(super) fn unplaced(&self, may_start: bool) -> Vec<Reason> {
-        let wait = self.wait();
+        let wait = self.wait_reasons();
         let groups = closest_first(&wait);
         let possible_groups = Vec::from_iter(groups.iter().copied().filter(|group| !needs_operator(group)));
         let Some(&closest) = possible_groups.first() else { return vec![self.without_worker(groups.first().copied())] };
@@ -118,16 +124,16 @@ impl ExplanationFacts {
 
     /// Returns the cluster's reasons why the task waits. Without them, derives what it can from the offers of the
     /// workers.
-    fn wait(&self) -> TaskWait {
+    fn wait_reasons(&self) -> TaskWait {
         self.answer.clone().unwrap_or_else(|| {
             let is_drained = |view: &WorkerView| self.pauses.workers.contains(&view.node);
             let workers = self.nodes.iter().map(|view| (view.node, &view.offer, is_drained(view)));
-            TaskWait::from_offers(self.task.id, &self.need(), workers)
+            TaskWait::from_offers(self.task.id, &self.requirements(), workers)
         })
     }
 
     /// Returns what the task requires of a worker.
-    fn need(&self) -> Requirements {
+    fn requirements(&self) -> Requirements {
         let labels = self.details.as_ref().map(|known| known.definition.spec.needs.clone()).unwrap_or_default();
         Requirements {
             resources: self.named_resources().rounded(),
@@ -142,7 +148,7 @@ impl ExplanationFacts {
 
     /// Says why no worker takes the task until an operator acts.
     fn without_worker(&self, closest: Option<&WorkerGroup>) -> Reason {
-        let need = self.need();
+        let need = self.requirements();
         let worker = format!("worker that runs `{}`", need.kind.escape_debug());
         let Some(group) = closest.filter(|group| group.unfit != Some(Unfit::KIND)) else {
             return reason(ReasonCode::NoHandler, format!("there is no {worker}"));
@@ -190,8 +196,8 @@ impl ExplanationFacts {
     /// Says why the workers of `group` do not take the task at present. `possible_groups` are all groups that could
     /// take it later without the help of an operator.
     fn refusal(&self, group: &WorkerGroup, possible_groups: &[&WorkerGroup]) -> Reason {
-        let (need, names, is_only_group) = (self.need(), self.names_in(group), possible_groups.len() == 1);
-        let (asked, others) = (&need.resources, other_tasks(ends(group)));
+        let (need, names, is_only_group) = (self.requirements(), self.names_in(group), possible_groups.len() == 1);
+        let (asked, others) = (&need.resources, other_tasks(wait_ends(group)));
         let missing = shortage(asked, group);
         let among = if is_only_group { String::new() } else { format!(" among {names}") };
         let text = match group.unfit {
@@ -209,7 +215,9 @@ impl ExplanationFacts {
             }
             Some(Unfit::EARMARKED) => format!("{asked} is free on {names}, but is kept for {others}"),
             Some(Unfit::NO_TIME_LIMIT) => {
-                let gap_end = ends(group).filter_map(|end| end.time).max();
+                // The reserved resources stay idle until the other task can start. A task that is certain to end before
+                // then could use that gap.
+                let gap_end = wait_ends(group).filter_map(|end| end.time).max();
                 let bound = gap_end.map(|time| format!(" below {}", self.time_until(time))).unwrap_or_default();
                 format!(
                     "{asked} is free on {names}, but is kept for {others}; this task would use the gap if it had a time \
@@ -231,7 +239,7 @@ impl ExplanationFacts {
             Some(Unfit::HANDED_BACK) => format!("{names} handed an attempt back, so the master waits for a report"),
             Some(Unfit::DECLINED) => format!("a directory or file that it needs is missing on {names}"),
             Some(Unfit::FLAPPING) => {
-                let end = ends(group).filter_map(|end| end.time).min();
+                let end = wait_ends(group).filter_map(|end| end.time).min();
                 let end = end.map(|time| format!(" for another {}", self.time_until(time))).unwrap_or_default();
                 format!("{names} lost contact with the master repeatedly, so tasks go to other workers{end}")
             }
@@ -245,9 +253,10 @@ impl ExplanationFacts {
     fn avoidance(&self, group: &WorkerGroup, possible_groups: &[&WorkerGroup]) -> Reason {
         let with_slots = possible_groups.iter().filter(|other| other.unfit != Some(Unfit::SLOTS_TAKEN)).count();
         let only = if with_slots == 1 { " only" } else { "" };
-        let next = ends(group).filter_map(|end| end.time).filter(|time| *time > self.now).min();
+        let next = wait_ends(group).filter_map(|end| end.time).filter(|time| *time > self.now).min();
         let next = next.map(|time| format!("; the master decides again in {}", self.time_until(time)));
-        let running = blockers(ends(group))
+        // Name one task that occupies a worker or GPU which this task would prefer.
+        let running = blockers(wait_ends(group))
             .pop()
             .map(|task| format!(", such as the one that {task} is using"))
             .unwrap_or_default();
@@ -303,7 +312,7 @@ fn suitable_nodes(Requirements { kind, labels, resources, .. }: &Requirements) -
 }
 
 /// Returns what would end the wait at each of the few workers that the master has named as examples of a group.
-fn ends(group: &WorkerGroup) -> impl Iterator<Item = &WaitEnd> {
+fn wait_ends(group: &WorkerGroup) -> impl Iterator<Item = &WaitEnd> {
     group.examples.iter().map(|example| &example.end)
 }
 

@@ -17,6 +17,12 @@
 //!
 //! If some children of a step have no result, the replay *continues* that step with these *former children*: see
 //! [`super::former_children`].
+//!
+//! The code reads these fields of a `StepRecord`. `began` is `None` for a signal that no attempt has reached yet.
+//! `position()` is the order in which attempts reached the steps, and `end_order` the order in which the steps ended.
+//! `has_undo` means that the step has an undo task, so its work counts as undone once the task has failed. `queued_as`
+//! is set if the step is a wait that has taken its signal from the task's queue of signals. The outcome `Joined`
+//! belongs to a step that has waited for children, and counts those that failed.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -92,6 +98,7 @@ impl Tasks {
         let steps = self.workflows.steps_after(task, "").take_while(|_| has_failed);
         let first_undone = steps.filter(|stored| stored.record.has_undo).map(|stored| stored.record.position()).min();
         move |step| {
+            // Before cluster version 10, a replay inherits no steps at all if one was undone.
             let is_repeated = first_undone.is_some_and(|first| step.position() > first || self.version < Version::V10);
             let is_half_done = || self.children_to_continue(task, step).is_some_and(|(job, _)| self.has_progress(job));
             // A queued signal returns to the queue, so its wait gets it again.
@@ -102,9 +109,11 @@ impl Tasks {
     /// Lets a replay inherit the steps and the schedule of its original. The replay of an undo task is an undo task,
     /// too.
     pub(in crate::tasks) fn inherit_steps(&mut self, dead: TaskId, id: TaskId, options: Options) -> Options {
+        // If the original is an undo task, the step that it has failed to undo remembers this replay.
         self.workflows.edit_failed_undo(dead, |step| step.undo_replay = Some(id));
         let original = self.records[&dead].record().options();
         let replayed_schedule = schedule_of_run(&original).map(str::to_owned);
+        // These options mark an undo task, name its step, and give it the long retries of such a task.
         let Options { undoes_step, undone_step, is_patient, .. } = original;
         self.pass_starter(dead, id);
         self.pass_round_input(dead, id);
@@ -113,14 +122,16 @@ impl Tasks {
 
     /// Returns an upper bound of the size of the steps that these new tasks take over, in bytes.
     pub(crate) fn bytes_to_inherit(&self, specs: &[TaskSpec]) -> usize {
-        let has_rows = !self.workflows.steps.is_empty() || !self.workflows.inbox.rows.is_empty();
-        let specs = specs.iter().take_while(|_| has_rows).filter(|spec| self.is_fresh(spec));
+        // Without any stored steps or queued signals, there is nothing to inherit, and the look-ups are skipped.
+        let has_steps_or_signals = !self.workflows.steps.is_empty() || !self.workflows.inbox.rows.is_empty();
+        let specs = specs.iter().take_while(|_| has_steps_or_signals).filter(|spec| self.is_fresh(spec));
         specs.filter_map(|spec| self.replayed_by(spec)).map(|dead| self.workflows.bytes_of(dead)).sum()
     }
 
     /// Gives a task that is about to be recorded the steps of an earlier one, and returns its options. It gets none if
     /// that task is done. If steps of it are undone, all steps of the new task get new keys.
     fn pass_steps(&mut self, from: TaskId, to: TaskId, mut options: Options) -> Options {
+        // The operator's choices: the step from which the replay runs again, and later steps that it keeps anyway.
         let (first_step, also_kept) = (options.from_step.take(), std::mem::take(&mut options.kept_steps));
         let record = self.records[&from].record();
         let has_undone_steps = self.workflows.has_undoable_steps(from) && !is_on(Bug::ReplaysUndoneSteps);
@@ -128,6 +139,7 @@ impl Tasks {
         if (has_undone_steps && self.version < Version::V10) || !stage.is_final() || stage == TaskStage::Done {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
+        // Both counters are part of the keys of the steps. They begin at zero again if the steps get new keys.
         let Options { key_round, restarts, .. } =
             if has_undone_steps { Options::new() } else { record.options.unpack() };
         // The keys of the steps are derived from the task in `resumes`. Without it, they are derived from the new task,
@@ -142,10 +154,12 @@ impl Tasks {
         let renumbered = |last| (positions.partition_point(|position| *position <= last) as u32, None);
         for (number, StoredStep { record, until }) in (1..).zip(steps) {
             // The children of a step form a job, which passes to the replay.
-            let own = record.children.as_ref().map(|children| children.job);
-            if let Some(job) = own.or(record.former_children.map(|(job, _)| job)) {
+            let children_job = record.children.as_ref().map(|children| children.job);
+            if let Some(job) = children_job.or(record.former_children.map(|(job, _)| job)) {
                 self.jobs.pass_on(job, to);
             }
+            // `unreceived_at` is such a position. `until`, the end of a wait, is kept only if an attempt has reached
+            // the step.
             let (unreceived_at, until) =
                 (record.unreceived_at.map(renumbered), until.filter(|_| record.began.is_some()));
             // The replay counts its attempts from 1 again. If no attempt of the original could see the signal, the
@@ -236,6 +250,8 @@ impl Tasks {
     /// Returns the numbers of the steps after whose end the task may have continued with another step. `steps` is
     /// sorted by position.
     fn followed_steps(&self, steps: &[StoredStep]) -> BTreeSet<u32> {
+        // The loop goes backwards. Among the steps after the current one, `last_begin` is the latest start, and
+        // `last_value_order` is the highest `end_order` at which the code of a step has returned a value.
         let (mut numbers, mut last_begin, mut last_value_order) = (BTreeSet::new(), None, 0);
         for StoredStep { record: step, .. } in steps.iter().rev() {
             // The start time of a step that was first stored at its end is only an estimate. So a step also counts as

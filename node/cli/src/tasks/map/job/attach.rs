@@ -6,6 +6,13 @@
 //! The tasks of a job are numbered from 1 without gaps. A task's number can differ from the number of its input line,
 //! because empty lines and headers have no task. To *remake* a line is to run it again because its output is missing. A
 //! line is *delivered* once `--results` has saved its output and told the cluster.
+//!
+//! Each task of the job runs the command for one *line* of the input. With `--results`, the outputs are also saved in a
+//! directory. An *acknowledgement* tells the cluster that an output was saved.
+//!
+//! `run` calls `print_all`, which reads pages of finished tasks. `print_page` fetches their outputs concurrently, and
+//! passes them to `print` in order. If a line has to run again, `print_page` stops there, and `print_all` reads the
+//! next page from that task on.
 
 use std::cell::RefCell;
 
@@ -74,6 +81,7 @@ impl<'a> Attachment<'a> {
     /// Prints all lines and a summary, and returns the exit code.
     pub(super) async fn run(mut self) -> Result<Exit, Diagnostic> {
         let JobHandle { name, cluster, output, .. } = self.job;
+        // The task that the next line waits for, its latest progress, and the means to tell a worker of that wait.
         let (awaited, task_progress, mut waiting) = (OpenTasks::default(), RefCell::new(None), WaitGuard::begin());
         // Receipts record which returned files were written here, so that a later `attach` does not fetch them again.
         self.printer.outputs.keep_receipts(self.job.identity());
@@ -123,8 +131,8 @@ impl<'a> Attachment<'a> {
                 return Ok(page.job);
             }
             *awaited.lock() = page.job.first_unfinished.iter().cloned().collect();
-            let first = task_progress.borrow().as_ref().map(|first| format!("; {first}")).unwrap_or_default();
-            progress_line.show(&(view::progress(&page.job) + &first), &self.job.output);
+            let suffix = task_progress.borrow().as_ref().map(|text| format!("; {text}")).unwrap_or_default();
+            progress_line.show(&(view::progress(&page.job) + &suffix), &self.job.output);
             if let Some(saver) = saver.as_mut().filter(|_| page.tasks.is_empty()) {
                 saver
                     .save_from(self.next.number, job, &page.job, |task| self.save_early(task, acknowledgements))
@@ -193,6 +201,7 @@ impl<'a> Attachment<'a> {
         fetched: Result<(), OutputError>,
         may_remake: bool,
     ) -> Result<Option<Diagnostic>, Diagnostic> {
+        // Handles the result of fetching or printing the output. Returns the reason if the line is to run again.
         let mut check_transfer = |ended: &mut EndedLine, transfer: Result<(), OutputError>| match transfer {
             Err(OutputError::Missing(why) | OutputError::Damaged(why)) if may_remake => Ok(Some(why)),
             transfer => {

@@ -2,6 +2,11 @@
 //!
 //! A command that sends or returns files runs in a *workspace*, a temporary directory on its worker. `job retry --send`
 //! replaces the upload that has the same name in that directory.
+//!
+//! An `ExecPayload` is the input of a command's task. Its `send` lists the uploads, `send_names` the paths under which
+//! they were sent, and `returned` the files that come back. An `UnreadPath` is a local path that is still to be
+//! uploaded, together with its name in the workspace. `tarball::inner_name` returns that name for a relative path that
+//! stays within its directory.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -72,6 +77,7 @@ pub(super) async fn upload_replacements(
 /// Returns the commands of the first failed tasks, and the command of the job's first task.
 async fn sample_commands(job: &JobHandle) -> Result<Vec<ExecPayload>, Diagnostic> {
     let mut commands = Vec::new();
+    // Two queries: a page of the failed tasks, and then the first task in any state.
     for (failed, limit) in [(true, PAGE), (false, 1)] {
         let query = JobTasksQuery { id: Some(job.id), failed, limit: Some(limit), ..with_inputs() };
         let page: JobTasks = job.cluster.call(jobs::TASKS, &job.name, &query).await?;
