@@ -5,6 +5,9 @@
 //! makes them durable first, unless the lock file records a clean shutdown. The *names* in a directory are its entries,
 //! which need an fsync of the directory itself.
 //!
+//! The log consists of two files, the redb database `FILE` and its `JOURNAL`. The *lock file* carries the lock. Its
+//! first line is the id of the owning process, and a clean shutdown adds a second line.
+//!
 //! # Invariants
 //!
 //! * While a [`LockedDirectory`] exists, no other process has one for the same path. The kernel releases the lock when

@@ -1,5 +1,8 @@
 //! Logging on stderr, with one line per change of state. Control characters in a line are escaped, and secrets hidden.
 //!
+//! A write to stderr blocks if its reader, such as a pipe to a log collector, stops reading. So the node's threads only
+//! add their lines to a queue, and a separate thread writes them. If the queue is full, lines are dropped and counted.
+//!
 //! # Invariants
 //!
 //! * A reader of stderr that stalls delays no thread of the node. Lines and panics go through a [`LineQueue`].
@@ -68,7 +71,9 @@ pub(crate) fn print_error(output: &Output, error: Diagnostic) {
 
 /// Runs work that may block forever on a thread of its own, and waits for at most [`WAIT_MAX`].
 pub(crate) fn wait_briefly(work: impl FnOnce() + Clone + Send + 'static) {
-    let ((done, is_done), copy) = (mpsc::channel::<()>(), work.clone());
+    // Nothing is sent on this channel. Dropping `done` ends the wait below.
+    let (done, is_done) = mpsc::channel::<()>();
+    let copy = work.clone();
     let spawned = thread::Builder::new().spawn(move || {
         copy();
         drop(done);

@@ -4,6 +4,10 @@
 //! *wait*, with a message for itself. When the task finishes, the state appends that message to the actor's mailbox,
 //! together with the task's outcome.
 //!
+//! `begin_wait` registers a wait. `State::answer_actors` looks for the tasks that a command has ended, and `deliver`
+//! turns their waits into messages. A `Step` is the context of the command that is being applied, not a step of a
+//! workflow.
+//!
 //! # Invariants
 //!
 //! * The command that finishes an awaited task or call also turns each wait for it into a message in the waiting
@@ -89,9 +93,9 @@ impl State {
     /// Returns the source of the answer to a submitted task, or a failure if its idempotency key belongs to another
     /// kind. The failure does not name that kind, because the token of the actor's host may not be allowed to see it.
     pub(super) fn source_of(&self, spec: &TaskSpec, Submitted { task, fresh }: Submitted) -> AnswerSource {
-        let is_other = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
+        let has_other_kind = || self.tasks.view(task).is_some_and(|first| first.kind != spec.kind);
         match &spec.once_key {
-            Some(key) if !fresh && self.version >= Version::V9 && is_other() => Err(AwaitedOutcome::TaskFailed(
+            Some(key) if !fresh && self.version >= Version::V9 && has_other_kind() => Err(AwaitedOutcome::TaskFailed(
                 shortened(&format!("the once key `{key}` belongs to {task}, which is not of the kind `{}`", spec.kind)),
             )),
             _ => Ok(Awaited::Task(task)),
@@ -105,6 +109,7 @@ impl State {
         if copies == 0 {
             return;
         }
+        // The number of bytes that the quotas still allow.
         let room = || self.room_for_task(task, Growth::Accepted, self.room_for_all_hosts()).bytes;
         let answered = match self.tasks.state(task) {
             Some(TaskState::Pending { .. } | TaskState::Assigned { .. }) => return,
@@ -158,6 +163,7 @@ impl ActorWaits {
 
     /// Removes the waits of an actor. Returns false if it had none.
     pub(super) fn cancel(&mut self, actor: &ActorId) -> bool {
+        // The index is sorted by actor, so its waits are a contiguous range that begins at the smallest possible id.
         let later = self.by_actor.range((actor.clone(), (Awaited::Message(MessageId(0)), Revision(0)))..);
         let own: Vec<_> = later.map_while(|(of, id)| (of == actor).then_some(*id)).collect();
         own.iter().for_each(|id| drop(self.take(*id)));

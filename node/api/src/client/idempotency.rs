@@ -7,6 +7,9 @@
 //! Nodes and clusters of earlier releases ignore the key, and would execute a write twice. So the client first asks
 //! each node if it supports the key. This request also shows that the node is alive and has a quorum.
 //!
+//! A try fails with a `NodeFailure`. `Final` ends the request, whereas `Later` and `Unreached` allow another try.
+//! `since` is the revision that a try carries, as described below.
+//!
 //! # Invariants
 //!
 //! * Once a try may have been executed, all further tries have its key and its revision, and go only to nodes that
@@ -69,6 +72,7 @@ impl Cluster {
         is_repeatable: &mut bool,
     ) -> Result<Reply, NodeFailure> {
         let (node, begin) = (&self.nodes[index], Instant::now());
+        // After a try in doubt, keep its revision. `None` means that this node ignores idempotency keys.
         let since = self.recent_revision(node, left).await?.map(|recent| identity.revision_in_doubt.unwrap_or(recent));
         let request = match since {
             Some(since) => request.clone().header(KEY, &identity.key).header(SINCE, &since.to_string()).repeatable(),
@@ -127,6 +131,7 @@ impl Cluster {
             Err(NodeFailure::Final(why)) if why.code == Code::NotFound => None,
             // A proxy may pass on only certain paths.
             Err(NodeFailure::Unreached(why)) if why.remedy == Some(proxies::REMEDY) => None,
+            // Only this read was sent, not the write, so its failure puts nothing in doubt.
             Err(NodeFailure::Unreached(why)) => return Err(NodeFailure::Unreached(Unreached { sent: false, ..why })),
             Err(failure) => return Err(failure),
         };

@@ -48,6 +48,8 @@ pub async fn families(
 async fn descendants(client: &Client, root: TaskId) -> Result<Vec<TaskId>, Error> {
     let (mut all, mut parents) = (Vec::new(), vec![root]);
     while let Some(parent) = parents.pop() {
+        // Find the direct children, without a limit on their number or on the time. They all have greater ids than
+        // their parent.
         let mut search = TaskSearch::default();
         search.parent = Some(parent);
         let found = find_by_origin(client, &search, TaskRange::After(parent), u32::MAX, Duration::MAX).await?;
@@ -71,6 +73,8 @@ pub async fn remove(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
 /// Removes each given task that is archived and is not a child, together with its descendants. Returns the number of
 /// removed tasks, without the descendants.
 pub(super) async fn remove_families(client: &Client, tasks: &[TaskId]) -> Result<u64, Error> {
+    // Tasks without descendants are removed together at the end. Any other root is removed alone, because its
+    // descendants are removed only if the root itself was still in the archive.
     let (mut count, mut childless) = (0, Vec::new());
     for TaskFamily { root, descendants } in families(client, tasks, |task| !task.definition.options.is_child).await? {
         if descendants.is_empty() {

@@ -1,4 +1,8 @@
 //! The whole output of an ended command, from its result or from the file of its node.
+//!
+//! A short output is stored *inline*, in the result of the task. A long one is in a file of the node that ran the
+//! command, and the result only names that node, the size and the hash. `open` finds out which case applies. For a
+//! file, `OutputReader::next` fetches one chunk after another, and checks the hash at the end.
 
 use std::time::Duration;
 
@@ -78,6 +82,7 @@ pub async fn open(client: &Client, task: TaskId, stream: OutputStream) -> Result
     };
     let result = match &view.state {
         TaskState::Done { output, .. } | TaskState::Failed { output, .. } => Some(output.clone()),
+        // These states carry no output, so it is looked up separately.
         TaskState::Cancelled { .. } | TaskState::Lost { .. } => attached::output_of(client, &view, false).await,
         TaskState::Pending { .. } | TaskState::Assigned { .. } => {
             return Err(Error::Invalid(format!("{task} has not ended; its log has the output so far")));
@@ -104,6 +109,7 @@ impl OutputSource {
             return Ok(Self::File(file.clone()));
         }
         let report = Report::parse(result).ok_or("no worker has reported it")?;
+        // The number of bytes that the worker has cut from each stream, so that the result fits.
         let cut = cuts::infer_cut(result, &report);
         let (bytes, missing) = match stream {
             OutputStream::Stdout => (report.stdout, cut.stdout_bytes),

@@ -1,5 +1,9 @@
 //! Queries about external workers, for the code of the node. Released names such as `OutsideView` say "outside" for
 //! "external".
+//!
+//! An external worker reaches the cluster through a node (`outside.via`), and has an id of the type `NodeId`, like a
+//! node. Its *offer* lists its task types, labels and slots. `read_if_known` returns `None` if the cluster is too old
+//! for a query.
 
 use std::collections::BTreeMap;
 
@@ -70,6 +74,8 @@ pub async fn assigned(client: &Client, id: NodeId) -> Result<u32, Error> {
 async fn attempts_drained_with(client: &Client, node: NodeId, all_attempts: u32) -> Result<u32, Error> {
     let Some(nodes) = client.read_if_known::<Vec<WorkerView>>(Query::BareNodes).await? else { return Ok(all_attempts) };
     let workers = all(client).await?;
+    // A node's drain also waits for its external workers that are drained themselves, or that cannot move to
+    // another node.
     let drained_with_node =
         workers.iter().filter(|it| it.outside.via == node && (it.is_drained || !it.outside.program.can_move));
     let own = nodes.iter().filter(|view| view.node == node);

@@ -78,6 +78,8 @@ async fn member(job: &str, number: u64, cluster: &Cluster) -> Result<Task, Diagn
 /// the last. Also returns the words that say which of these it is.
 async fn notable_member(name: &str, cluster: &Cluster) -> Result<(String, &'static str), Diagnostic> {
     let job = cluster.fetch(jobs::GET.at(name)).await?;
+    // Search for a failed member only if there is one. A response may be empty and still name a number from which to
+    // continue.
     let mut next = (job.failed + job.lost > 0).then_some(1);
     while let Some(from) = next {
         let query = JobTasksQuery { failed: true, ..one_from(from) };

@@ -340,7 +340,7 @@ impl WorkerLink {
     /// Returns true if a node can reach the master. The probe is a linearizable read, which needs a master but no
     /// commit. A permanent error counts as true, so that the move itself reports it.
     async fn reaches_master(&self, node: &str) -> bool {
-        // The page of workers after the highest possible id is always empty, so it is cheap to read.
+        // No worker follows the highest possible id, so this listing is always empty and cheap to read.
         let empty_page = PageQuery { after: Some(format!("{:x}", u64::MAX)), limit: None };
         let reply =
             self.cluster.clone().timeout(self.ttl / 5).send_to(node, workers::LIST.request((), &empty_page)).await;

@@ -2,6 +2,10 @@
 //!
 //! These checks are a part of the cluster's list of problems. Each node publishes its own *alarms* by gossip, so any
 //! node can report them for the whole cluster. The *store* here is the output store, a shared directory or a bucket.
+//!
+//! `master`, `master_changes` and `alarms` are the checks, and add their findings to a report. The other functions each
+//! describe one problem. `warning` builds a problem from its code, the name of the affected node (empty for the whole
+//! cluster), a message and a hint. `critical_if` raises its severity.
 
 use std::time::{Duration, Instant};
 
@@ -19,6 +23,7 @@ use crate::http::access::admission;
 use crate::http::cluster::masters;
 
 pub(super) fn master(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
+    // This node has not heard from a master recently.
     if !status.master_fresh {
         let Diagnostic { message, hint, .. } = node.explain_no_master(status, "there is no master");
         report.add(critical_if(true, warning(ProblemCode::NoMaster, "", message, hint.unwrap_or_default())));
@@ -53,6 +58,7 @@ pub(super) fn alarms(node: &dyn NodeAccess, report: &ProblemReport) {
         // Several nodes may have found the same losses.
         lost = lost.max(alarms.lost_outputs);
     }
+    // The caller may see commands if the prefix of its token covers their task type.
     lost.into_iter().for_each(|lost| report.add(lost_outputs(lost, admission::covers(exec::KIND))));
 }
 

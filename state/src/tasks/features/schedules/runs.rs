@@ -83,6 +83,7 @@ impl State {
         }
         for index in first..changes.len() {
             if let ClusterChange::Ended { task, .. } = changes[index]
+                // The members of jobs are neither runs nor hooks.
                 && !self.tasks.jobs.has(task)
             {
                 self.schedules.on_end(task);
@@ -103,6 +104,7 @@ impl State {
         let failed =
             jobs.by_ref().take(VISITED_MAX).filter_map(|(name, task)| task.map(|task| (name.to_owned(), task)));
         let failed_job_hooks = failed.take(MAX_PAGE).collect();
+        // `by_ref` has left the unvisited elements in both iterators. If there are any, a failure may be missing.
         let is_cut = failing.len() > MAX_PAGE || all.next().is_some() || jobs.next().is_some();
         let schedules = failing.into_iter().chain(others).take(MAX_PAGE).map(|(name, record)| ScheduleRuns {
             name: name.to_owned(),
@@ -151,8 +153,8 @@ impl State {
         let Some(hook) = &record.schedule.on_failure else { return };
         // A long queue of small runs could otherwise turn into hooks of many times the quota (N4).
         let bytes_max = if is_on(Bug::HookNeedsRoom) { self.quota.0 } else { self.quota.with_results() };
-        let last = record.runs.last_hook.and_then(|task| self.tasks.stage(task));
-        if self.tasks.bytes() > bytes_max && last.is_some_and(|stage| !stage.is_final()) {
+        let last_hook_stage = record.runs.last_hook.and_then(|task| self.tasks.stage(task));
+        if self.tasks.bytes() > bytes_max && last_hook_stage.is_some_and(|stage| !stage.is_final()) {
             record.runs.skipped_hooks = record.runs.skipped_hooks.saturating_add(1);
             return;
         }
@@ -165,6 +167,7 @@ impl State {
         {
             (notice.error, notice.may_read) = (String::new(), false);
         }
+        // `fire` submits the task of the hook, as a part of the current command.
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         record.runs.last_hook = Some(self.tasks.fire(hook, notice, step));
     }
