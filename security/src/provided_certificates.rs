@@ -4,6 +4,10 @@
 //! The files can be replaced and reloaded while the node runs. A wrong file must not cut the node off from its peers
 //! and clients, so `may_replace` checks the new certificate as they would.
 //!
+//! It looks for three kinds of defect: a name that the new certificate lacks (`lost_name`), a certificate that is
+//! invalid by itself (`fault`), and a CA that the peers do not trust yet (`unknown_to`). An *authority* is a CA
+//! certificate. The second half of the file reads PEM files, and turns the errors of the TLS libraries into advice.
+//!
 //! # Invariants
 //!
 //! * A certificate that peers or clients would refuse never replaces one that they accept.
@@ -27,6 +31,7 @@ use crate::tls::{self, CertificateName, SCHEME};
 
 /// The content of [`TlsFiles`], or the certificates of a worker.
 pub(crate) struct ProvidedCertificates {
+    /// The certificate chain and the private key of this process.
     pub(crate) own: Certified,
     pub(crate) authorities: Vec<CertificateDer<'static>>,
     /// True if the authority belongs to an organisation. Its certificates need not name a process.
@@ -108,23 +113,23 @@ impl ProvidedCertificates {
     pub(crate) fn may_replace(&self, old: &Self, names: &CertificateNames, now: u64) -> Result<(), CertificateDefect> {
         let is_same = self.own.chain == old.own.chain;
         let name_defect = if is_same { None } else { self.lost_name(old, names) };
-        let fault = name_defect.or_else(|| self.fault(now)).or_else(|| self.unknown_to(old, now));
-        let Some(fault) = fault else { return Ok(()) };
-        // If the old certificate is faulty, too, two cases are allowed. The certificate is unchanged: its fault must
-        // not prevent the reload of a new secret. Or the new one lacks only clientAuth: a single node never connects to
-        // peers, so it works with such a certificate.
-        let is_no_worse = (is_same || fault == CertificateDefect::NotForClients) && old.fault(now).is_some();
-        if is_no_worse { Ok(()) } else { Err(fault) }
+        let defect = name_defect.or_else(|| self.fault(now)).or_else(|| self.unknown_to(old, now));
+        let Some(defect) = defect else { return Ok(()) };
+        // If the old certificate has a defect, too, the replacement is allowed in two cases:
+        // * The certificate is unchanged. Its defect must not prevent the reload of a new secret.
+        // * The new certificate lacks only clientAuth. A single node never connects to peers, so it works without that.
+        let is_no_worse = (is_same || defect == CertificateDefect::NotForClients) && old.fault(now).is_some();
+        if is_no_worse { Ok(()) } else { Err(defect) }
     }
 
-    /// Returns a fault if peers that still trust only the authorities of `old` would accept the old certificate, but
+    /// Returns a defect if peers that still trust only the authorities of `old` would accept the old certificate, but
     /// refuse the new one.
     fn unknown_to(&self, old: &Self, now: u64) -> Option<CertificateDefect> {
         let is_accepted = |given: &Self| tls::verify_server(&given.own.chain, &old.authorities, now).is_ok();
         (is_accepted(old) && !is_accepted(self)).then_some(CertificateDefect::NewAuthority)
     }
 
-    /// Returns a fault if the certificate names another process, or if it is valid for none of this node's hosts
+    /// Returns a defect if the certificate names another process, or if it is valid for none of this node's hosts
     /// although the old certificate was.
     fn lost_name(&self, old: &Self, names: &CertificateNames) -> Option<CertificateDefect> {
         if names.process.as_ref().is_some_and(|name| self.names_another(name)) {

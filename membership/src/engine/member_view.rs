@@ -1,16 +1,23 @@
 //! The view of the members that the application sees. The engine updates it by comparing it with foca's table.
 //!
+//! foca is the library that implements SWIM, and there are two tables of members. *foca's table* has one *row* for each
+//! *neighbour*, the sample of members that this node probes (see `neighbours`). The engine's own table, `peers`, has
+//! all members, and a member in it is *listed*. A member is *active* if it is alive or suspected, and *absent*
+//! otherwise.
+//!
 //! foca reports members that come and go. It does not report suspicions and refutations, nor whether a member crashed
-//! or left. A comparison after every call finds all changes in one place and cannot miss one. foca's table is short in
-//! a cluster of any size, because it holds only a sample of the members (see `neighbours`).
+//! or left. So after every call into foca, `refresh` compares foca's table with its copy from the last time,
+//! `compared`. It passes each changed row to `update`, which changes `peers` and returns the event. `update_view` later
+//! applies these events to the application's `View`. The comparison is cheap, because foca's table is short in a
+//! cluster of any size.
 //!
-//! foca is the library that implements SWIM. What foca calls a member's `incarnation` is its refutation counter, which
-//! this crate calls `generation`. Our own incarnation is the number of a node's process.
+//! Beside `peers`, the engine keeps four collections. `accused` has the suspected members that have missed a probe of
+//! this node. `doubted` has the active members that another node has reported as down. `unlisted` has the nodes whose
+//! tags have arrived before they were listed. `broadcasts` has the other facts that gossip carries: tags, leave
+//! messages and the current master.
 //!
-//! There are two tables. *foca's table* has the *neighbours*, the sample of members that this node probes. The engine's
-//! own table, `peers`, has all members, and a member in it is *listed*. Beside it, the engine keeps three collections.
-//! `accused` has the suspected members that have missed a probe of this node. `doubted` has the active members that
-//! another node has reported as down. `unlisted` has the nodes whose tags have arrived before they were listed.
+//! What foca calls a member's `incarnation` is its refutation counter, which this crate calls `generation`. Our own
+//! incarnation is the number of a node's process.
 //!
 //! # Invariants
 //!
@@ -89,7 +96,8 @@ impl Engine {
     pub(super) fn refresh(&mut self, now: Nanos, effects: &mut GossipEffects) -> bool {
         let me = self.me().node;
         let mut compared = std::mem::take(&mut self.compared);
-        // A member that is down may have left since, or may be forgotten.
+        // A row that is down always counts as changed: without any change to the row, the member's leave message may
+        // have arrived, or the member may have been forgotten.
         let has_changed =
             |(index, row): &(usize, &FocaMember)| row.state() == State::Down || compared.get(*index) != Some(row);
         let rows = self.foca.iter_membership_state().enumerate();
@@ -142,9 +150,10 @@ impl Engine {
         let new_leave_messages = std::mem::take(&mut self.broadcasts.lock().new_leave_messages);
         let me = self.me().node;
         for node in new_leave_messages.into_iter().filter(|node| *node != me) {
+            // Copies the member from `peers` into foca's table, in case it is not a neighbour.
             self.load(node);
-            let name = self.foca.iter_membership_state().map(|row| *row.id()).find(|name| name.node == node);
-            let Some(name) = name else {
+            let identity = self.foca.iter_membership_state().map(|row| *row.id()).find(|id| id.node == node);
+            let Some(identity) = identity else {
                 // Only the leave message of this node is known. Forget the node, and keep a tombstone: a note that it
                 // has left.
                 self.broadcasts.lock().bury_left(node);
@@ -152,8 +161,8 @@ impl Engine {
             };
             // The leave message of another process does not count for this one. It may come from a copy of the data
             // directory.
-            if self.broadcasts.lock().has_left(node, name.incarnation) {
-                self.declare_down(name);
+            if self.broadcasts.lock().has_left(node, identity.incarnation) {
+                self.declare_down(identity);
             }
         }
     }

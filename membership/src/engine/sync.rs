@@ -5,15 +5,24 @@
 //! time with a random member, and with an absent node, which heals a partition in seconds. The same message is the
 //! first one to a seed, of which only the address is known.
 //!
-//! A short table is sent whole. Of a longer one, a node sends the parts that differ (see `digest`), or all parts to a
-//! node that joins. These parts lack the absent members: a node reports those when another one lists them as active.
+//! A short table is sent whole. A longer one is divided into *parts*, and a node first sends a *digest*, a summary by
+//! which the receiver finds the parts that differ (see `digest`). Only those parts are sent, or all parts to a node
+//! that joins. A member is *active* if it is alive or suspected, and *absent* if it is down or has left. The parts lack
+//! the absent members: a node reports those when another node lists them as active.
 //!
-//! To *renew* its identity, a node that was declared down joins again under a greater one. *Holders* are the members
-//! that store the log. A *confined* node reaches workers only through a voter, its *relay* (see `relay`).
+//! Three timers begin an exchange: `rejoin`, `sync_with_active` and `sync_with_absent`. To *greet* a node is to ask it
+//! for its table. The receiver handles the message in `on_sync`, which calls `merge` and then `answer`.
 //!
-//! foca is the SWIM library, and a *row* is an entry of its own table. A member is *active* if it is alive or
-//! suspected, and *absent* if it is down or has left. To *greet* a node is to ask it for its table. An *item* is a fact
-//! that gossip carries beside the table: a node's tags, a leave message, or the current master.
+//! # Terms
+//!
+//! * foca is the SWIM library. It has a second, smaller table, whose entries are called *rows*. `load` copies a member
+//!   into that table, `admit` decides whether a report may be passed to foca, and `apply` passes it. `count` only adds
+//!   a failed call into foca to the statistics.
+//! * To *renew* its identity, a node that was declared down joins again under a greater one.
+//! * *Holders* are the members that store the log.
+//! * A *confined* node reaches workers only through a voter, its *relay* (see `relay`).
+//! * An *item* is a fact that gossip carries beside the table: a node's tags, a leave message, or the current master.
+//! * A *tombstone* is what remains of a member that was removed from the table.
 //!
 //! # Invariants
 //!
@@ -58,7 +67,8 @@ impl Engine {
 
     /// Compares member tables with a random active member.
     pub(super) fn sync_with_active(&mut self, now: Nanos, effects: &mut GossipEffects) {
-        // A confined node gets most news in this way.
+        // The interval doubles up to `longest`, which grows with the size of the cluster (`scale`). A confined node
+        // keeps the short interval, because it gets most of its news from these exchanges.
         let longest = if self.is_confined() { self.timing.sync } else { self.timing.sync * self.scale() };
         self.sync_gap = (self.sync_gap * 2).min(longest);
         self.sync_at = now + self.jitter(self.sync_gap);
@@ -169,8 +179,9 @@ impl Engine {
     /// Handles items that were sent directly instead of by gossip.
     pub(super) fn on_items(&mut self, now: Nanos, items: &[Bytes], effects: &mut GossipEffects) {
         // A message with several items is the response to a request for tags. Such tags are not news, and a large
-        // cluster has too many to gossip. The tags of members without the log are not gossiped once the queue has
-        // `TAGS_BACKLOG` items, so this pretends that the queue is at least that long.
+        // cluster has too many to gossip. `queue_item` does not gossip the tags of members without the log once the
+        // gossip queue has `TAGS_BACKLOG` items. To get that effect, this pretends that the queue is at least that
+        // long.
         let min_backlog = if self.is_large() && items.len() > 1 { TAGS_BACKLOG } else { 0 };
         for item in items {
             self.queue_item(item, self.foca.custom_broadcast_backlog().max(min_backlog));
@@ -202,13 +213,16 @@ impl Engine {
             if entry.state == EntryState::Left && !self.is_unwelcome(&entry.id) {
                 self.note_leave(&entry.id);
             }
+            // If the member is active here, `doubt` tells it of the report. It is declared down only if it does not
+            // respond.
             if entry.state == EntryState::Down && self.is_present(&entry.id) {
                 self.doubt(now, entry.id, effects);
             } else if self.admit(&foca_row(entry)) {
                 rows.push(foca_row(entry));
             }
         }
-        // In a large cluster, most other nodes have these entries already, so they are not gossiped further.
+        // The rows are not gossiped further in a large cluster, where most other nodes have them already, or if foca
+        // already has a full packet of reports to spread (`is_congested`). An early push-pull carries them instead.
         let is_spread = !self.is_large() && !self.is_congested();
         if !is_spread && !rows.is_empty() {
             self.sync_soon(now);
@@ -238,8 +252,7 @@ impl Engine {
         }
     }
 
-    /// Returns this node's entry about a member, if that says that the process in `entry` is down or has left. A
-    /// *tombstone* is what remains of a member that was removed from the table.
+    /// Returns this node's entry about a member, if it says that the process in `entry` is down or has left.
     fn correction(&self, entry: &Entry) -> Option<Entry> {
         if let Some(peer) = self.peers.get(entry.id.node) {
             return (!peer.is_active() && *peer.id >= entry.id).then(|| self.entry(peer));
@@ -287,8 +300,11 @@ impl Engine {
         }
     }
 
-    /// Sends `entries` and the active members of `parts`. If many nodes ask at the same time, each gets a few random
-    /// parts, and the rest from other members. That happens when all nodes of a cluster start and contact one seed.
+    /// Sends `entries` and the active members of `parts`, in datagrams that ask for no response.
+    ///
+    /// `per_round` is a budget of entries between two rounds of maintenance. When it is used up, each node that asks
+    /// gets only a few random parts, and the rest from other members. That happens when all nodes of a cluster start
+    /// and contact one seed.
     pub(super) fn send_parts(
         &mut self,
         to: SocketAddr,

@@ -4,6 +4,11 @@
 //! location like an output, whatever its size. The node that later runs the command fetches the upload, and keeps it as
 //! a *cached* copy among its spare files. A cached copy does not count as the second copy, and may be evicted.
 //!
+//! `take_upload` is the receiving side. `open_upload` is the side of a command: it looks for a checked copy on this
+//! disk, and otherwise calls `find_upload` and `fetch`. `self.machine()` is the state machine in `protocol/src/files`,
+//! which decides where files are copied, and `self.call` gives it an input and waits for its response. `on_disk` runs
+//! an operation on this node's files. The *store* is the output store.
+//!
 //! # Invariants
 //!
 //! * A client is told that an upload is complete only when it is durable on this node.
@@ -56,6 +61,7 @@ impl Files {
         if self.is_leaving() {
             return Err(ErrorKind::WouldBlock.into());
         }
+        // The cluster may know this upload already, because an earlier command has sent the same files.
         let is_needed = self.machine().needed_file(file.id) == Some(file);
         let is_already_here = is_needed && self.on_disk(move |disk| disk.find(file.id)).await.is_some();
         let mut progress = UploadProgress::default();
@@ -82,7 +88,8 @@ impl Files {
         self.delete_if_damaged(file.id).await?;
         let began = Instant::now();
         loop {
-            // `Intent::Leave`, as in a hand-over, lets the disk accept a file of any size.
+            // `Intent::Leave` is meant for the files that a leaving node hands over. It is used here because it lets
+            // the disk accept a file of any size.
             let part = part.clone();
             match self
                 .on_disk(move |disk| disk.receive(sender, file, Duration::ZERO, Intent::Leave, offset, &part))
@@ -145,8 +152,9 @@ impl Files {
         self.delete_if_damaged(file.id).await.map_err(write_error)?;
         let (me, mut offset, mut last_progress) = (self.peers.me, 0, began);
         loop {
-            // An iteration without progress yields the attempt's error, and the time without progress after which that
-            // error is returned.
+            // `read_elsewhere` asks the other locations for the next part. Its last argument says that this disk lacks
+            // the file. If no part is stored, the match yields the attempt's error, and the time without progress after
+            // which that error is returned.
             let (obstacle, stall_max) = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
                 Ok(Some(part)) if !part.is_empty() => {
                     let end = offset + part.len() as u64;

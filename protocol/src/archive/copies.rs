@@ -7,6 +7,8 @@
 //!
 //! A `FileName` includes the number of tasks in the file. When tasks are removed from a bundle, its file is written
 //! again under a name with a lower number. So of two files of one bundle, the file with fewer tasks is the newer one.
+//! A parameter `file` usually selects a bundle, and finds this node's copy even if that has another number of tasks.
+//! The `Catalog` is the replicated list of the bundles that should exist.
 //!
 //! # Invariants
 //!
@@ -28,6 +30,7 @@ use crate::types::TaskId;
 pub(super) struct LocalCopies<S> {
     /// `None` on a node without a disk.
     pub(super) disk: Option<S>,
+    /// The input from which the disk computes the archive's budget of space.
     pub(super) demand: DiskDemand,
     is_listed: bool,
     /// The files on the disk, by their bundles.
@@ -38,7 +41,7 @@ pub(super) struct LocalCopies<S> {
     borrowed: VecDeque<(FileCopy, Bytes)>,
     /// The intact frames of the damaged file that was sent last, encoded as a file.
     salvaged: Option<(FileName, Bytes)>,
-    /// The table of the file that was read last.
+    /// A cache of the table of the file that was read last. The table says where the frames of each task are.
     table: Option<(FileName, FrameTable)>,
 }
 
@@ -166,12 +169,13 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             Err(ReadError::Missing | ReadError::Damaged) => return Some(as_fetched),
             Err(ReadError::Failed(_)) => return None,
         };
-        let before = own.unreadable();
-        // The file with fewer tasks is the one from which tasks were removed. These must not come back.
+        let unreadable_before = own.unreadable();
+        // `filled` takes the frames that one copy lacks from the other. The copy with fewer tasks is the base, because
+        // tasks that were removed from it must not come back.
         let (name, combined) =
             if own_name.tasks <= name.tasks { (own_name, own.filled(fetched)) } else { (name, fetched.filled(own)) };
         let unreadable = combined.unreadable();
-        let is_improvement = unreadable < before || self.is_borrowed(name);
+        let is_improvement = unreadable < unreadable_before || self.is_borrowed(name);
         is_improvement.then(|| (FileCopy { name, unreadable }, combined.encode(name).into()))
     }
 
@@ -224,7 +228,8 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         let mut contents = match self.contents(best.name) {
             Ok(contents) => contents,
             Err(ReadError::Failed(why)) => return Err(why),
-            // No task of this file is readable, and the removed ones must go.
+            // No task of this file is readable, so nothing can be rewritten. The file is deleted, because it may still
+            // contain data of the removed tasks.
             Err(ReadError::Missing | ReadError::Damaged) => {
                 self.stored.remove(&file.bundle);
                 self.garbage.push(old.name);
@@ -266,6 +271,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         Ok(FilePart { name, offset, is_last: bytes.len() <= CHUNK_BYTES, bytes: part_of(&bytes, 0, CHUNK_BYTES) })
     }
 
+    /// Returns the intact frames of a damaged file, encoded as a file. The result is cached for the following parts.
     fn salvage(&mut self, name: FileName) -> Result<Bytes, ReadError> {
         let content = match self.salvaged.take() {
             Some((known, content)) if known == name => content,

@@ -1,6 +1,6 @@
 //! Changes of the configuration: which nodes vote, and which ones only hold the log.
 //!
-//! Every change takes the same two steps, whatever its size (C3 in `docs/internals/rules.md`).
+//! Every change takes the same two steps, whatever its size (C3; such codes name rules in `docs/internals/rules.md`).
 //!
 //! 1. The leader enters a joint configuration. Every decision then needs a quorum of the old voters **and** of the new
 //!    ones.
@@ -11,10 +11,16 @@
 //! A configuration is in force as soon as it is appended, and a truncation revokes it (C1). If it were in force only
 //! when committed, two separate majorities could exist at the same time.
 //!
-//! # Invariants
+//! `on_propose_conf` takes step 1 after the checks in `may_change`, and `follow_up_change` takes step 2. The rest of
+//! the file tells removed nodes that they were removed: `tell_leavers` does so once after the commit, `answer_outsider`
+//! when such a node sends a message, and `dismissal` unprompted. The removed node handles that in `on_not_member`.
 //!
-//! In this file, `since` is the log index at which a configuration begins, and `noop` is the index of the empty entry
-//! with which a leader begins its epoch. Codes such as C2 name rules in `docs/internals/rules.md`.
+//! `self.confs` lists the configurations, oldest first, each with the log index `since` at which it begins. `self.noop`
+//! is the index of the empty entry with which a leader begins its epoch, and `self.hard` has the node's epoch and vote.
+//! In a joint `ConfState`, `voters` has the new voters, `outgoing` the old ones, and `learners_next` the old voters
+//! that become learners in step 2.
+//!
+//! # Invariants
 //!
 //! * One change is in progress at a time: a joint configuration is left before the next one is entered.
 //! * A leader begins a change only after an entry of its own epoch is committed (C2). So an unfinished change of an
@@ -136,12 +142,14 @@ impl Consensus {
             return Err(Drop::Change(ChangeRefusal::Behind(*lagging)));
         }
         let new = ConfState { voters: joint.voters.clone(), ..ConfState::default() };
-        // The leader's own disk may hang, because a quorum of others commits without it (R9a).
+        // The leader is checked, too: its disk may hang although it still leads, because a quorum of the others commits
+        // without it (R9a). `pending_for` is the age of its oldest write that is not durable.
         let keeps_up = |node: NodeId, within: Duration| match node == self.node {
             true => self.pending_for() <= within,
             false => self.keeps_up(node, within),
         };
-        // Each voter counts as 1 if it keeps up, so `reached` returns 0 unless a quorum does.
+        // `reached` returns the greatest value that a quorum has. Each voter counts as 1 if it keeps up, so the result
+        // is 0 unless a quorum does.
         let one_if_keeping_up = |node: NodeId| u64::from(keeps_up(node, self.profile.election_timeout));
         if quorum::reached(&new, one_if_keeping_up) == 0 && !is_on(Bug::ChangesTooEarly) {
             return Err(Drop::Change(ChangeRefusal::Unheard));
@@ -219,6 +227,7 @@ impl Consensus {
             self.write(Payload::Config(next), effects);
             return self.send_all(effects);
         }
+        // The rest is done once for each configuration. A leader that may not campaign is not a voter in it.
         if *since > self.told_leavers {
             self.told_leavers = *since;
             self.tell_leavers(effects);

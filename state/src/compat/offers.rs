@@ -12,17 +12,21 @@
 //! | resource of waiting parents | `tenure.parents NAME` | the amount |
 //! | each numbered field | `tenure.field NUMBER` | its bytes, in hexadecimal digits |
 //!
-//! A *share* is a number of slots that only certain kinds may use (see `shares`). The *numbered fields* are the facts
-//! that later releases have added to `WorkerOffer`. The field `label` is the name of the node, and is unrelated to
-//! `labels`.
+//! A *failing kind* is a task type that the worker reports as failing. A *share* is a number of slots that only certain
+//! kinds may use (see `shares`). The *numbered fields* are the facts that later releases have added to `WorkerOffer`.
+//! The field `label` is the name of the node, and is unrelated to `labels`.
 //!
-//! A [`WorkerOffer`] is encoded as an [`Offer`]. A node announces its build before it knows the version of the cluster.
-//! A master of any release records all labels, so the fields are in the log when a newer master takes over.
+//! `old_labels` writes the facts as labels, and the conversion from [`Offer`] to [`WorkerOffer`] parses them. Labels
+//! are used because a node sends its offer before it knows the version of the cluster. A master of any release records
+//! all labels, so the facts are in the log when a newer master takes over.
+//!
+//! The file also has `Query::OLDEST_NODE`, with which a client finds the oldest build among the offers.
 //!
 //! # Invariants
 //!
-//! * An [`Offer`] converts to a [`WorkerOffer`] and back without a change. A label that its field would not reproduce
-//!   stays a label, and so does a field of a later release. So all builds agree on the hash and the size of an offer.
+//! * An [`Offer`] converts to a [`WorkerOffer`] and back without a change, so all builds agree on its hash and size.
+//!   For that, a label becomes a field only if writing the field gives the same label again. The amount `007`, for
+//!   example, stays a label, and so does a numbered field of a later release.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

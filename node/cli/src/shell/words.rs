@@ -84,8 +84,9 @@ fn value_of_variable(arg: &Arg, raw_value: &str) -> String {
 pub fn arguments(command: &Command, words: impl Iterator<Item = OsString>) -> Vec<OsString> {
     // The innermost subcommand that the words have named so far.
     let mut verb = command;
-    // `is_value`: the next word is the value of a flag. `is_list_value`: that value is a list. `is_literal`: all
-    // remaining words stay unchanged.
+    // The state that is carried from word to word. `is_value`: the next word is the value of a flag. `is_list_value`:
+    // that value is a list. `is_literal`: all remaining words stay unchanged, because they follow `--` or belong to the
+    // program that the subcommand runs.
     let (mut is_value, mut is_list_value, mut is_literal) = (false, false, false);
     with_python_verb(command, words.collect())
         .into_iter()
@@ -117,17 +118,16 @@ fn with_python_verb(command: &Command, mut words: Vec<OsString>) -> Vec<OsString
     let texts = Vec::from_iter(words.iter().map(|word| word.to_string_lossy()));
     let is_positional = |at: &usize| !texts[*at].starts_with('-') && !awaits_value(&texts[at - 1], [command; 2]);
     let mut positionals = (1..texts.len()).filter(is_positional);
-    // `verb` is the index of the word `worker`, and `first` is the index of the next word that is not a flag or its
-    // value.
-    let (Some(verb), Some(first)) = (positionals.next().filter(|at| texts[*at] == "worker"), positionals.next()) else {
+    let worker_index = positionals.next().filter(|at| texts[*at] == "worker");
+    let (Some(worker_index), Some(next_index)) = (worker_index, positionals.next()) else {
         return words;
     };
     let Some(worker) = command.find_subcommand("worker") else { return words };
-    let word = &*texts[first];
+    let word = &*texts[next_index];
     let is_module = || Path::new(word).is_dir() || Path::new(word).with_extension("py").is_file();
     let is_misspelt = worker.get_subcommands().any(|inner| is_typo(word, inner.get_name())) && !is_module();
     if word != "help" && worker.find_subcommand(word).is_none() && !is_misspelt {
-        words.insert(verb + 1, PYTHON_VERB.into());
+        words.insert(worker_index + 1, PYTHON_VERB.into());
     }
     words
 }

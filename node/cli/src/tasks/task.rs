@@ -1,4 +1,11 @@
-//! Tasks at the command line: showing and removing them, and waiting for them.
+//! The commands that wait for tasks (`wait`), remove them (`purge`) and show one of them (`get`).
+//!
+//! `wait` handles each task in two steps: `end_of` polls until the task has finished, and `print_end` prints its
+//! output. `get` fetches a task with its input and its steps, and `show` prints that description.
+//!
+//! A `CommandFrame` holds the global flags, such as `--timeout`, and gives access to the cluster and to the terminal
+//! (`frame.output`). A `Document` is a parsed response together with its original JSON. A `TaskName` is a task's id or
+//! its idempotency key.
 
 use std::time::{Duration, Instant};
 
@@ -68,7 +75,8 @@ pub struct PurgeArgs {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ReturnedFiles {
     Fetch,
-    /// The user is told of them. The task may be another user's, so its files are only written on request.
+    /// The user is only told that the files exist. The task may be another user's, so its files are written only on
+    /// request.
     Mention,
 }
 
@@ -173,23 +181,24 @@ pub(crate) async fn print_end(
     outputs: &OutputFetcher,
     output: &Output,
 ) -> Result<bool, Diagnostic> {
-    let printed = CommandOutput::of(task);
+    let task_output = CommandOutput::of(task);
     let mut fetched = if matches!(output.format(), Format::Table | Format::Wide) {
         let mut copied = CopiedPrefix::default();
-        let fetched = outputs.print_stdout(&printed, &mut copied).await;
+        let fetched = outputs.print_stdout(&task_output, &mut copied).await;
         if copied.is_in_line && (is_one_of_several || output.has_terminal()) {
             output.bytes(b"\n");
         }
-        outputs.print_stderr(&printed).await?;
-        cut::check_with(task, printed.cut(), output);
+        outputs.print_stderr(&task_output).await?;
+        // The module `cut` tells the user if the output was truncated.
+        cut::check_with(task, task_output.cut(), output);
         fetched
     } else {
         show(task, None, &[], output);
         Ok(())
     };
     if files == ReturnedFiles::Fetch {
-        fetched = fetched.and(outputs.fetch_returned(&printed, 0).await);
-    } else if printed.has_returned_files() {
+        fetched = fetched.and(outputs.fetch_returned(&task_output, 0).await);
+    } else if task_output.has_returned_files() {
         cut::mention_returned_files(task, output);
     }
     let is_done = task.state == TaskState::Done;
@@ -203,7 +212,7 @@ pub(crate) async fn print_end(
         output.error(&Diagnostic::new(Code::TaskFailed, what).hint(hint));
     }
     // A truncated output is an error only for a task that is done. For a failed task, its message already says why.
-    match fetched.and_then(|()| if is_done { printed.check_whole() } else { Ok(()) }) {
+    match fetched.and_then(|()| if is_done { task_output.check_whole() } else { Ok(()) }) {
         Ok(()) => Ok(is_done),
         Err(OutputError::Other(error)) => Err(error),
         Err(error) => {

@@ -1,12 +1,17 @@
 //! A cluster of processes with the user's program in it, and the operations that inject faults into both.
 //!
-//! The program either embeds the nodes, as in `ProcessCluster`, or runs as one copy beside each node, as in
-//! `tenure dev -- COMMAND`. Such a copy knows only its own node, and shares all faults with it, as if the two were on
-//! one machine. Tests that inject faults by hand use the same operations as *schedules*, which are the random series of
-//! faults in `chaos`.
+//! The user's program runs in one of two ways. Either it embeds the nodes, as in `ProcessCluster`, or one instance of
+//! it runs beside each node, as in `tenure dev -- COMMAND`. Such an instance is called a *sidecar* or a *copy*. It
+//! knows only its own node, and shares all faults with it, as if the two were on one machine. A *plain node* is a
+//! `tenure node` process, which does not embed the user's program. A node and its sidecar have the same index.
 //!
-//! The code calls such a copy a *sidecar*. A *plain node* is a `tenure node` process, which does not embed the user's
-//! program.
+//! A *schedule* is a random series of faults (see `chaos`). It injects them through the trait `Target`, and tests that
+//! inject faults by hand use the same operations.
+//!
+//! A program may exit because of a fault, for example when it loses its quorum, but any other exit fails the test. So
+//! each operation that begins or ends a fault runs inside `changing`, which notes the programs that the fault affects.
+//! Each wait calls `supervise`, which restarts those programs if they have exited, and returns an error for any other
+//! exit. Both functions are in `supervisor`.
 
 mod copies;
 mod panics;
@@ -45,6 +50,7 @@ pub struct Testbed {
     pub timeline: Timeline,
     /// The client with which a schedule finds the holders of locks.
     client: Option<Client>,
+    /// The state that `supervise` keeps for each node.
     supervised: Vec<Supervision>,
     /// The time at which a program was last started after a fault.
     last_start: Option<Instant>,
@@ -190,6 +196,7 @@ impl Testbed {
         }
     }
 
+    /// Returns the ports and the proxies of a node's program.
     fn wiring(&self, index: usize) -> &Wiring {
         self.sidecars.get(index).map_or(&self.processes.nodes[index].wiring, |sidecar| &sidecar.wiring)
     }
@@ -215,7 +222,8 @@ impl Testbed {
     async fn first_unready(&mut self) -> Option<usize> {
         let has_fault = self.processes.has_fault();
         for index in self.running() {
-            // Without a quorum, a program may be unable to start.
+            // Without a quorum, a program may be unable to start. A node that is left down has ended, and is not
+            // restarted.
             if !self.has_quorum(index) || self.is_left_down(index) {
                 continue;
             }
@@ -261,7 +269,8 @@ impl Testbed {
         Ok(())
     }
 
-    /// Returns the node of a holder. `None` if the holder is not the user's program, but the test or another client.
+    /// Returns the holder of a granted lock with the index of its node. Returns `None` if the holder is not the user's
+    /// program, but the test or another client.
     fn holder_of(&self, grant: &Grant, index_by_node_id: &BTreeMap<String, usize>) -> Option<Holder> {
         let node = match grant.host {
             Some(host) => Some(*index_by_node_id.get(&host.to_string())?),

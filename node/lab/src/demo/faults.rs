@@ -1,6 +1,9 @@
-//! Faults that the demo causes on purpose, and their consequences. Each task of the demo renders one *frame* of a
-//! picture. A `Reign` is one master in one epoch. A *late result* is the result of an attempt that the cluster has
-//! already replaced.
+//! Faults that the demo causes on purpose, and their consequences.
+//!
+//! Each task of the demo renders one *frame* of a picture. Meanwhile, `kill` crashes the master to show that its tasks
+//! move to other nodes. `pause` freezes the master to show that the cluster refuses a *late result*, the result of an
+//! attempt that it has already replaced. A `Reign` is one master in one epoch, and a node *holds* the tasks that it is
+//! running.
 //!
 //! # Invariants
 //!
@@ -174,7 +177,7 @@ impl FaultInjector<'_> {
             if self.open.borrow().ended >= FRAMES {
                 return Err(aborted("all frames were done before the master could be paused"));
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 
@@ -189,16 +192,16 @@ impl FaultInjector<'_> {
     async fn await_redispatch(&self, from: &Reign, held: &[String], at: Instant) -> Result<bool, Diagnostic> {
         let cluster = self.others(from.index);
         while at.elapsed() < RESTART_AFTER {
-            let mut all = true;
+            let mut have_all_moved = true;
             for task in held {
                 let history = job::history(&cluster, task).await?;
                 let last = history.iter().rev().find(|line| line.event == TaskEventKind::Assigned);
-                all &= last.is_some_and(|line| line.node.as_ref() != Some(&from.node));
+                have_all_moved &= last.is_some_and(|line| line.node.as_ref() != Some(&from.node));
             }
-            if all {
+            if have_all_moved {
                 return Ok(true);
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(false)
     }
@@ -214,7 +217,7 @@ impl FaultInjector<'_> {
                     return Ok(Late { task: task.clone(), text });
                 }
             }
-            tokio::time::sleep(LOOK_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let message = format!("no late result of {} was refused within {} s", held.join(", "), TIMEOUT.as_secs());
         Err(Diagnostic::new(Code::TaskFailed, message))
@@ -233,9 +236,10 @@ impl FaultInjector<'_> {
 /// Returns a description if a late result of an attempt that ran on `node` was refused.
 fn refusal(task: &str, history: &[TaskEvent], node: &str) -> Option<String> {
     let is_assigned = |line: &&TaskEvent| line.event == TaskEventKind::Assigned;
-    let theirs = history.iter().filter(is_assigned).filter(|line| line.node.as_deref() == Some(node));
+    let assigned_to_node = history.iter().filter(is_assigned).filter(|line| line.node.as_deref() == Some(node));
     let refused = history.iter().find(|line| {
-        line.event == TaskEventKind::LateResultRefused && theirs.clone().any(|other| other.attempt == line.attempt)
+        line.event == TaskEventKind::LateResultRefused
+            && assigned_to_node.clone().any(|other| other.attempt == line.attempt)
     })?;
     let winner = history.iter().rev().find(is_assigned)?;
     Some(format!("attempt {task}#{} was replaced by {task}#{}", refused.attempt, winner.attempt))
@@ -254,7 +258,7 @@ const PAUSE_TRIES: u32 = 5;
 /// Time limit for steps that should take two seconds, long enough for a busy machine.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[cfg(test)]
 mod tests {

@@ -1,6 +1,7 @@
 //! Explanations of tasks: why a task waits, and why it ran more than once.
 //!
-//! [`ExplanationFacts`] are read from the cluster. Everything else here follows from them without a cluster.
+//! `ExplanationFacts::read` collects the facts from the cluster, and `explanation` turns them into sentences without
+//! any further request. For a waiting task, `add_waits` goes through everything that can hold the task back.
 //!
 //! The result is what `tenure explain` prints. It has two lists of sentences: `reasons` explains the task's
 //! present state, and `repeats` has one item for each attempt that ended without a result. The module `placement` adds
@@ -62,16 +63,16 @@ pub struct ExplanationFacts {
     pub(crate) pauses: PauseView,
     /// The nodes that have a session. If the task is waiting, the list also has the external workers, after the nodes.
     pub(crate) nodes: Vec<WorkerView>,
-    /// The cluster's reasons why the task waits, if it has given any.
+    /// The response to the query why the task waits, if the cluster has given one. `read_answer` sets it.
     answer: Option<TaskWait>,
     /// True if the version of the cluster is too low to ask for these reasons.
     needs_upgrade: bool,
-    /// Its steps and children, if it waits for children, is closing, or has ended without a result.
+    /// The task's steps and children, if it waits for children, is closing, or has ended without a result.
     steps: StepFacts,
     pub(crate) now: ClusterTime,
     /// The names of nodes, for display.
     pub names: BTreeMap<NodeId, String>,
-    /// The reason why there is no master, if there is none. It may be empty.
+    /// `None` if the cluster has a master. Otherwise the reason why it has none, which is empty if it is unknown.
     pub unled: Option<String>,
 }
 
@@ -153,7 +154,8 @@ impl ExplanationFacts {
             }
             TaskState::Done { .. } => reasons.push(reason(ReasonCode::Done, "it is done, and its result is recorded")),
             TaskState::Failed { message, .. } => {
-                // `unmet` is set if the task was still waiting for other tasks when it failed.
+                // `unmet` is set if the task failed while it still waited for the tasks that it depends on. The hint
+                // says how to replay it, so it is omitted if the task has a replay already.
                 let waited = self.details.as_ref().filter(|known| known.unmet.is_some() && known.replay.is_none());
                 let hint = waited.map(|known| format!("; {}", follower_hint(known.task))).unwrap_or_default();
                 let text = format!("it failed permanently: {message}{}{hint}", self.why_no_retry());
@@ -200,6 +202,7 @@ impl ExplanationFacts {
     /// Adds the reasons why a task waits. `not_before` is the earliest time of its next attempt.
     fn add_waits(&self, not_before: ClusterTime, reasons: &mut Vec<Reason>) {
         let kind = &self.task.kind;
+        // A workflow is asleep while it waits for one of its steps, such as a sleep or a signal.
         let (asleep, paused) = (self.asleep(), self.paused(not_before));
         let (is_asleep, has_pause) = (asleep.is_some(), !paused.is_empty());
         reasons.extend(asleep.into_iter().chain(paused));
@@ -217,9 +220,9 @@ impl ExplanationFacts {
             // It needs neither a worker nor a permit until it wakes.
             return;
         }
-        let obstacles = [self.planned(), self.limited(), Vec::from_iter(self.held_by_job())].concat();
+        let obstacles = [self.plan_reasons(), self.limit_reasons(), Vec::from_iter(self.held_by_job())].concat();
         let may_start = not_before <= self.now && obstacles.is_empty() && !is_kind_paused && held.is_none();
-        // `NEVER` means that the last attempt is still being undone. `self.planned()` then names the undo task.
+        // `NEVER` means that the last attempt is still being undone. `self.plan_reasons()` then names the undo task.
         if not_before > self.now && not_before != ClusterTime::NEVER && !has_pause {
             let span = not_before.since(self.now);
             let last = self.since_suspension().find_map(|line| failure(line, ""));
@@ -234,12 +237,13 @@ impl ExplanationFacts {
             );
             reasons.push(Reason { attempt: Some(attempt.number), ..reason(ReasonCode::Later, text) });
         }
+        // `behind_closing` names the closing tasks that hold this one up, and `unplaced` says why no worker has it.
         reasons.extend(obstacles.into_iter().chain(self.behind_closing()));
         reasons.extend(self.unplaced(may_start));
     }
 
     /// Returns the reasons why the plan of the task holds it back.
-    fn planned(&self) -> Vec<Reason> {
+    fn plan_reasons(&self) -> Vec<Reason> {
         let Some(PlanView { start, after, any_end, .. }) = self.details.as_ref().and_then(|known| known.plan.as_ref())
         else {
             return Vec::new();
@@ -261,12 +265,14 @@ impl ExplanationFacts {
     }
 
     /// Returns the reasons why the limits of the task hold it back.
-    fn limited(&self) -> Vec<Reason> {
+    fn limit_reasons(&self) -> Vec<Reason> {
         let Some(LimitWait { limits, one_per, running }) =
             self.details.as_ref().and_then(|known| known.limit_wait.as_ref())
         else {
             return Vec::new();
         };
+        // Only one task with the key `one_per` may run at a time, and `running` is the task that has that key. It also
+        // keeps the key while it sleeps or is closing.
         let key = one_per.as_ref().zip(*running).map(|(key, running)| {
             let key = key.escape_debug();
             let is_reserved = self.steps.is_behind_sleeper || self.steps.closing_ahead.contains(&running);

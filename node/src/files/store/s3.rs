@@ -1,5 +1,9 @@
 //! An output store in a bucket of S3 or of a compatible server.
 //!
+//! `Bucket` implements `StoreBackend` with the crate `object_store`. An *upload* here is the transfer of any file to
+//! the bucket. A file of more than `PART` bytes is sent as a multipart upload. All errors of the client pass through
+//! `failure`, which reduces them to an `io::Error` of the matching kind.
+//!
 //! # Invariants
 //!
 //! * The credentials and the address come from the settings file. Environment variables can only name a cloud role,
@@ -171,7 +175,8 @@ async fn send_parts(upload: &mut Box<dyn MultipartUpload>, mut source: CheckedSo
     upload.complete().await.map(drop).map_err(failure)
 }
 
-/// Waits for memory, and returns at most `max` bytes, the permit for them, and the rest.
+/// Reads the next part of at most `max` bytes, after waiting for its share of `BUFFERS_MAX`. Returns the part, the
+/// permit that reserves its memory until it is dropped, and the source with the remaining bytes.
 async fn next_part(
     mut source: CheckedSource,
     max: u64,
@@ -179,7 +184,8 @@ async fn next_part(
     static BUFFERS: Semaphore = Semaphore::const_new(BUFFERS_MAX as usize);
     let length = source.remaining().min(max);
     let permit = BUFFERS.acquire_many(length.min(BUFFERS_MAX) as u32).await.map_err(io::Error::other)?;
-    // The allocator keeps freed memory for each thread, so the threads that read must not allocate the parts.
+    // The buffer is allocated here and not in the blocking thread, because the allocator keeps freed memory for each
+    // thread. Every thread that has once read a part would otherwise retain that much memory.
     let mut part = Vec::<u8>::with_capacity(length as usize);
     spawn_blocking(move || source.read_part(&mut part, max).map(|()| (PutPayload::from(part), permit, source))).await?
 }

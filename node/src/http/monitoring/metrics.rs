@@ -7,6 +7,10 @@
 //! number of samples is bounded. A client whose token has a prefix sees only the names with this prefix.
 //!
 //! A scrape needs no quorum. At a node without a working master, the response is marked as stale.
+//!
+//! `show` collects the data, and each function `add_*` writes one group of metrics to the `MetricsPage`. For a metric
+//! with labels, `page.begin` writes the header, and `page.sample` writes each value. A node whose `part` is
+//! `Part::Outside` does not store the log.
 
 use std::sync::LazyLock;
 use std::time::Duration;
@@ -82,7 +86,8 @@ async fn show(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
         if let Ok(Ok(prefixes)) = prefixes {
             add_prefixes(&mut page, &prefixes);
         }
-        // If this read fails, the problem check that reads the same runs counts that in `tenure_unchecked`.
+        // A failure of this read is not hidden: the check for problems reads the same data, and counts its own failure
+        // in `tenure_unchecked`.
         if let Ok(Ok(runs)) = runs {
             schedule_metrics::add(&mut page, &runs.schedules);
         }
@@ -114,10 +119,10 @@ async fn restrict_to_prefix(state: &HttpState, stats: StateStats) -> StateStats 
     }
 }
 
-/// Awaits `own`, the read of the rows that the request may see, unless the unfiltered list `all` is empty. That keeps a
+/// Awaits `read`, which returns the rows that the request may see, unless the unfiltered `all` is empty. That keeps a
 /// scrape from waiting in a cluster whose version is too old for the read, because such a cluster has no rows.
-async fn visible_rows<T>(all: &[T], own: impl Future<Output = Result<Vec<T>, Error>>) -> Vec<T> {
-    if all.is_empty() { Vec::new() } else { own.await.unwrap_or_default() }
+async fn visible_rows<T>(all: &[T], read: impl Future<Output = Result<Vec<T>, Error>>) -> Vec<T> {
+    if all.is_empty() { Vec::new() } else { read.await.unwrap_or_default() }
 }
 
 fn add_status(page: &mut MetricsPage, status: &Status) {
@@ -169,6 +174,7 @@ fn add_tasks(page: &mut MetricsPage, stats: &StateStats) {
             page.sample("tenure_tasks", &[("kind", kind), ("state", "pending")], pending);
             page.sample("tenure_tasks", &[("kind", kind), ("state", "assigned")], assigned);
         };
+        // Each listed task type is subtracted from the totals, and the remainder gets the label `OTHER`.
         let (mut pending, mut assigned) = (summary.pending, summary.assigned);
         for kind in kinds.iter().filter(|kind| kind.kind != OTHER) {
             add(&kind.kind, kind.pending, kind.assigned);

@@ -3,6 +3,11 @@
 //!
 //! To *move*, a worker registers at another node with `resume`, and keeps its session and its running attempts. The
 //! response has two ids: `worker` is the secret one for further requests, and `id` is the public one.
+//!
+//! The fields `knows_*` of the response tell the worker which features it may use at this node. The module `admission`
+//! checks the permissions of the request's token, and `compat` asks whether the cluster version has a feature.
+//! `state.answer` awaits a call to the cluster, and converts its error for the response. In the names of types,
+//! *outside* means an external worker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -117,7 +122,8 @@ async fn register(
     let (worker, ttl) = tokio::select! {
         biased;
         registered = state.in_time(&headers, state.node.http_workers().register(new)) => registered?,
-        // A worker waits for its move as long as its lease lasts, but another node may still reach the master.
+        // A moving worker would wait for this response until its lease ends. If this node has no master, it fails
+        // early, so that the worker can try another node, which may still reach the master.
         why = state.until_no_master((ttl / 5).max(MASTER_CHECK_MIN)), if is_move => return Err(why),
     };
     let (id, node) =
@@ -166,10 +172,11 @@ fn checked_resources(amounts: BTreeMap<String, u64>, ids: Vec<String>) -> Result
     Ok((resources, ids))
 }
 
-/// Returns the attempts of a moving worker that the cluster knows under its session. `None` if it has no session.
+/// Prepares a move: of the attempts that the worker says it holds, it keeps those that the cluster has granted to the
+/// worker's session. Returns `None` if that session has ended.
 async fn look_up_move(client: &Client, resumed: ResumedWorker) -> Result<Option<Move>, Error> {
     // `moves` counts the moves of the worker, so that the cluster can tell the newest one.
-    let ResumedWorker { worker: id, moves, held: named, last_fence } = resumed;
+    let ResumedWorker { worker: id, moves, held: claimed, last_fence } = resumed;
     if moves == 0 || id.len() != ID_BYTES {
         return Err(Error::Invalid(
             "`resume` needs the id of the worker's registration, and `moves` of at least 1".into(),
@@ -178,8 +185,9 @@ async fn look_up_move(client: &Client, resumed: ResumedWorker) -> Result<Option<
     let worker = worker_id(&id, admission::token());
     let found: Option<OutsideAttempts> = client.read(Query::OutsideAttempts(worker)).await?.try_into()?;
     let Some(OutsideAttempts { session, mut attempts }) = found else { return Ok(None) };
+    // The time for which each attempt has run so far, by its fencing token.
     let mut ran: BTreeMap<Fence, Duration> =
-        named.iter().map(|held| (Fence(held.fence), Duration::from_millis(held.ran_ms))).collect();
+        claimed.iter().map(|held| (Fence(held.fence), Duration::from_millis(held.ran_ms))).collect();
     attempts.retain(|(_, fence)| ran.contains_key(fence));
     let tasks: Vec<TaskId> = attempts.iter().map(|(attempt, _)| attempt.task).collect();
     let mut held = Vec::new();
@@ -194,17 +202,17 @@ async fn look_up_move(client: &Client, resumed: ResumedWorker) -> Result<Option<
         ));
     }
     ran = held.iter().filter_map(|(grant, _)| ran.remove_entry(&grant.fence)).collect();
-    let gpu_ids = brought_gpus(&held, named).map_err(Error::Invalid)?;
+    let gpu_ids = brought_gpus(&held, claimed).map_err(Error::Invalid)?;
     let moved = Moved { session, held, gpu_ids, last_fence: Fence(last_fence) };
     Ok(Some(Move { id, moves: Incarnation(moves), moved, ran }))
 }
 
 /// Returns the GPUs of the attempts that a worker brings from another node. The cluster knows only their number.
-fn brought_gpus(held: &[(Grant, Options)], named: Vec<HeldAttempt>) -> Result<BTreeMap<Fence, Vec<String>>, String> {
-    let mut named: BTreeMap<_, _> = named.into_iter().map(|held| (Fence(held.fence), held.gpu_ids)).collect_tree();
+fn brought_gpus(held: &[(Grant, Options)], claimed: Vec<HeldAttempt>) -> Result<BTreeMap<Fence, Vec<String>>, String> {
+    let mut claimed: BTreeMap<_, _> = claimed.into_iter().map(|held| (Fence(held.fence), held.gpu_ids)).collect_tree();
     let mut brought = BTreeMap::<Fence, Vec<String>>::new();
     for (grant, options) in held.iter().filter(|(_, options)| options.resources.gpus > 0) {
-        let (ids, count) = (named.remove(&grant.fence).unwrap_or_default(), options.resources.gpus);
+        let (ids, count) = (claimed.remove(&grant.fence).unwrap_or_default(), options.resources.gpus);
         if ids.len() as u64 != count {
             return Err(format!("`held` has {} of the {count} `gpu_ids` of {}", ids.len(), grant.attempt));
         }

@@ -1,4 +1,9 @@
-"""Decides which errors lead to a retry of the task, and after what delay."""
+"""Decides which errors lead to a retry of the task, and after what delay.
+
+When a task's function raises, ``verdict`` decides, and ``message_of`` produces the message that the cluster stores.
+``Fatal`` never leads to a retry, and ``Retry`` always allows one. Any other error allows one unless the task's option
+``retry_on`` lists classes that do not include it. The *members* of an error are the exceptions in an exception group.
+"""
 
 from __future__ import annotations
 

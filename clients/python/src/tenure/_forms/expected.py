@@ -1,12 +1,18 @@
 """The types that the annotations of a function expect of its arguments and of its result.
 
-A value that does not match its annotation, such as a string for an ``int``, is passed on as it is, with a warning: many
-functions work although their annotations are imprecise. It is refused if it has matched the sender's annotation, which
-must then be from another version of the code (see :mod:`.claims`). Invalid JSON for a class is always refused.
+The caller of a task passes each value through ``sent`` before it is encoded as JSON, and the worker passes it through
+``received`` after decoding. ``Expected`` does this for one value, and ``ExpectedArguments`` for all arguments of a
+call.
 
 A *shape* is a parsed annotation. It *restores* the types that JSON loses, such as a tuple that arrives as a list, and
-records its findings in ``Notes``. A *misfit* is a value that the annotation does not describe. *Remarks* are the
-warnings that are collected for the log.
+records its findings in ``Notes``. ``shape.unchanged`` has the classes whose instances need no conversion. A *loss* is a
+type that the receiver cannot restore. *Remarks* are the warnings that are collected for the log.
+
+A *misfit* is a value that its annotation does not describe, such as a string for an ``int``. It is passed on as it is,
+with a warning, because many functions work although their annotations are imprecise. But the sender also transmits
+*claims*, which say which values have matched its own annotations (see :mod:`.claims`). The receiver refuses a misfit
+that has matched there, because the two sides must have different versions of the code. The exception is a *doubtful*
+misfit, which can also arise with the same code. Invalid JSON for a class is always refused.
 """
 
 from __future__ import annotations
@@ -143,6 +149,7 @@ class ExpectedArguments:
         for name, value in kwargs.items():
             if type(value) not in self._named.get(name, self._more_named).shape.unchanged:
                 return False
+        # Tests that the class of each positional argument is in the set `unchanged` of its parameter.
         return all(map(frozenset.__contains__, self._unchanged, map(type, args)))
 
     def sent(
@@ -159,6 +166,7 @@ class ExpectedArguments:
             if type(value) is Placeholder and not prepare:
                 return value
             value, matches = prepare(expected, value, remarks) if prepare else expected.sent(value, remarks)
+            # A misfit is recorded as `None`. If the annotation could not be resolved, its text is recorded.
             if not (matches and expected.is_resolved):
                 unchecked[key] = expected.text if matches else None
             return value
@@ -187,7 +195,8 @@ class ExpectedArguments:
     ) -> tuple[list[Any], dict[str, Any]]:
         """Return the arguments after ``apply``, which gets each with its position or name, and its annotation."""
         by_position, more = self._by_position, self._more_positional
-        # The positions count only if no parameter is left for a decorator to supply.
+        # Suppose that a decorator supplies `db` to `def f(db, x)`. The caller's first argument is then `x`. So with a
+        # decorator, positions are trusted only if the call has a value for every positional parameter.
         if self._may_shift and len(args) + len(self._positional.keys() & kwargs.keys()) != len(by_position):
             by_position, more = [], _Unplaced(more.subject)
         positional = [apply(str(n), by_position[n] if n < len(by_position) else more, it) for n, it in enumerate(args)]

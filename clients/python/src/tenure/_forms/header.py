@@ -38,7 +38,10 @@ class Header(NamedTuple):
     seal: str
 
     def contents(self, payload: bytes) -> tuple[Names | None, Claims | None]:
-        """Return the names and the claims, or neither if the seal belongs to an input that has been replaced."""
+        """Return the names and the claims, or neither if the seal belongs to an input that has been replaced.
+
+        The claims are ``None`` if the header has no seal, and empty if the seal has only the checksum.
+        """
         if not self.seal:
             return self.names, None
         if self.seal == seal_for(payload, {}):
@@ -83,7 +86,10 @@ def header_in(headers: Mapping[str, str], kind: str) -> Header | None:
 
 
 def with_header(own: Mapping[str, str], new: Mapping[str, Any]) -> dict[str, str]:
-    """Add the header of a new task to the application's headers. The seal is dropped if it exceeds the limits."""
+    """Add this header to the application's headers, ``own``. The seal is dropped if it exceeds the limits.
+
+    ``new`` is the JSON body of a new task. Its field ``headers``, if present, is the result of ``headers_for``.
+    """
     headers = {**own, **new.get("headers", {})}
     # A character has at most four bytes, so a short header fits without being measured.
     if "headers" not in new or (not own and len(headers[HEADER]) < HEADER_BYTES_MAX // 4):

@@ -3,7 +3,10 @@
 The *supervisor* is the worker's main process, which talks to the cluster and holds the worker's lease. It starts the
 children, and exchanges messages with each over a socket, the *channel*.
 
-The child receives its ``Setup``, imports the application, and then runs attempts until it is told to exit.
+``main`` receives the ``Setup`` message, imports the application, and then runs attempts until it is told to exit. The
+message loop is in the base class ``Runner``, which calls the methods that are overridden here: ``prepared`` after the
+application's start hooks, ``receive`` and ``handle`` for the supervisor's messages, and ``end`` with the outcome of
+each attempt. A ``Job`` is one running attempt, and is unrelated to the cluster's jobs.
 
 A child for attempts with resources has a *mark*: a number that the programs which it starts inherit (see
 ``_processes/marks.py``). During an attempt with GPUs, new programs get ``mark + 1``. So the child can tell afterwards
@@ -134,7 +137,8 @@ class _ProcessRunner(Runner):
             self._has_gpus = True  # Such an attempt is alone in its process.
             _mark_new_programs(self._setup.mark + 1)
         if isinstance(message, Interrupt) and (job := self.jobs.get(message.fence)):
-            # Only the end of the process is sure to end the code of a step that has exceeded its time limit.
+            # If a step has exceeded its time limit and its code still runs, only the end of this process is sure to
+            # stop that code.
             self._uplink.hands_over |= job.state.ending.error is not None and bool(job.state.steps.running)
             threading.Thread(target=self._interrupt, args=(job,), name="tenure-interrupt", daemon=True).start()
         if isinstance(message, Ping):
@@ -179,7 +183,8 @@ class _ProcessRunner(Runner):
         If that hits other code, the supervisor ends the process.
         """
         work = Work.of(job.attempt)
-        started = work.programs()  # Those that the function starts to clean up may finish.
+        # The programs are listed before the interrupt, so that those which the function starts to clean up may finish.
+        started = work.programs()
         has_handler = signal.getsignal(signal.SIGUSR1) == self._on_interrupt
         with self.channel.sending:  # An interrupt must not hit a thread in the middle of sending a message.
             work.interrupt()

@@ -1,9 +1,20 @@
 """The work of a supervisor under one registration: its polls, its lease and its moves.
 
-The supervisor is the part of a Python worker that talks to the cluster, and a *registration* is its session there. One
-thread sends *polls*, which fetch attempts for the free slots of the pool. Another thread sends *heartbeats*, which
-renew the lease and bring the orders to stop attempts. A *run* is an attempt in this worker. A worker that is asked to
-stop *drains*: it finishes its attempts, and takes no new ones.
+The supervisor is the part of a Python worker that talks to the cluster, and a *registration* is its session there. The
+*pool* holds the child processes or threads that run the functions. A *run* is an attempt in this worker, and its
+fencing token (*fence*) identifies it. Four threads share the work:
+
+* ``serve`` sends *polls*, which fetch attempts for the free slots of the pool: ``_poll`` calls ``_send_poll``, which
+  calls ``_start``, or ``_recover`` after an error.
+* ``_maintain_lease`` sends *heartbeats*, which renew the lease and bring the orders to stop attempts. It calls
+  ``_send_heartbeats`` while there is a lease, and ``_survive_outage`` afterwards. Both may call ``_move``.
+* ``_await_stop`` begins the *drain* when the worker is asked to stop: the worker finishes its attempts, and takes no
+  new ones. ``serve`` then ends in ``_leave``.
+* ``Waits.watch`` looks after the attempts that wait.
+
+``Link`` sends the requests to the present node. ``link.moves`` counts the tries to move to another node, so a saved
+copy of that number shows whether a move has begun since. ``link.is_settled`` is cleared during a move. ``Reports``
+sends the outcomes of attempts, and ``Batches`` collects the results that are sent together.
 
 If its node dies, the worker *moves* to another node, and keeps its attempts. If it reaches none before its lease ends,
 it stops its attempts, because they will run again elsewhere. Only *survivors*, the attempts with ``survive_outage``,
@@ -72,6 +83,7 @@ class Registration:
         #: A time shortly after a poll has filled all slots. Until then, more tasks are likely to wait.
         self._busy_until = 0.0
         pool.has_prefetched = False
+        #: Adds processes if all existing ones run parents, so that the tasks for which they wait cannot start.
         self._blockade = Blockade(notes.event, self._lacks_process, pool.grow)
         self._is_draining = False
         self._drain_lock = threading.Lock()
@@ -123,6 +135,7 @@ class Registration:
     def _poll(self) -> bool:
         """Wait a moment for free slots, and fill them. Returns false if the worker should end its registration."""
         with self._changed:
+            # Give the attempts of the last poll a moment to end, so that one poll can refill all their slots.
             self._pool.await_round()
             self._changed.wait_for(self._is_poll_due, REPORT_WAIT)
             body, moves = self._next_poll(), self.link.moves
@@ -143,11 +156,13 @@ class Registration:
     def _is_poll_due(self) -> bool:
         """Return true if a slot is free, and the node can fill it.
 
-        Without prefetched attempts, a slot gets its next task when its report is recorded. An earlier poll would return
-        with only the first task of a round.
+        ``has_prefetched`` means that the node had further attempts ready for this worker at the last poll. Otherwise a
+        slot gets its next task only when the cluster has recorded the outcome of its previous one. If four attempts end
+        together, for example, an earlier poll would return with only the first of their four successors.
         """
-        # The difference is the number of attempts that have ended, and whose reports the node has not confirmed.
-        return self._room() > (0 if self._pool.has_prefetched else len(self._held) - len(self._running()))
+        # `unconfirmed` counts the attempts that have ended, and whose reports the node has not confirmed.
+        unconfirmed = 0 if self._pool.has_prefetched else len(self._held) - len(self._running())
+        return self._room() > unconfirmed
 
     def _room(self) -> int:
         """Return the number of attempts that a poll may ask for."""
@@ -167,8 +182,9 @@ class Registration:
         lent = [run for run in self._pool.runs() if run.is_waiting][: self.link.lent_max]
         if lent:
             body["waiting"] = [run.start.fence for run in lent]
-        # A suspended coroutine needs no slot. There are few of them, so it is not listed as a parent, and lends to any
-        # task. During a drain it is listed, because a worker that stops gets tasks only for its parents.
+        # A suspended coroutine needs no slot, and there are few of them. So it is not listed as a parent, and its slot
+        # may be lent to any task. During a drain it is listed, because a worker that stops gets tasks only for its
+        # parents.
         parents = [run.start.fence for run in lent if run.is_parent and (self._is_draining or not run.is_suspended)]
         if parents and self.link.knows_parents:
             body["parents"] = parents
@@ -230,7 +246,7 @@ class Registration:
         """Handle a failed poll. Returns false if the worker should end its registration."""
         if self._poll_failures.note_failure(moves, self._renewed_at) and moves == self.link.moves:
             trouble = f"polls fail although heartbeats reach the node at {self.link.node}: {error.message}"
-            # Every other remedy is a move.
+            # The remedies alternate: each odd one is a move, and each even one hands attempts back.
             if self.link.can_move and self._poll_failures.remedies % 2:
                 self.link.call_for_move(moves, trouble)
             elif self._held:
@@ -309,6 +325,8 @@ class Registration:
     def _leave(self) -> None:
         """End the registration when all attempts have ended."""
         self._begin_drain()
+        # A parent can only end after the tasks that it waits for, so the worker keeps polling while it has parents.
+        # `parents.look` returns those whose awaited task does not start. They are stopped and handed back.
         parents, may_poll = Parents(self._notes.event, self.link.is_pending), True
         while self._held and not self._has_ended.is_set():
             with self._changed:
@@ -381,6 +399,7 @@ class Registration:
             with self._changed:
                 progress = [shown._asdict() for run in runs.values() if (shown := self._pool.progress(run))]
             body = {"held": list(runs), "wait_ms": int(wait * 1000), "progress": progress}
+            # These are the attempts that the present node, and not an earlier one, has ordered to stop.
             stopping = [fence for fence, run in runs.items() if run.moves_at_stop == self.link.moves]
             if stopping and self.link.knows_stopping:
                 body["stopping"] = stopping
@@ -408,7 +427,11 @@ class Registration:
                 return
 
     def _survive_outage(self) -> bool:
-        """Try to resume after the end of the lease, while an attempt survives. Returns true if there is a new lease."""
+        """Try to resume after the end of the lease, while an attempt survives. Returns true if there is a new lease.
+
+        An attempt is *given up* once its ``survive_outage`` time has passed: it is stopped, and its outcome is not
+        reported.
+        """
         with self._changed:  # The node waits for a stopped attempt only during the lease, also for a survivor.
             self._pool.stop([run for run in self._running() if run.is_stopped], self._stop_at + self._margin - now())
         while self.link.can_move:
@@ -418,15 +441,15 @@ class Registration:
                     if not run.is_given_up and now() >= self._stop_at + run.start.survives:
                         run.is_given_up = True
                         self._stop_in_time(run)
-                left = [run.start.survives for run in self._held.values() if not run.is_given_up]
-                if not left:
+                survival_times = [run.start.survives for run in self._held.values() if not run.is_given_up]
+                if not survival_times:
                     break
                 self.link.is_settled.clear()
                 kill_times = [self._pool.kill_by(run) for run in self._running() if run.is_given_up]
             # A move hands the other attempts back, so their functions must have ended.
             if kill_times and now() < max(kill_times) + KILL_TIME:
                 self._has_ended.wait(0.05)
-            elif not self._move(self._stop_at + min(left), is_late=True):
+            elif not self._move(self._stop_at + min(survival_times), is_after_lease=True):
                 break
             elif not self._has_no_lease():
                 return True
@@ -440,8 +463,8 @@ class Registration:
         """
         with self._changed:
             for run in self._held.values():
-                is_late = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
-                if is_late and run.start.survives and run.moves_at_stop is None and not run.has_outcome:
+                has_timed_out = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
+                if has_timed_out and run.start.survives and run.moves_at_stop is None and not run.has_outcome:
                     run.is_late |= not run.is_stopped
                     self._pool.stop([run], min(GRACE, self._ttl / 2))
 
@@ -458,12 +481,12 @@ class Registration:
         # An older node responds immediately as long as a heartbeat names such an attempt.
         self._has_ended.wait(min(0.1, self._ttl / 20))
 
-    def _move(self, until: float, is_late: bool = False) -> bool:
-        """Search for a node until this time, and move there. Returns false if the registration has ended.
+    def _move(self, until: float, is_after_lease: bool = False) -> bool:
+        """Search for a node up to ``until``, and move there. Returns false if the registration has ended.
 
-        ``is_late`` says that the lease has ended, and that only survivors are left.
+        ``is_after_lease`` says that the lease has ended, and that only survivors are left.
         """
-        end = until if is_late else self._stop_at
+        end = until if is_after_lease else self._stop_at
         try:
             sent_at = self.link.move(self._begin_move, until, end) if self.link.can_move else None
         except TenureError:
@@ -471,7 +494,7 @@ class Registration:
         if sent_at is None:
             self._has_ended.wait(max(0.0, min(0.2, self._ttl / 10, until - now())))
             return True
-        if self._has_no_lease() and not is_late:
+        if self._has_no_lease() and not is_after_lease:
             return False
         self._renew(sent_at)
         self._notes.event(f"has moved to the node at {self.link.node}")

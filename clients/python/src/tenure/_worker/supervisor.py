@@ -4,8 +4,12 @@ The *supervisor* is the part of a Python worker that talks to the cluster. Its *
 that run the functions. A *plan* says how many children there are and how to start them, and the *pool* holds them. A
 *registration* is the worker's session with the cluster, which lasts as long as its lease is renewed.
 
-It replaces all children together in two cases: to reload changed files, and when ``tenure dev`` has become another
-cluster. That cluster reuses task ids and fencing tokens, so nothing that a child remembers may stay.
+``run`` has two nested loops. Each iteration of the outer one (``_run_children``) starts a new set of children, and each
+iteration of the inner one (``_serve``) registers once with those children. ``Ready`` is the message in which a child
+reports that it has started, and which task types it runs.
+
+The supervisor replaces all children together in two cases: to reload changed files, and when ``tenure dev`` has started
+a new cluster. That cluster reuses task ids and fencing tokens, so nothing that a child remembers may stay.
 """
 
 from __future__ import annotations
@@ -62,6 +66,7 @@ class Supervisor:
         self._labels = dict(labels)
         self._offer = offer
         self._reloads = reloads
+        #: Watches the source files that the children have imported.
         self._sources = Watch()
         #: True once the whole worker should end. A reload only sets ``_is_stopping``.
         self._must_exit = False
@@ -118,7 +123,7 @@ class Supervisor:
             pass
 
     def _open(self, pool: Pool) -> bool:
-        """Start the children. Returns false if that has failed, and a change of their files may mend it."""
+        """Start the children. Returns false if that has failed, and a change of their files may fix it."""
         try:
             pool.open(self._is_stopping)
         except TenureError as error:
@@ -204,6 +209,7 @@ def process_plan(
 ) -> Plan:
     """Return the plan for processes that import these modules. Without ``processes``, there is one with threads."""
     path, argv = [os.path.abspath(directory) for directory in sys.path], [str(word) for word in sys.argv]
+    # With `processes` but without `slots`, a process has one slot, and further `async` functions may wait in it.
     async_max = ASYNC_MAX if processes is not None and slots is None else 0
     wanted = None if kinds is None else list(kinds)
     setup = Setup(
@@ -212,9 +218,10 @@ def process_plan(
     limits = thread_limits(processes) if processes else {}
 
     def launch(listener: Listener, is_alone: bool, env: Mapping[str, str] | None) -> ChildProcess:
-        # The worker prints only the notes of its first child.
-        own = setup._replace(is_alone=is_alone, checks_schedules=checks_schedules and listener.ready is None)
-        return ChildProcess(own, listener, env, limits)
+        # The worker prints only the notes of its first child, so a child checks the schedules only if no other child is
+        # ready yet. `is_alone` says that the process runs one function at a time.
+        child_setup = setup._replace(is_alone=is_alone, checks_schedules=checks_schedules and listener.ready is None)
+        return ChildProcess(child_setup, listener, env, limits)
 
     return Plan(
         launch=launch,

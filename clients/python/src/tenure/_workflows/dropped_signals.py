@@ -14,8 +14,12 @@ task up to its result, its final failure or its next ``restart``.
 The verdict depends only on the stored steps and on the code of this attempt, so deploying suitable code ends the pause.
 A *rollback* is such a deployment of the earlier code.
 
-A record has two positions: ``number`` counts the steps as they are created, and ``end_order`` as they end. An attempt
-with a checkpoint skips stored steps although its code is unchanged, so most checks do not apply to it.
+A ``Record`` is a stored step, and a step is *reached* once the function has come to it in this attempt. A record has
+two positions: ``number`` counts the steps as they are created, and ``end_order`` as they end. A wait is *withdrawn*
+when the function stops awaiting it. A step is *reopened* if a withdrawal, a replay or an operator has opened it again.
+``patched`` is the step with which new code keeps the old behaviour for tasks that began earlier.
+
+An attempt with a checkpoint skips stored steps although its code is unchanged, so most checks do not apply to it.
 """
 
 from __future__ import annotations
@@ -48,15 +52,17 @@ class _PassedWait(NamedTuple):
 
     record: Record
     #: The number of steps that the attempt had reached by then.
-    place: int
+    path_length: int
     #: The thread that has passed it.
     thread: int
 
 
 class DroppedSignals:
-    """Pauses a task that would drop a signal. Call each check after the withdrawals.
+    """Pauses a task that would drop a signal.
 
-    ``reached`` has the names that the attempt has used so far.
+    The caller reports the function's path with ``note_step`` and ``note_wait``. It calls ``check_new_wait``,
+    ``check_new_work`` and ``check_end`` at the three points above, each time after it has withdrawn the waits that the
+    function has stopped awaiting. ``reached`` has the names of the steps that the attempt has reached so far.
     """
 
     def __init__(self, records: Records, reached: Collection[str]) -> None:
@@ -77,7 +83,7 @@ class DroppedSignals:
             self._loops.setdefault(_loop_of(record["name"]), []).append(passed)
 
     def check_new_wait(self, name: str, sources: Collection[str], progress: Progress) -> None:
-        """Pause the task if a wait that has opened at this point takes the place of another."""
+        """Pause the task if the new wait ``name`` takes the place of an old one. ``sources`` are its signals."""
         if self._records.has_checkpoint or name in self._records.discarded_waits:
             return
         # Find the stored step that the earlier code has received next at this point. Steps of `patched` are skipped,
@@ -100,7 +106,8 @@ class DroppedSignals:
 
         The step must not run, because its outcome would stay stored even after a rollback.
         """
-        # A branch that is at a finished step may still be on its way to the wait.
+        # The function may have concurrent branches. If one of `open_steps` has a stored outcome (is in `orders`), its
+        # branch is about to continue, and may still reach the wait. So nothing is evident yet.
         if not self._loops or name in self._records.reopened or any(it in self._records.orders for it in open_steps):
             return
         if (wait := self._cut_off_wait()) and self._has_left_loop(wait):
@@ -160,9 +167,9 @@ class DroppedSignals:
         if loop[-1].thread != threading.get_ident():
             return False
         not_after_wait = {it["name"] for it in self._records.earlier if not _follows(it, wait)}
-        steps_in_loop = self._path[loop[0].place : loop[-1].place]
+        steps_in_loop = self._path[loop[0].path_length : loop[-1].path_length]
         is_iteration_unchanged = len(loop) > 1 and not_after_wait.issuperset(steps_in_loop)
-        return is_iteration_unchanged or self._continues_after(wait, self._path[loop[-1].place :])
+        return is_iteration_unchanged or self._continues_after(wait, self._path[loop[-1].path_length :])
 
     def _continues_after(self, wait: Record, reached: Container[str]) -> bool:
         """Return true if the function has reached a stored step after this wait, up to the next wait or child.

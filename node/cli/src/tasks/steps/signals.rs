@@ -74,8 +74,10 @@ pub struct SkipArgs {
 }
 
 impl NamedTask {
-    /// Returns the id of the task. Any argument that is not an id is first tried literally as an idempotency key, even
-    /// if it begins with `key:`, because scripts rely on that.
+    /// Returns the id of the task.
+    ///
+    /// Other commands read `key:x` as the idempotency key `x`. Here, the key `key:x` is tried first, because scripts
+    /// rely on that, and `x` only if that finds no task. With `--key`, the argument is always taken literally.
     pub(super) async fn id(&self, cluster: &Cluster) -> Result<String, Diagnostic> {
         let literal = TaskName::Key(self.task.clone());
         let id = match self.task.parse::<TaskName>().ok().filter(|name| !self.key && *name != literal) {
@@ -107,6 +109,7 @@ pub(crate) async fn signal(args: &SignalArgs, frame: &CommandFrame) -> Result<()
         let mut signal = QueueSignal::default();
         (signal.value, signal.value_encoding, signal.id) = (text, encoding, args.id.clone());
         signal.identify();
+        // The signal has an id by which the cluster recognises a duplicate, so the request may be retried.
         let queued = cluster.fetch(signals::QUEUE.document().request((&id, name), &signal).repeatable()).await?;
         confirm(&id, &queued, &format!("has accepted the signal `{name}`"), &frame.output);
     } else {
@@ -146,8 +149,10 @@ async fn signal_with_start(
     Ok(())
 }
 
-/// Returns the name of the last step that waited for this signal among others, if that wait has already ended without
-/// it. This only serves a warning, and the signal is stored, so a failed read is ignored.
+/// Detects a signal that has come too late. Suppose that a task waited for the first of `approve` and `reject`, and
+/// that wait has ended before `approve` arrives. The name of that wait is then returned.
+///
+/// The result only serves a warning, and the signal is stored in any case, so a failed read is ignored.
 async fn missed_wait(cluster: &Cluster, task: &str, signal: &Step) -> Option<String> {
     let is_taken = |step: &Step| step.is_reached || step.taken_by.is_some();
     if is_taken(signal) {

@@ -8,6 +8,9 @@
 //! `member.tell` sends an input to the host. `ShardAction::Drain` gives up the grant and leaves the set. It is
 //! unrelated to ractor's `drain`, which stops an actor after it has emptied its mailbox.
 //!
+//! `SingletonCandidate` receives the host's orders. For each grant it spawns `run_instance`, which calls `start`, then
+//! `SingletonInstance::serve` until the actor ends, and finally reports the end to the host.
+//!
 //! # Invariants
 //!
 //! * The host is told of the stop only after the actor's task has ended, and after its replies.
@@ -63,6 +66,7 @@ struct SingletonInstance<M> {
     actor: ActorRef<M>,
     member: HostSession,
     life: Arc<ActorLifecycle>,
+    /// One tokio task for each call, which waits for the actor's reply and passes it to the host.
     replies: JoinSet<()>,
 }
 
@@ -75,7 +79,7 @@ impl<A: Actor> ActorRunner for SingletonCandidate<A> {
     }
 
     fn run(&mut self, batch: MessageBatch, _: &mut HostFutures) {
-        // An instance that has ended reports that itself.
+        // A failed send is ignored: the instance has then ended, and `run_instance` reports that to the host.
         self.batches.as_ref().map(|batches| batches.send(batch));
     }
 
@@ -102,6 +106,7 @@ async fn run_instance<A: Actor>(
     let (mut instance, mut task) =
         member.watch_start(fence, Box::pin(start(make, fence, &member))).await.map_err(Error::Invalid)?;
     let watchdog = kill_if_stop_hangs(instance.actor.get_cell(), instance.life.clone(), fence, &member);
+    // Yields false if the actor's task ends by itself, before `serve` has stopped the actor.
     let serve = async {
         tokio::select! {
             _ = &mut task => false,

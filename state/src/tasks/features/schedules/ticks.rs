@@ -5,6 +5,13 @@
 //! 2. It proposes the dates of many schedules in one command.
 //! 3. The state decides about each date, using the wall-clock time of that log entry as the present time.
 //!
+//! `Schedules::ticks` is the index of the schedules by their next dates. A schedule that cannot continue is *blocked*:
+//! it is in `holds` instead, with a `TickBlocker` that says what it waits for. The parameter `to` is the
+//! `TickSubmitter`, through which a date submits its task and reads the rest of the state.
+//!
+//! A date is *missed* if it passed before the end of the cluster's last outage, and *late* if it is more than a minute
+//! old. The setting `Missed` says whether all such dates run, only the last one, or none.
+//!
 //! Two rare cases also appear here. A *return* moves a schedule back after a wrong clock has moved it into the future
 //! (see `returns`). A date is *in doubt* if this cluster was restored or recovered, and the original cluster may have
 //! run that date already. Its task is then held for an operator (see `inherited`).
@@ -69,6 +76,7 @@ pub struct Skips {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Tally {
     pub(super) skips: Skips,
+    /// The event for which the schedule waits, if it is blocked.
     pub(super) hold: Option<TickBlocker>,
     /// The next date before the clock went back. The earlier dates have been handled already, so they do not count as
     /// missed if the clock jumps forward again (see `returns`).
@@ -138,7 +146,7 @@ impl Schedules {
         self.ticks.get_min().map(|(date, _)| *date)
     }
 
-    /// Lists the first dates that are due, as many as one command may have.
+    /// Lists the earliest due dates of all schedules, as many as fit into one command.
     ///
     /// Schedules that are far behind have their own budget, so they do not delay the schedules that are on time.
     pub(crate) fn due(&self, clock: LeaderClock) -> Vec<DueDates> {
@@ -158,13 +166,13 @@ impl Schedules {
                 break;
             }
             let record = &self.records[name];
-            let first = match &record.schedule.timing {
+            let list_index = match &record.schedule.timing {
                 Timing::Cron { expression, zone } => *list_index_by_timing
                     .entry((expression, zone, next, record.schedule.missed == Missed::All))
                     .or_insert(all.len()),
                 Timing::Every(_) => all.len(),
             };
-            let (due, newly_computed) = match all.get(first) {
+            let (due, newly_computed) = match all.get(list_index) {
                 Some(same) => (DueDates { name: name.to_string(), ..same.clone() }, 0),
                 None => DueDates::of(name, record, clock),
             };
@@ -252,10 +260,10 @@ impl ScheduleRecord {
     /// Applies a proposal: submits a task for each due date or skips it, according to the settings `missed` and
     /// `overlap`. If a date must wait, it becomes the next date, and the later dates are left for another proposal.
     fn decide(&mut self, due: &DueDates, now: UnixTime, calendar: &Calendar, to: &mut TickSubmitter<'_, '_>) {
-        let retry = Some(TickBlocker::Until(to.step.time + RETRY_AFTER));
+        let retry_later = Some(TickBlocker::Until(to.step.time + RETRY_AFTER));
         self.next = due.next;
         // If the leader has found no next date, the schedule tries again later.
-        self.tally.hold = retry.filter(|_| due.next == due.expected);
+        self.tally.hold = retry_later.filter(|_| due.next == due.expected);
         // The schedule moves back, because a wrong clock had moved it into the future.
         if due.next < due.expected {
             self.last_tick = self.last_tick.filter(|last| *last <= now);
@@ -265,23 +273,22 @@ impl ScheduleRecord {
         self.tally.returned_from.take_if(|date| *date <= due.next);
         self.skip(due.passed, SkipReason::Missed, to);
         for &date in &due.dates {
-            // A date is *missed* if it passed before the end of the cluster's last outage, and *late* if it is more
-            // than a minute old.
             let is_missed = calendar.is_missed(date);
             let is_late = now.0.saturating_sub(date.0) > LATE_MS;
             // True for the most recent due date. With `Missed::Once`, it runs in place of all the missed ones.
             let is_last = due.dates.last() == Some(&date) && due.next > now;
-            let earlier = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
+            // The unfinished task of an earlier date, if this date's task must not run beside it.
+            let earlier_task = self.running(to.tasks).filter(|_| self.schedule.overlap != Overlap::Parallel);
             let is_in_doubt = self.check_in_doubt(date, now, to.step.time);
             match self.schedule.missed {
                 Missed::Once if (is_missed || is_late) && !is_last => self.skip(1, SkipReason::Missed, to),
                 Missed::Skip if (is_missed && !is_last) || is_late => self.skip(1, SkipReason::Missed, to),
-                Missed::All if is_missed && earlier.is_some() && !is_on(Bug::SkipsMissedDates) => {
-                    (self.next, self.tally.hold) = (date, earlier.map(TickBlocker::Behind));
+                Missed::All if is_missed && earlier_task.is_some() && !is_on(Bug::SkipsMissedDates) => {
+                    (self.next, self.tally.hold) = (date, earlier_task.map(TickBlocker::Behind));
                     return;
                 }
                 Missed::All if is_in_doubt && self.has_many_held(to) => {
-                    (self.next, self.tally.hold) = (date, retry);
+                    (self.next, self.tally.hold) = (date, retry_later);
                     return;
                 }
                 _ if to.pauses.is_draining(&self.schedule.task.spec.kind) => self.skip(1, SkipReason::Draining, to),
@@ -293,7 +300,7 @@ impl ScheduleRecord {
                     Ok(None) => self.skip(1, SkipReason::Overlap, to),
                     // The task was refused, for example because the cluster is full.
                     Err(_) => {
-                        (self.next, self.tally.hold) = (date, retry);
+                        (self.next, self.tally.hold) = (date, retry_later);
                         return;
                     }
                 },

@@ -5,10 +5,16 @@
 //! attempt, and the task **sleeps** until a log entry ends the wait. A task that has finished is **closing** until its
 //! children have stopped and its steps are undone.
 //!
-//! This file has the tables and their indexes. A *row* is one element of a table, such as a stored step. *Round* has
-//! two senses. A task that restarts begins a new round (`restarts`). And the key of a child has a round, which counts
-//! the earlier children in its position whose steps were undone. These counts are stored for each *line*, which is a
-//! workflow together with its replays (`child_keys`).
+//! This file has the tables and their indexes. A *row* is one element of a table, such as a stored step. `put` and
+//! `remove` keep the indexes of the steps up to date. `into_items` writes the rows to a snapshot, and
+//! `restore_workflow` reads them back. Four more terms appear here:
+//!
+//! * The *standing* of a task says that it sleeps, is paused or is closing, and what it waits for.
+//! * A *starter* is the data of a task that a signal has started.
+//! * A *line* is a workflow together with its replays.
+//! * *Round* has two senses. A task that restarts begins a new round, with a new input (`round_inputs`). And the
+//!   idempotency key of a child contains a round, which counts the earlier children in its position whose steps were
+//!   undone. These counts are stored for each line (`lines.rounds`).
 //!
 //! | module | subject |
 //! |---|---|
@@ -91,7 +97,7 @@ pub(in crate::tasks) struct Workflows {
     steps: Table<Arc<StoredStep>>,
     /// The undo tasks that have not begun, by the numbers of their steps.
     undos: Table<StepUndo>,
-    /// The *standing* of each task that sleeps, is paused or is closing: which of these applies, and what it waits for.
+    /// The standing of each task that sleeps, is paused or is closing.
     standings: Table<SuspensionState>,
     /// The queued signals of all tasks.
     inbox: SignalQueues,
@@ -404,6 +410,7 @@ impl Tasks {
                     if has_failed_undo {
                         self.settle(task);
                     }
+                    // A task without a stage has no record: it was removed, and its rows still await their removal.
                     self.workflows.discarded.extend(self.stage(task).is_none().then_some(task));
                 }
                 is_valid

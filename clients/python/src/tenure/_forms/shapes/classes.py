@@ -1,9 +1,17 @@
 """The shapes of classes that are not containers, and of literals.
 
-A *shape* is a parsed annotation that restores the types of a decoded value: see :mod:`.base`. It adds to
-``notes.distance`` for each value that does not have exactly the annotated type, so that a union can choose its closest
-alternative. A mismatch (``notes.misfit``) is *doubtful* if it can arise although sender and receiver have the same
-code. ``notes.converts`` allows conversions from plain JSON, such as from a string to a ``date``.
+A *shape* is a parsed annotation (see :mod:`.base`). Its method ``restore`` converts a decoded value to the annotated
+type, for example the string ``"2030-01-01"`` to a ``date``. ``Instance.restore`` accepts the instances of its class,
+and passes any other value to ``_from_other``, which most subclasses override.
+
+``notes`` carries the settings and the findings of one conversion:
+
+* ``notes.converts`` allows conversions from plain JSON, as in the example.
+* ``notes.distance`` grows for each value that does not have exactly the annotated type, so that a union can choose its
+  closest alternative.
+* ``notes.reject`` records a mismatch in ``notes.misfit``. A mismatch is *doubtful* if it can arise although sender and
+  receiver have the same code.
+* ``notes.loss`` warns the sender of a type that the receiver cannot restore.
 """
 
 from __future__ import annotations
@@ -126,16 +134,16 @@ class Dataclass(Instance):
     def _field(self, name: str, value: Any, notes: Notes) -> Any:
         if name not in self._fields:
             raise ValueError(f"`{self.name}` has no field `{name}`")
-        found = notes.fresh()
+        field_notes = notes.fresh()
         try:
-            restored = self._fields[name].restore(value, found)
-            if found.misfit and not (value is None and self._has_default_none(name)):
-                raise ValueError(found.misfit)
+            restored = self._fields[name].restore(value, field_notes)
+            if field_notes.misfit and not (value is None and self._has_default_none(name)):
+                raise ValueError(field_notes.misfit)
         except ValueError as error:
             raise ValueError(f"in the field `{name}` of `{self.name}`, {error}") from None
         # The only misfit that gets here is `None` for a field with that default, which is accepted.
-        found.misfit = None
-        notes.add(found)
+        field_notes.misfit = None
+        notes.add(field_notes)
         return restored
 
     def _has_default_none(self, name: str) -> bool:

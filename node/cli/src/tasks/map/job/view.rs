@@ -2,6 +2,10 @@
 //!
 //! `tenure job ls` calls `list`, and `tenure job get` calls `get`. A job from `tenure map` has one task for each line
 //! of its input, so the messages also call a job's tasks its *lines*.
+//!
+//! The other commands for jobs report with `print` (one line), `confirm` (after a change) and `note_retry` (advice
+//! after a job has stopped). `Output` prints to the terminal, whereas `JobOutputs` counts the files in which the
+//! cluster stores the large outputs of a job's tasks.
 
 use std::time::Duration;
 
@@ -49,6 +53,7 @@ pub(super) async fn get(name: &str, frame: &CommandFrame) -> Result<(), Diagnost
     let mut job = cluster.fetch(jobs::GET.document().at(name)).await?;
     let has_failures = job.failed + job.lost > 0;
     let failures = if has_failures { cluster.fetch(jobs::FAILURES.at(name)).await? } else { JobFailures::default() };
+    // A node of an earlier release may lack the next two endpoints. The description then omits their data.
     let usage = match cluster.fetch(jobs::USAGE.at(name)).await {
         Err(error) if is_unknown_path(&error) => JobUsage::default(),
         usage => usage?,
@@ -79,8 +84,9 @@ pub(super) async fn get(name: &str, frame: &CommandFrame) -> Result<(), Diagnost
     Ok(())
 }
 
-/// Explains a waiting task of a job. It searches one page from the first unfinished task on, and then tries the last
-/// task. The explanation is optional, so errors are ignored.
+/// Chooses one waiting task of a job as an example, and returns the explanation of why it waits. It searches the page
+/// of tasks that begins at the first unfinished task, and then tries the last task. The explanation is optional, so
+/// errors are ignored.
 async fn waiting_task(job: &Job, cluster: &Cluster) -> Option<ExplainedTask> {
     let first: Task = cluster.fetch(task::GET.at(job.first_unfinished.as_deref()?)).await.ok()?;
     for from in [first.number, Some(job.total)] {
@@ -145,8 +151,8 @@ async fn usage_if_out_of_memory(job: &Job, handle: &JobHandle) -> Option<JobUsag
 /// Returns the memory to suggest for a retry, if a command has exceeded its limit: twice that limit. A retry gives the
 /// same amount to all its tasks, so the suggestion is at least the largest amount that any of them requests.
 fn more_memory(usage: &JobUsage) -> Option<u64> {
-    let asked = usage.largest_asked.get("memory").copied().unwrap_or(0);
-    Some(usage.exceeded_limit?.saturating_mul(2).max(asked).min(Resources::MAX_AMOUNT))
+    let largest_requested = usage.largest_asked.get("memory").copied().unwrap_or(0);
+    Some(usage.exceeded_limit?.saturating_mul(2).max(largest_requested).min(Resources::MAX_AMOUNT))
 }
 
 fn retry_hints(job: &Job, memory: Option<u64>) -> impl Iterator<Item = String> {
@@ -201,10 +207,10 @@ pub(super) fn settings(job: &Job) -> String {
     parts.into_iter().flatten().collect::<Vec<_>>().join(", ")
 }
 
-/// Prints everything that `tenure job get` shows to people. `first` is the command of the job's first task.
+/// Prints everything that `tenure job get` shows to people. `first_command` is the command of the job's first task.
 fn describe(
     job: &Job,
-    first: &ExecPayload,
+    first_command: &ExecPayload,
     explained_task: Option<&ExplainedTask>,
     outputs: Option<&JobOutputs>,
     usage: &JobUsage,
@@ -215,12 +221,12 @@ fn describe(
     let files = |names: Vec<String>| (!names.is_empty()).then(|| format!("{} (first line)", listed(&names)));
     let facts = [
         ("command", Some(job.description.clone()).filter(|text| !text.is_empty())),
-        ("sends", files(first.shown_sent())),
-        ("returns", files(first.shown_returned())),
+        ("sends", files(first_command.shown_sent())),
+        ("returns", files(first_command.shown_returned())),
         ("owner", job.owner.as_ref().map(|task| format!("{task}; the tasks are the children of one of its steps"))),
         ("submitter", job.submitter.clone()),
         ("settings", Some(settings(job))),
-        ("asks for", asked(job, usage)),
+        ("asks for", requested(job, usage)),
         ("outputs", outputs.and_then(outputs_at_risk)),
         ("created", job.created_at.clone()),
         ("stopped", job.message.clone()),
@@ -248,7 +254,7 @@ fn describe(
 }
 
 /// Returns the largest amounts of resources that the tasks of a job request, if they request any.
-fn asked(job: &Job, usage: &JobUsage) -> Option<String> {
+fn requested(job: &Job, usage: &JobUsage) -> Option<String> {
     let amounts: Resources = usage.largest_asked.iter().map(|(name, amount)| (name, *amount)).collect();
     let sample = (usage.examined < job.total).then(|| format!(", in a sample of {}", counted(usage.examined, "task")));
     (!amounts.is_empty()).then(|| format!("up to {amounts} per task{}", sample.unwrap_or_default()))
@@ -375,12 +381,12 @@ mod tests {
     #[test]
     fn the_asked_amounts_say_if_they_are_those_of_a_sample() {
         let (job, mut usage) = (Job { total: 3, ..Job::default() }, JobUsage::default());
-        assert_eq!(asked(&job, &usage), None);
+        assert_eq!(requested(&job, &usage), None);
         usage.largest_asked = [("memory".to_owned(), 8 << 30), ("gpus".to_owned(), 1)].into();
         usage.examined = 2;
-        assert_eq!(asked(&job, &usage).unwrap(), "up to memory=8GiB gpus=1 per task, in a sample of 2 tasks");
+        assert_eq!(requested(&job, &usage).unwrap(), "up to memory=8GiB gpus=1 per task, in a sample of 2 tasks");
         usage.examined = 3;
-        assert_eq!(asked(&job, &usage).unwrap(), "up to memory=8GiB gpus=1 per task");
+        assert_eq!(requested(&job, &usage).unwrap(), "up to memory=8GiB gpus=1 per task");
     }
 
     #[test]
