@@ -1,5 +1,9 @@
 //! The actor that drives the client, and the handle through which the application makes calls.
 //!
+//! The client itself is a state machine in `protocol::client`. `ClientHandle::ask` numbers a call and sends it to the
+//! actor. `ClientActor::step` passes it to the state machine, and returns the result when the event `Completed`
+//! arrives. To *keep* a session is to open it and renew it until it ends.
+//!
 //! # Invariants
 //!
 //! * At most [`CALLS_MAX`] calls of a process are pending, including those in the mailbox. Further calls are refused
@@ -270,7 +274,8 @@ impl KeptSessions {
                     Answer::Registered(id) => Ok(self.kept(id, clock.clone())),
                     refused => Err(refused),
                 });
-                // The send fails, and returns its value, if the caller has stopped waiting.
+                // If the caller has stopped waiting, the send fails and returns its value. The pattern matches a failed
+                // send (`Err`) of a successful call (`Ok`) that has opened a session (`Ok`).
                 if let Err(Ok(Ok(orphan))) = reply.send(opened) {
                     self.orphans.push(orphan.id);
                 }

@@ -1,5 +1,9 @@
 //! A client in a process without a node. It connects to all nodes that it was given, and looks their host names up
 //! again if it cannot reach them.
+//!
+//! The client actor and the links run on a thread of their own, the `ActorThread`. It runs `begin` to create them, and
+//! `end` to stop them. `Remote` stays on the application's side, and holds only the handles in `RemoteParts`.
+//! `Outbound` sends messages over the links, and `inbound::run` delivers those that arrive.
 
 use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -1,9 +1,12 @@
 //! Facts that gossip carries in addition to the member table: node tags, leave messages and the current master.
 //!
-//! Each fact is a small item with a version. foca attaches items to its packets and asks [`Broadcasts`] whether an item
-//! is new. foca is the library that implements SWIM, and the *engine* is our state machine around it. Push-pull, the
-//! periodic exchange of member tables between two nodes, delivers the items that gossip lost. A *tombstone* is the last
-//! identity of a forgotten member.
+//! foca is the library that implements SWIM, and the *engine* is our state machine around it. Each fact is a small
+//! *item* with a version, which foca attaches to its packets. foca passes each received item to `receive_item`. There,
+//! `post` stores the item if it is new, and `reserve` decides whether foca's queue has room to pass it on. The engine
+//! later collects the news from fields such as `changed`. Push-pull, the periodic exchange of member tables between two
+//! nodes, delivers the items that gossip lost.
+//!
+//! A *process* is one incarnation of a node. A *tombstone* is the last identity of a forgotten member.
 //!
 //! # Invariants
 //!
@@ -85,7 +88,7 @@ pub(crate) struct Broadcasts {
     pub(crate) has_withheld: bool,
     /// The tombstones of absent nodes that the member table no longer lists.
     pub(crate) tombstones: Tombstones,
-    /// The tags that the engines of a simulation share.
+    /// A cache through which the many engines of a simulation share equal tags, to save memory.
     pub(crate) interner: Option<Arc<Interner<Bytes, Tagged>>>,
     /// The latest process of each node that an operator has removed.
     removed: BTreeMap<NodeId, Incarnation>,
@@ -226,8 +229,9 @@ impl Broadcasts {
         self.tombstones.get(node).is_some_and(|tombstone| tombstone.incarnation >= incarnation)
     }
 
-    /// Returns true if foca's queue has capacity for a new item. foca walks its queue for every packet, and sends each
-    /// item many times. Push-pull spreads a large number of items at a lower cost.
+    /// Counts a new item in `backlog` and returns true if foca's queue has capacity for it. The queue is limited
+    /// because foca walks it for every packet, and sends each item many times. Push-pull spreads a large number of
+    /// items at a lower cost.
     fn reserve(&mut self, key: BroadcastKey) -> bool {
         let fits = match key {
             BroadcastKey::Master => true,

@@ -6,6 +6,10 @@
 //! [`judge`] decides about all requests, whether they arrive over HTTP or over a link. A client has a role, and its
 //! names may be limited to a prefix. Both come from its token. Clients that need no token have [`Access::all`].
 //!
+//! `judge` cannot read the replicated state. If a request names an object only by its id, it returns that object as
+//! `Unnamed`, and the caller finishes the check. All checks end in `Judge::need`, and the submodules say which role and
+//! which scope each operation and query needs.
+//!
 //! # Invariants
 //!
 //! * Every request type is matched without a wildcard. So a new request does not compile before it has a role.
@@ -138,7 +142,8 @@ pub fn started_schedule(operation: &Operation) -> Option<&str> {
 ///
 /// [`Forbidden`] if the client may not use their kinds or limits.
 pub fn judge_schedule(access: &Access, schedule: &ScheduleDefinition) -> Result<(), Forbidden> {
-    // A stored schedule has no idempotency key, so it names no session.
+    // No `Unnamed` object remains to be checked: a task names a session only in its idempotency key, and a stored
+    // schedule has no such key.
     Judge::new(access).schedule(schedule)
 }
 

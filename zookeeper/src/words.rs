@@ -1,10 +1,19 @@
 //! Four-letter words: commands in place of the first frame, which health probes and monitoring agents send.
 //!
-//! A ZooKeeper server answers a connection that begins with a word such as `ruok` or `mntr` with plain text.
+//! A ZooKeeper server answers a connection that begins with a word such as `ruok` or `mntr` with plain text. The
+//! responses have the lines that those programs parse.
 //!
-//! The responses have the lines that those programs parse. A word comes without a login. So its response lists only the
-//! paths that a client with the same address and certificate could find with ordinary requests, and none if the port
-//! requires a login.
+//! | word | response |
+//! |---|---|
+//! | `ruok`, `isro` | that the server runs; whether it accepts writes |
+//! | `srvr`, `stat`, `mntr` | statistics: a summary; the summary with the connections; one metric per line |
+//! | `conf`, `envi`, `cons` | the settings; the version; the connections |
+//! | `wchs`, `wchc`, `wchp` | the watches: their numbers; by session; by path |
+//! | `dump` | the sessions and their ephemeral znodes |
+//! | `srst` | a confirmation that the statistics are reset |
+//!
+//! A word comes without a login. So its response lists only the paths that a client with the same address and
+//! certificate could find with ordinary requests, and none if the port requires a login (`needs_sasl`).
 
 use std::fmt::Write as _;
 use std::iter::once;
@@ -139,7 +148,8 @@ impl ServerStats<'_> {
     }
 
     fn watches_by_session(&self) -> impl Iterator<Item = String> {
-        let watching = self.clients.iter().filter(|client| self.watches.bytes_of(client.id) > 0);
+        let has_watches = |client: &&ConnectionInfo| self.watches.bytes_of(client.id) > 0;
+        let watching = self.clients.iter().filter(has_watches);
         let lines_of = |client: &ConnectionInfo| once(client.name()).chain(self.paths(self.watches.keys_of(client.id)));
         watching.flat_map(lines_of).chain([String::new()])
     }

@@ -1,8 +1,8 @@
 //! Leadership transfer during a shutdown: the leader passes its role to another voter, and keeps running until that
 //! voter has a quorum without it.
 //!
-//! A stopping node first calls `hand_over`, and later `await_quorum_of` with its result. `parts.timeout` is the
-//! election timeout.
+//! A stopping node first calls `hand_over`, and later `await_quorum_of` with its result. `RuntimeParts` has the handles
+//! of the node's actors. In it, `timeout` is the election timeout, and `mastership` publishes the node's present role.
 
 use std::collections::BTreeSet;
 
@@ -16,12 +16,13 @@ use super::StatusReader;
 use super::assembly::RuntimeParts;
 
 /// Transfers leadership if this node leads, so that the cluster is hardly interrupted. Returns the other nodes that
-/// have responded to this leader. If none of them can lead, each of two attempts takes a little longer than an election
+/// have responded to this leader. If none of them can lead, each of two tries takes a little longer than an election
 /// timeout.
 pub(super) async fn hand_over(parts: &RuntimeParts) -> BTreeSet<NodeId> {
     let (mut mastership, mut followers) = (parts.mastership.subscribe(), BTreeSet::new());
-    // There are two attempts, because the first transfer target may be stopping as well and not respond. The second
-    // attempt then picks another target. The replica refuses it while the first transfer still waits for slow disks.
+    // There are two tries, because the first transfer target may be stopping as well and not respond. The second try
+    // then picks another target. If the first transfer is still waiting for slow disks, the replica refuses the second
+    // one.
     for _ in 0..2 {
         if mastership.borrow_and_update().role != Role::Leader {
             return followers;

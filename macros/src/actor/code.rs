@@ -5,6 +5,10 @@
 //! `DurableActor::handle` matches on the name and calls the method. Three generated types build such messages: the
 //! *handle* for clients, the *sender* for actors and timers, and the *answers* type for methods that receive the
 //! response to an earlier call. `conditions` are a method's `#[cfg]` attributes, which all of its code repeats.
+//!
+//! `ActorImpl::code` assembles the result. Each method contributes its `declarations`, an `arm` of the match, and a
+//! function for the handle (`call`), the sender (`send`) or the answers type (`await_answer`). In the generated code,
+//! `__tenure` is the module with the runtime support, `__A` is the sending actor, and `__X` is the awaited response.
 
 use proc_macro2::{Span, TokenStream};
 use quote::{format_ident, quote, quote_spanned};

@@ -3,11 +3,11 @@
 //! foca, the library that implements SWIM, walks its table for every packet and every update. So it keeps only a
 //! random sample of the active members, and the engine's own table, `peers`, lists all of them.
 //!
-//! The engine loads any other member into foca for the one call that concerns it, and unloads it afterwards. Each node
-//! draws its own sample, so each member is probed as often as if foca knew all of them.
-//!
 //! A member is *listed* if it is in `peers`, and *active* if it is neither declared down nor has left. To *load* a
-//! member is to copy its row from `peers` into foca's table.
+//! member is to copy its row from `peers` into foca's table. If a report arrives about a member that is not a
+//! neighbour, the engine loads that member for the one call that concerns it, and `unload` removes it afterwards.
+//!
+//! Each node draws its own sample, so each member is probed as often as if foca knew all of them.
 //!
 //! # Invariants
 //!
@@ -39,6 +39,7 @@ impl Engine {
             Some(peer) => supersedes(row, peer),
             None => self.admit_unknown(row),
         };
+        // `is_unwelcome` detects a process that must not replace the listed one, such as a copy of its data directory.
         let is_admitted = is_news && !self.is_unwelcome(name) && self.has_capacity_for(name.node);
         if is_admitted {
             self.load(name.node);
@@ -55,7 +56,7 @@ impl Engine {
         }
     }
 
-    /// Passes rows to foca, which gossips the new ones if `is_spread`.
+    /// Passes rows to foca, which gossips the new ones if `is_spread`. A failure is only counted in the statistics.
     pub(super) fn apply(&mut self, rows: impl IntoIterator<Item = FocaMember>, is_spread: bool) {
         let outcome = self.foca.apply_many(rows.into_iter(), is_spread, &mut self.outbox);
         self.count(outcome);
@@ -88,8 +89,8 @@ impl Engine {
             }
         }
         let me = self.me().node;
-        let is_loaded = |row: &&FocaMember| row.id().node != me && !self.neighbours.contains(&row.id().node);
-        let loaded: Vec<FocaMember> = self.foca.iter_membership_state().filter(is_loaded).cloned().collect();
+        let is_temporary = |row: &&FocaMember| row.id().node != me && !self.neighbours.contains(&row.id().node);
+        let loaded: Vec<FocaMember> = self.foca.iter_membership_state().filter(is_temporary).cloned().collect();
         for row in loaded {
             // foca removes only members that are down. This change is neither gossiped nor copied to the view.
             if row.state() != State::Down {

@@ -2,6 +2,9 @@
 //!
 //! `tenure doctor` checks these, because every write to the cluster waits for an fsync, and a full disk stops a node's
 //! writes.
+//!
+//! `DiskMeasurements::measure` collects the values, and `judge` turns them into findings. A `Finding` is one line of
+//! the doctor's report: a level, the measured value, the expected value (`should_be`) and a remedy.
 
 use std::io;
 use std::os::unix::fs::FileExt as _;
@@ -144,8 +147,9 @@ fn judge_writes(what: &str, durations: &[Duration], profile: &Profile) -> Findin
     slow_writes(what, value, median, slowest, profile)
 }
 
-/// Judges the duration of small writes. Every write to the cluster waits for the disks of most voters. A disk that
-/// finishes no write for an election timeout counts as stalled, and its node as unfit to lead.
+/// Judges the median and the slowest duration of small writes, which `value` shows as text. Every write to the cluster
+/// waits for the disks of most voters. A disk that finishes no write for an election timeout counts as stalled, and its
+/// node as unfit to lead.
 pub(super) fn slow_writes(
     what: &str,
     value: String,

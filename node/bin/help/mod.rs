@@ -1,7 +1,8 @@
 //! The help of the command line, and the command `help`.
 //!
-//! [`complete`] is a part of the definition of the commands, so manual pages have the examples, too. [`HelpLength`]
-//! only decides how the help is printed.
+//! [`complete`] adds the examples and headings to the definition of a command, so manual pages have them, too.
+//! [`HelpLength`] only decides how the help is printed. A parameter `tenure` is clap's definition of the top-level
+//! command.
 
 mod examples;
 mod guesses;
@@ -38,11 +39,11 @@ pub(crate) fn complete(command: Command) -> Command {
 /// The extent of the help.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HelpLength {
-    /// The commands fit one screen, and each command only refers to the global options.
+    /// The list of commands fits one screen, and the help of each command only refers to the global options.
     Concise,
-    /// The commands fit one screen, and each command lists the global options.
+    /// The list of commands fits one screen, and the help of each command lists the global options.
     WithOptions,
-    /// Each command has a line, and lists the global options.
+    /// The list has a line for each command, and the help of each command lists the global options.
     Full,
 }
 
@@ -56,7 +57,8 @@ impl HelpLength {
 
     /// Gives this length to the help of all commands.
     pub(crate) fn apply(self, tenure: Command) -> Command {
-        let commands = if self == Self::Full { overview::full } else { overview::concise }(tenure.get_styles());
+        let list_commands = if self == Self::Full { overview::full } else { overview::concise };
+        let commands = list_commands(tenure.get_styles());
         let (overview, options) = if self == Self::Concise {
             (commands, REFERENCE.to_owned())
         } else {

@@ -3,6 +3,9 @@
 //! The bytes of a file are outside the log, but the result of its task names the file with its length and hash. The
 //! node reads these records to learn whether a file is still needed, what content it must have, and whether a worker
 //! may send it.
+//!
+//! An upload belongs to no task, but its id has the type `TaskId`, too. A `FileRef` is a file's id with its length and
+//! hash. `TaskPart` selects how much of a task's record is read.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -25,7 +28,8 @@ struct FileFacts {
     /// The files that its result names, with their writers. `None` if it has no result; a cancelled task may
     /// still get one.
     files: Option<Vec<(NodeId, FileRef)>>,
-    /// The numbers of its attempts, each with a node on which or through which it ran.
+    /// The number of each attempt, with the node that ran it. For an external worker, that is the node through which it
+    /// was connected.
     attempt_nodes: Vec<(u32, NodeId)>,
 }
 
@@ -122,7 +126,8 @@ pub(super) async fn file(client: &Client, id: FileId) -> Result<Option<FileRef>,
     Ok(None)
 }
 
-/// Returns the attempts for which neither the task's record nor the history shows that they ran on `node`.
+/// Returns the attempts for which neither the task's record nor the task history shows that they ran on `node`. The
+/// caller uses this to check whether that node may access their files.
 pub(super) async fn foreign_attempts(
     client: &Client,
     node: NodeId,

@@ -1,18 +1,21 @@
 //! The candidates: the state of the workers during one placement, which is one pass that assigns ready tasks to
 //! workers.
 //!
-//! A placement reads the index of offers but does not change it. Instead, it keeps its own record of each worker that
-//! it examines, and counts its new grants there.
-//!
 //! A worker's *offer* lists its task types (kinds), labels, slots and resources, and its *ledger* lists its attempts.
-//! Its resources are *spare* if no attempt holds them and no earmark reserves them; a *gap* is the spare resources of
-//! one worker. A *suspect* is a task that may have killed its earlier workers. It gets a *trial*: a run on a worker
-//! where nothing else starts.
+//! The *index of offers* sorts the workers into groups (`OfferGroup`) by what they offer, and ranks them by load.
+//!
+//! A placement reads that index but does not change it. Instead, `examine` creates a `Candidate`, the placement's own
+//! record of a worker, and `take` counts each new grant there. A `WorkerSearch` finds the best worker for a task.
+//!
+//! A worker's resources are *spare* if no attempt holds them and no earmark reserves them; a *gap* is the spare
+//! resources of one worker. A *suspect* is a task that may have killed its earlier workers. It gets a *trial*: a run on
+//! a worker where nothing else starts.
 //!
 //! # Invariants
 //!
-//! * During a placement, loads only grow and no worker gains capacity. A [`LoadRank`] in the index or in a
-//!   [`WorkerSearch`] is therefore a lower bound, and the lowest one that is still accurate belongs to the best worker.
+//! * During a placement, loads only grow and no worker gains capacity. So a [`LoadRank`] in the index or in a
+//!   [`WorkerSearch`] may be too low, but never too high. If the lowest rank is still accurate, it belongs to the best
+//!   worker.
 
 mod worker_search;
 
@@ -71,6 +74,7 @@ pub(super) struct Candidates<'a> {
     pub(super) skips_shared: bool,
     /// True if workers get tasks beyond their slots. It must not become true while a [`WorkerSearch`] exists.
     pub(super) may_prefetch: bool,
+    /// The capacity of the jobs to start further tasks.
     pub(super) jobs: JobRoom<'a>,
 }
 
@@ -121,7 +125,8 @@ impl<'a> Candidates<'a> {
     /// Returns false if it is certain that no suitable worker has enough spare resources for these requirements.
     pub(super) fn may_cover(&mut self, requirements: &Requirements) -> bool {
         let (offers, asked) = (self.cluster.workers.offers(), &requirements.resources);
-        // The gaps of all workers rule out most sizes without a search for their group.
+        // The gaps of all workers are checked first, because that rules out most requests. Only then does `narrowest`
+        // search for the smallest group that has all suitable workers.
         asked.is_empty()
             || (self.gaps(offers.all()).may_cover(asked)
                 && offers.narrowest(requirements).is_some_and(|group| self.gaps(group).may_cover(asked)))
@@ -150,8 +155,8 @@ impl<'a> Candidates<'a> {
         self.free > 0
     }
 
-    /// Returns a sample of the offers of workers that can take a task. A search for ready tasks finds the same tasks
-    /// with this sample as with all such offers.
+    /// Returns a sample of the offers of workers that can take a task. The caller uses it to find the ready tasks that
+    /// some worker could run, and finds the same tasks as it would with all such offers.
     pub(super) fn sample_offers(&self) -> Vec<&'a WorkerOffer> {
         let index = self.cluster.workers.offers();
         let has_room = |node: &NodeId| self.examined.get(node).is_none_or(|candidate| candidate.has_room());

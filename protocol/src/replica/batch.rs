@@ -3,6 +3,9 @@
 //! While the disks are writing one entry, new commands wait here, and then form the next entry together. They wait in
 //! two lanes, so that a flood of client requests cannot delay the commands that keep sessions and tasks running. While
 //! the log is full, `has_room` is false, and only the urgent lane is served.
+//!
+//! `push` adds a command, `is_ready` says whether an entry should be made, and `take` makes it. Only the leader knows
+//! which request waits for which command, so `take` also returns that as `Proposed`.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -107,8 +110,8 @@ impl CommandBatch {
             return Err(Full::Command { len: size as u64, limit: limit as u64 });
         }
         let lane = if is_urgent(&command) { &mut self.urgent } else { &mut self.ordinary };
-        // An early grant, which assigns a task in the entry that records it, belongs to a submission that waits
-        // already. Such grants are few, so no limit applies.
+        // An *early grant* assigns a task in the same entry that records its submission. That submission is in the lane
+        // already, and such grants are few, so the limit of the lane does not apply to them.
         let is_grant = matches!(command, Command::Master(MasterCommand::AssignSubmitted { .. }));
         // A command for the ZooKeeper tree may exceed the usual size limit. Count it only up to that limit. Otherwise
         // it would fit only into an empty lane.
@@ -142,9 +145,9 @@ impl CommandBatch {
     /// Takes the commands for one entry, which begins with `date` (the leader's wall-clock time) and `renewal` (the
     /// sessions to renew). While the log is full, `has_room` is false, and it takes only urgent ones.
     pub(super) fn take(&mut self, date: Option<Command>, renewal: Option<Command>, has_room: bool) -> EntryContents {
-        let mut taken = renewal.as_ref().map_or(0, size_of);
-        let urgent = self.urgent.count_fitting(&mut taken);
-        let ordinary = if has_room { self.ordinary.count_fitting(&mut taken) } else { 0 };
+        let mut entry_bytes = renewal.as_ref().map_or(0, size_of);
+        let urgent = self.urgent.count_fitting(&mut entry_bytes);
+        let ordinary = if has_room { self.ordinary.count_fitting(&mut entry_bytes) } else { 0 };
         let mut commands: Vec<&Command> = Vec::with_capacity(2 + urgent + ordinary);
         commands.extend(date.iter().chain(&renewal));
         let mut proposed = Proposed { waiters: Vec::new(), has_decisions: false };
@@ -162,7 +165,7 @@ impl CommandBatch {
             }
             commands.push(command);
         }
-        let mut payload = Vec::with_capacity(taken + COMMAND_BYTES);
+        let mut payload = Vec::with_capacity(entry_bytes + COMMAND_BYTES);
         wire::encode_into(&commands, &mut payload, wire::MAX_ENCODED).expect("the size was checked when it was taken");
         // The log keeps the payload for a while, so the unused capacity is released.
         payload.shrink_to_fit();
@@ -185,14 +188,14 @@ impl CommandBatch {
 }
 
 impl PriorityLane {
-    /// Returns how many of the first commands fit into an entry with `taken` bytes, and adds their sizes to `taken`.
+    /// Returns how many of the first commands fit into an entry that has `entry_bytes` so far, and adds their sizes.
     /// The first command of an entry always fits.
-    fn count_fitting(&self, taken: &mut usize) -> usize {
+    fn count_fitting(&self, entry_bytes: &mut usize) -> usize {
         for (count, &(_, size, _)) in self.waiting.iter().enumerate() {
-            if *taken > 0 && *taken + size > ENTRY_SIZE {
+            if *entry_bytes > 0 && *entry_bytes + size > ENTRY_SIZE {
                 return count;
             }
-            *taken += size;
+            *entry_bytes += size;
         }
         self.waiting.len()
     }

@@ -8,6 +8,9 @@
 //! The leader also *reviews* the schedules once per second, a limited number at a time. It looks for those whose next
 //! date lies too far ahead, as happens after a wall clock was wrong.
 //!
+//! `Nanos` values, such as `now`, are readings of the node's monotonic clock, and are not dates. `self.mastering` is
+//! set while this node is the master.
+//!
 //! # Invariants
 //!
 //! * The state makes every decision. A list of dates that is old or comes twice changes nothing.
@@ -100,6 +103,7 @@ impl Replica {
                 due = self.state.due_dates(date, cron);
             }
             if now >= clock.review.0 {
+                // `ahead` has the proposals that move schedules back, and `last` is the last schedule that was checked.
                 let (ahead, last) = self.state.dates_ahead(clock.review.1.as_deref(), date, cron);
                 // A wrong clock affects all schedules. So if this review has found any, the next one follows
                 // immediately.
@@ -119,7 +123,8 @@ impl Replica {
         }
     }
 
-    /// Follows an applied command of an entry from this epoch.
+    /// Notes that a command was applied, from an entry of this epoch. After a list of dates, the next one may be
+    /// proposed.
     pub(super) fn note_dates(&mut self, epoch: Epoch, command: &Command, answer: &Answer) {
         match (command, answer) {
             (Command::Date(_), _) => self.wall_clock.last_dated_epoch = epoch,
@@ -134,9 +139,10 @@ impl Replica {
         }
     }
 
-    /// Answers a query for the tokens of HTTP clients. It is in this file because tokens expire at a date. Until the
-    /// present leader has logged a date, the state's date may be from before an outage. In that case, this node's clock
-    /// also counts for the expiry of tokens.
+    /// Answers a query for the tokens of HTTP clients. It is in this file because tokens expire at a date.
+    ///
+    /// Until the present leader has logged a date, the state's date may be from before an outage, so an expired token
+    /// would still seem valid. In that case, a token also counts as expired if this node's clock says so.
     pub(super) fn tokens(&self, with: Option<&TokenHash>) -> Answer {
         let is_current = self.wall_clock.last_dated_epoch == self.consensus.epoch() && self.is_master_fresh(self.now);
         // The state uses the later of its own date and this one, so the default of zero has no effect.

@@ -116,7 +116,8 @@ impl Attempts {
         Some(running)
     }
 
-    /// Records that an attempt will not start, although it is granted and its handler waits.
+    /// Records that an attempt will not start after all, although it is listed in `running`: its handler exists, but is
+    /// still waiting to begin.
     pub(super) fn cancel_unstarted(&mut self, fence: Fence) -> Option<Running> {
         let running = self.remove_running(fence)?;
         self.decline(fence, running.attempt);
@@ -132,7 +133,7 @@ impl Attempts {
         }
     }
 
-    /// Records the loan of an attempt, if it runs.
+    /// Records whether an attempt lends its slot while it waits. Does nothing unless the attempt is running.
     pub(super) fn lend(&mut self, fence: Fence, loan: Loan) {
         if let Some(running) = self.running.get(&fence) {
             self.loans.set(fence, running.depth, loan);

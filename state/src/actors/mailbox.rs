@@ -5,6 +5,10 @@
 //! revision at which its first letters became ready to run. A host repeats the stamp when it reports its turns, so the
 //! state can recognise an outdated report.
 //!
+//! A `Step` is the context of the command that is being applied: it has the time, allocates revisions (`grant`), and
+//! collects the changes that are announced. A *note* holds further facts about a letter, such as its origin (see
+//! `notes`).
+//!
 //! # Invariants
 //!
 //! * An actor has a mailbox exactly if it has letters. Their places give their order (H5 in `docs/internals/rules.md`).
@@ -28,7 +32,7 @@ impl Actors {
         id
     }
 
-    /// Appends a letter from an actor, a timer or an awaited outcome. Its origin is stored in a note (see `notes`).
+    /// Appends a letter from an actor, a timer or an awaited outcome. Its origin is stored in a note.
     pub(super) fn append_from(
         &mut self,
         origin: MessageOrigin,
@@ -61,6 +65,7 @@ impl Actors {
         step: &mut Step<'_>,
     ) {
         let Some(&Mailbox { len, phase, singly_through, .. }) = self.mailboxes.get(actor) else { return };
+        // Pairs the places of the first letters with their replies.
         let done: Vec<_> = self.letters_of(actor).map(|(place, _)| place).zip(contents).collect();
         let len = len - done.len() as u32;
         let mut answers = Vec::new();
@@ -104,8 +109,8 @@ impl Actors {
         }
     }
 
-    /// Records a failed turn of the first letter, which is tried again after a delay if the retry policy allows that.
-    /// Otherwise the letter is given up (H7).
+    /// Records that the actor has failed to handle the first letter. The letter is tried again after a delay if the
+    /// retry policy allows that, and is given up otherwise (H7).
     pub(super) fn fail_first(
         &mut self,
         actor: &ActorId,

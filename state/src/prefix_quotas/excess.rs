@@ -11,6 +11,10 @@
 //! | half of the spare room | no workflow begins a new tree of children |
 //! | the spare room | no attempt starts, and steps, signals, checkpoints and turns of actors are refused |
 //! | both four times the spare room and the quota | the results of the attempts that still run are not stored |
+//!
+//! A prefix in the second row is *halted*, and a prefix in the third row is *overdrawn*. The functions `room_for_*`
+//! compute how many bytes may still be added, as a `NameRoom`. A `Ceiling` is the quota of one prefix together with its
+//! usage (`taken`).
 
 use std::sync::Arc;
 
@@ -55,8 +59,8 @@ pub(crate) struct NameRoom {
 }
 
 impl State {
-    /// Returns the space that is left under this name: `bytes`, which the cluster has left, or less if the name's
-    /// prefix has less.
+    /// Returns the space that is left under this name. That is `bytes`, the space that the cluster has left, unless the
+    /// name's prefix has less.
     pub(crate) fn room_for_name(&self, name: &str, growth: Growth, bytes: u64) -> NameRoom {
         let narrowed = self.with_prefix(name, |ceiling, spare| {
             // Each added byte increases the excess, and also reduces the spare room. So `n` more bytes are allowed
@@ -66,6 +70,7 @@ impl State {
                 Growth::NewTree => spare.saturating_sub(2 * ceiling.excess()) / 3,
                 Growth::Accepted => spare.saturating_sub(ceiling.excess()) / 2,
             };
+            // The quota that a refusal suggests: enough for the present data and one more value of the maximum size.
             let recommended_quota = ceiling.taken.max(ceiling.quota) + MAX_VALUE as u64;
             NameRoom { bytes: ceiling.unused() + allowed_excess, of_prefix: Some(ceiling.refusal(recommended_quota)) }
         });
@@ -98,8 +103,8 @@ impl State {
         }
     }
 
-    /// Names the prefix in the refusal of an operation that `room_for_operation` covers, or of a signal-with-start, if
-    /// the prefix is the cause.
+    /// Rewrites the refusal `why` so that it names the prefix, if the prefix and not the cluster lacks space. This
+    /// applies to a signal-with-start, and to the operations that `room_for_operation` covers.
     pub(crate) fn blame_prefix(&self, operation: &Operation, why: Refused) -> Refused {
         let free = self.quota.left(self.bytes());
         let room = match operation {
@@ -139,8 +144,8 @@ impl State {
         self.kind_under_quotas(task).and_then(|kind| self.with_prefix(&kind, is_large)).unwrap_or(false)
     }
 
-    /// Calls `judge` with the `Ceiling` of the name's prefix, which is its quota and its usage, and with the spare
-    /// room. Returns `None` if no quota applies to the name.
+    /// Calls `judge` with the quota and usage of the name's prefix, and with the spare room. Returns `None` if no quota
+    /// applies to the name.
     fn with_prefix<T>(&self, name: &str, judge: impl FnOnce(Ceiling<'_>, u64) -> T) -> Option<T> {
         let index = self.prefix_quotas.quotas.index_of(name).filter(|_| self.limits_excess())?;
         let usage = self.usage();
@@ -159,6 +164,7 @@ impl State {
         if self.limits_excess() { self.tasks.kind_of(task) } else { None }
     }
 
+    /// Returns true if the limits of this file apply: a prefix has a quota, and the cluster version is high enough.
     fn limits_excess(&self) -> bool {
         !self.prefix_quotas.quotas.is_empty() && self.version >= Version::V10 && !is_on(Bug::IgnoresPrefixExcess)
     }

@@ -1,4 +1,7 @@
 //! Connections of the HTTP client: over TCP, with and without encryption, and to Unix sockets.
+//!
+//! `origin` turns the address of a node into the beginning of a URI. The HTTP library passes that URI to
+//! `NodeConnector` whenever it needs a new connection, and `open` chooses the kind of connection by the URI's scheme.
 
 use std::error::Error;
 use std::io::{self, IoSlice};
@@ -37,6 +40,7 @@ pub(super) struct NodeConnector {
 /// A connection of any kind.
 pub(super) struct AnyConnection {
     stream: Box<dyn Stream>,
+    /// The record of the connection's traffic. It stays empty for a Unix socket.
     meter: TrafficMeter,
 }
 

@@ -1,4 +1,8 @@
 //! Query strings. A query is a struct whose fields are its parameters.
+//!
+//! The macro `query!` declares such a struct for an endpoint. From that one declaration, a client writes the query
+//! string (`add`), a node parses it (`QueryReader`), and a test describes it in `/openapi.json`. `QueryParameter`
+//! converts the value of one field. The functions at the end of the file decode percent escapes.
 
 use std::borrow::Cow;
 use std::str::FromStr;

@@ -1,4 +1,7 @@
 //! Waits for the signals that ask this process to exit, and for the reader of stdout to close its pipe.
+//!
+//! The signals are SIGINT (Ctrl-C), SIGTERM and SIGHUP (a closed terminal). The first one asks for an orderly exit. A
+//! later Ctrl-C means that the user *insists*, and does not want to wait for that.
 
 use std::convert::Infallible;
 use std::os::fd::AsFd as _;
@@ -42,7 +45,8 @@ impl Interrupts {
         exit
     }
 
-    /// Ignores the signals of the next moment, because `timeout` and a closed terminal send theirs twice.
+    /// Discards the signals that arrive within `DUPLICATE_WINDOW`, because the program `timeout` and a closed terminal
+    /// send their signal twice.
     pub async fn skip_repeats(&mut self) {
         tokio::time::sleep(DUPLICATE_WINDOW).await;
         *self = Self { is_interrupted: self.is_interrupted, ..Self::listen() };
@@ -102,7 +106,7 @@ pub(crate) fn is_ignored(kind: SignalKind) -> bool {
 /// Waits until the reader of a pipe that is our stdout has closed it, as `head` does when it has seen enough. Uses a
 /// thread.
 pub(crate) async fn unread() -> Exit {
-    let (gone, heard) = oneshot::channel();
+    let (closed_sender, closed_receiver) = oneshot::channel();
     std::thread::spawn(move || {
         let stdout = std::io::stdout();
         loop {
@@ -110,7 +114,7 @@ pub(crate) async fn unread() -> Exit {
             let mut ends = [PollFd::new(stdout.as_fd(), PollFlags::empty())];
             match poll(&mut ends, PollTimeout::NONE) {
                 Ok(_) => {
-                    let _ = gone.send(());
+                    let _ = closed_sender.send(());
                     return;
                 }
                 Err(Errno::EINTR) => {}
@@ -118,7 +122,7 @@ pub(crate) async fn unread() -> Exit {
             }
         }
     });
-    match heard.await {
+    match closed_receiver.await {
         Ok(()) => Exit::UNREAD,
         Err(_) => std::future::pending().await,
     }

@@ -12,6 +12,10 @@
 //! }
 //! ```
 //!
+//! The application implements `TaskHandler`, usually through `#[task]`. The worker runs only a `RawHandler`, and
+//! `Typed` adapts the first to the second. If `Typed` cannot decode an input, it either fails the task, or pauses it
+//! until code that can read the input is deployed (see `waits_for_other_code`).
+//!
 //! # Invariants
 //!
 //! * The result of a handler counts only if the log accepts it under the attempt's fencing token. This happens at most
@@ -223,10 +227,12 @@ async fn waits_for_other_code(cx: &TaskCx, is_newer: bool) -> bool {
     // In a workflow, a failure would undo the steps of the task or its parent, or would skip the undo of a step. A bad
     // deployment must not cause that.
     let is_in_workflow = cx.has_steps() || cx.is_child() || cx.undoes_step();
+    // Outside a workflow, the task pauses only if it may run again, and if the cluster supports pauses.
     is_in_workflow || (is_newer && cx.may_repeat && knows_pauses(cx.client()).boxed().await)
 }
 
-/// Returns the pause of a task whose code cannot read a stored value. The step is empty for the input of the task.
+/// Returns the error that pauses a task whose code cannot read a stored value. `step` is the step that has the value,
+/// or empty if the value is the task's input.
 pub(crate) fn unreadable(step: &str, what: &str, error: &impl Display, remedy: &str) -> TaskError {
     let error = error.to_string();
     let error = abridged(&error, DECODE_ERROR_MAX);

@@ -8,18 +8,20 @@
 //! collected, and the free part of the first resource that it still lacks. So a task that waits for a GPU keeps no CPU
 //! idle (M4 in `docs/internals/rules.md`).
 //!
-//! An earmark is **behind parents** if waiting parents hold the resources that it lacks. Their children must be able to
-//! run, so such an earmark is **weak**: it blocks only tasks that have no parent, such as further parents (M5). The
-//! earmark of a task that waits for its permits is weak, too; see `permits`.
+//! A *waiting parent* is an attempt that keeps its resources while it waits for its children. An earmark is **behind
+//! parents** if such parents hold the resources that it lacks. Their children must be able to run, so such an earmark
+//! is **weak**: it blocks only tasks that have no parent, such as further parents (M5). The earmark of a task that
+//! waits for the permits of a limit is weak, too; see `permits`.
 //!
-//! A task under a limit returns its permits while it is behind parents at every worker, because their children may need
-//! the permits. The task is then in no queue and no placement sees it, so the periodic review of earmarks chooses a
+//! A *placement* is one pass that assigns ready tasks to workers, and it creates most earmarks. The exception is a task
+//! under a limit that is behind parents at every worker. It returns its permits, because the children of those parents
+//! may need them. The task is then in no queue and no placement sees it, so the periodic `review_earmarks` chooses a
 //! worker for it.
-//!
-//! Earmarks exist only in the master's memory. The next master creates them again before it lets a task overtake.
 //!
 //! The wait of a task is divided into **periods**, which end 10, 20, 40, … minutes after its first earmark. In each
 //! period, the task may earmark one more worker.
+//!
+//! Earmarks exist only in the master's memory. The next master creates them again before it lets a task overtake.
 //!
 //! # Invariants
 //!
@@ -42,8 +44,8 @@ use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 /// All earmarks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(in crate::master) struct Earmarks {
-    /// True if earmarked resources count as spare. Only tasks with a time limit may borrow them, so this is false until
-    /// the first such task appears.
+    /// True if earmarked resources count as *spare*, that is, available to other tasks. Only a task with a time limit
+    /// may borrow them while the earmark still collects, so this is false until the first such task appears.
     pub(in crate::master) are_spare: bool,
     /// The earmarks of each worker, in their order.
     by_worker: BTreeMap<NodeId, Vec<Earmark>>,
@@ -124,7 +126,8 @@ impl Earmarks {
         self.by_worker.contains_key(&node)
     }
 
-    /// Recomputes the earmarks of a worker after it has changed.
+    /// Recomputes the earmarks of a worker after its attempts or its offer have changed. Each earmark is served from
+    /// what the earlier ones leave.
     pub(in crate::master) fn update(
         &mut self,
         node: NodeId,
@@ -134,6 +137,7 @@ impl Earmarks {
         let Some(earmarks) = self.by_worker.get_mut(&node) else { return };
         for index in 0..earmarks.len() {
             let (earlier, rest) = earmarks.split_at_mut(index);
+            // `with_margin` adds any resources that must stay free beside this task.
             let wanted = resource_holders.with_margin(&self.by_task[&rest[0].task].task.requirements);
             rest[0].update(&wanted.resources, earlier, forecast);
         }
@@ -180,7 +184,7 @@ impl Earmarks {
 }
 
 impl ClusterView<'_> {
-    /// Returns true if such a task can start at a worker after attempts have ended there.
+    /// Returns true if a task with these requirements can start at this worker once enough attempts have ended there.
     pub(in crate::master) fn can_collect(&self, node: NodeId, requirements: &Requirements) -> bool {
         let offer = self.workers.offers().offer(node);
         offer.is_some_and(|offer| requirements.is_met_by(offer))
@@ -188,7 +192,7 @@ impl ClusterView<'_> {
             && self.workers[&node].has_room_at_depth(requirements)
     }
 
-    /// Returns true if such a task can start at some worker, even if no waiting parent ends.
+    /// Returns true if a task with these requirements can start at some worker, even if no waiting parent ends.
     pub(super) fn can_collect_anywhere(&self, requirements: &Requirements) -> bool {
         let mut nodes = self.workers.offers().narrowest(requirements).into_iter().flat_map(OfferGroup::workers);
         nodes.any(|node| self.can_collect(node, requirements) && !self.is_behind_parents(node, requirements))
@@ -224,7 +228,7 @@ impl Master {
     /// Ends the earmarks whose tasks could not use them. Also creates earmarks for the tasks that have returned their
     /// permits, which no placement sees.
     pub(in crate::master) fn review_earmarks(&mut self, now: ClusterTime) {
-        let (cluster, jobs) = (self.cluster_view(now), self.live_tasks.job_room());
+        let (cluster, job_room) = (self.cluster_view(now), self.live_tasks.job_room());
         // A claimant is next in line for the permits of a limit, and keeps its earmark until it gets them.
         let is_claimant = |WaitingTask { id, requirements, .. }: &WaitingTask| {
             cluster.live_tasks.fresh().priority_of_claimant(*id).is_some()
@@ -232,7 +236,7 @@ impl Master {
                 && !cluster.live_tasks.pauses().is_paused(&requirements.kind)
         };
         let may_start = |task: &WaitingTask| {
-            (cluster.live_tasks.may_earmark(task) || is_claimant(task)) && jobs.has(task.requirements.job)
+            (cluster.live_tasks.may_earmark(task) || is_claimant(task)) && job_room.has(task.requirements.job)
         };
         // A task that may not start loses all its earmarks. Any other task loses those at which it cannot collect its
         // resources.

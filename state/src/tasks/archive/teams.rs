@@ -1,16 +1,18 @@
 //! Archives the results of each team separately. A *team* is a prefix with a quota (A6 in `docs/internals/rules.md`).
 //!
-//! A team with a quota of 20 MiB would be full long before the whole cluster needs to archive anything. So each team
-//! has its own *sweep*, which moves its finished tasks to the archive. It starts at the same thresholds as the
-//! cluster's sweep: when the team's results take an eighth of its quota, or its data takes half of it.
+//! A *result* here is the record of a done or cancelled task that is still in memory, and a *sweep* moves results to
+//! the archive. A team with a quota of 20 MiB would be full long before the whole cluster needs a sweep. So each team
+//! has its own, which starts at the same thresholds as the cluster's: when the team's results take an eighth of its
+//! quota, or its data takes half of it. `next_team_sweep` returns the time of the next one, and `sweep_team` runs it.
 //!
 //! The disk space for a team's results within their retention period is limited. At that limit, further results stay in
-//! memory, where they fill the team's quota, and the team's new tasks are refused. Acknowledged results are the
-//! exception: they count against the quota only while the archive takes them, and can be evicted otherwise.
+//! memory, where they fill the team's quota, and the team's new tasks are refused. *Acknowledged* results, which their
+//! clients have confirmed, are the exception. They count against the quota only while the archive accepts the team's
+//! results, and can be evicted otherwise.
 //!
-//! A team is identified by the `index` of its prefix among the quotas. A *result* is the record of a done or cancelled
-//! task that is still in memory. `Pressure` carries the cluster's quota, the size of its other data and the current
-//! time.
+//! A team is identified by the `index` of its prefix among the quotas, and a `Ceiling` is its quota with its usage.
+//! `Pressure` carries the cluster's quota, the size of its other data and the current time. The *catalog* is the
+//! replicated list of the archive's bundles.
 //!
 //! # Invariants
 //!

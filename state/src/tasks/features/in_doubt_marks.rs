@@ -9,8 +9,9 @@
 //! and does not wait for the permits of any limit. Its start time, deadline and dependencies still apply meanwhile.
 //! [`InDoubtMark`] lists the other things that can be in doubt, such as the replay of a failed task.
 //!
-//! At-most-once tasks are marked one by one. Any other task may be a workflow that made progress in the lost cluster,
-//! which is the subject of `inherited`.
+//! At-most-once tasks are marked one by one: `in_doubt_marks_of_successor` chooses the marks, `mark_in_doubt` records
+//! them, and `decide_held` applies the operator's decision. Any other task may be a workflow that made progress in the
+//! lost cluster, which is the subject of `inherited`.
 //!
 //! # Invariants
 //!
@@ -78,7 +79,7 @@ pub(crate) enum InDoubtMark {
     Replay,
     /// The remaining steps of this task and of all older tasks. So one mark covers any number of tasks.
     AllSteps,
-    /// The steps of a task that repeats one whose steps are in doubt.
+    /// The steps of a task that repeats another task, for example as its replay, if that task's steps are in doubt.
     Steps,
 }
 
@@ -181,10 +182,11 @@ impl Tasks {
             TaskStage::Done | TaskStage::Cancelled => return None,
         };
         let record = stored.record();
+        // Here, `successor_of` is about tasks and not clusters: it returns the task that has repeated this one.
         let is_replayed = mark == InDoubtMark::Replay && self.successor_of(&record).is_some();
-        // The pending undo task of a step is held even if it runs at least once, because the workflow may have
-        // succeeded in the lost cluster. An undo task that sleeps or is paused has begun already, so this does not
-        // apply to it.
+        // The pending undo task of a step is held even if its guarantee is at least once: the workflow may have
+        // succeeded in the lost cluster, and then nothing must be undone. This does not apply to an undo task that
+        // sleeps or is paused (`has_standing`), because it has begun already.
         let is_due_undo =
             mark == InDoubtMark::Start && record.options.undoes_step() && !self.workflows.has_standing(id);
         (is_due_undo || (record.spec().delivery == Delivery::AtMostOnce && !is_replayed)).then_some(mark)

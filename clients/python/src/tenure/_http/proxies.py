@@ -1,7 +1,9 @@
 """Recognises responses that do not come from a node: redirects, login pages and errors of proxies.
 
-A status code says nothing about its sender. So the client looks for something that the nodes of all releases send: the
-schema of a document, the type of a problem, or the header of a raw value. The command line does the same.
+A proxy can send any status code, so the code does not show who has responded. ``is_from_node`` therefore looks for
+something that the nodes of all releases send: the schema ``tenure/v1`` in a JSON response, the type ``about:blank#…``
+in an error, or the header ``x-revision`` or ``x-offset`` with a raw value. The command line does the same. For any
+other response, ``failure`` chooses the exception.
 """
 
 from __future__ import annotations

@@ -1,7 +1,9 @@
 """Calls a test's workload again and again while faults are injected into its cluster.
 
 The *workload* is a function of the test, and the *schedule* is a random sequence of faults that follows from a seed.
-The process ``tenure dev`` injects the faults, so they continue even while a call of the workload blocks.
+The process ``tenure dev``, which ``Dev`` controls, injects the faults, so they continue even while a call of the
+workload blocks. The test's thread calls the workload. A second thread waits for the end of the schedule, and then
+interrupts the last call if it hangs. The ``Timeline`` is the log of events that a failed test prints.
 """
 
 from __future__ import annotations
@@ -52,7 +54,7 @@ def run(
 ) -> list[InjectedFault]:
     """Call the workload until the schedule has ended, and return the faults."""
     seed = _seed_from_environment() if seed is None else seed
-    order = " ".join(["chaos", f"{round(duration * 1000)}ms", str(seed), *" ".join(faults).split()])
+    command = " ".join(["chaos", f"{round(duration * 1000)}ms", str(seed), *" ".join(faults).split()])
     # The time at which each call of the workload began.
     call_starts: list[float] = []
     timeline.note(f"to repeat this schedule, set TENURE_SEED={seed}")
@@ -75,7 +77,7 @@ def run(
     workload_ended, has_hung = threading.Event(), threading.Event()
     # The pool has one thread, so `stop_if_hung` begins only when the schedule has ended.
     with ThreadPoolExecutor(1, thread_name_prefix="tenure-chaos") as thread:
-        schedule = thread.submit(dev.order, order, note)
+        schedule = thread.submit(dev.order, command, note)
         thread.submit(stop_if_hung, threading.get_ident())
         try:
             for number in itertools.takewhile(lambda _: not schedule.done(), itertools.count()):

@@ -8,6 +8,9 @@
 //! With none, the member joins again. With more, it ends the session and joins with a new one. This also repairs a
 //! claim whose response was lost. The Rust and Python libraries take the same steps.
 //!
+//! `follow` runs for as long as the user's command does. Each of its iterations calls `reconcile`, which takes these
+//! steps once.
+//!
 //! # Invariants
 //!
 //! * A new session is opened only when the cluster has reported or confirmed the end of the previous one. A member is
@@ -76,10 +79,11 @@ impl<'a> GroupRegistration<'a> {
                 }
                 Err(error) => {
                     let is_outage = error.code.is_retryable();
-                    // All errors of an outage share one warning.
-                    let kind = Some(if is_outage { Code::NoQuorum } else { error.code });
-                    if warned_about != kind && (!is_outage || last_success.elapsed() >= OUTAGE_WARNING_AFTER) {
-                        warned_about = kind;
+                    // `warned_about` has the error code of the last warning, which is not repeated. All errors of an
+                    // outage count as one code, so they share one warning.
+                    let code = Some(if is_outage { Code::NoQuorum } else { error.code });
+                    if warned_about != code && (!is_outage || last_success.elapsed() >= OUTAGE_WARNING_AFTER) {
+                        warned_about = code;
                         self.warn(&error);
                     }
                     if is_outage { PAUSE } else { INTERVAL_MAX }
@@ -118,8 +122,8 @@ impl<'a> GroupRegistration<'a> {
         let cluster = self.cluster.clone().within((session.ttl / 3).min(RENEWAL_TIMEOUT_MAX)).patient();
         let renewed: Result<Session, _> = cluster.fetch(sessions::RENEW.at(&session.id)).await;
         match renewed {
-            // Only the end is compared: if the token is restricted to a prefix, the node puts that prefix before the
-            // label.
+            // Only the end of the label is compared: if the token is restricted to a prefix, the node puts that prefix
+            // before the label.
             Ok(view) if view.label.ends_with(&self.settings.label) => Ok(view.claims),
             // `Forbidden` also means that the session is gone: a rebuilt cluster has given its id to a client with
             // another prefix.

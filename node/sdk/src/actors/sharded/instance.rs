@@ -6,6 +6,9 @@
 //!
 //! The *depth* of a message is the number of handlers that wait for it in a chain of nested calls. A *marker* is an
 //! entry in the actor's mailbox that tells when all earlier messages are handled (see `message_in_flight`).
+//!
+//! `ActorLifecycle` (`life`) is the state that the host shares with the actor: its start, its running callback and its
+//! failure. A `MessageInFlight` tracks one message from its delivery until its outcome is known.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -53,7 +56,7 @@ pub(super) struct ShardedInstance {
     actor: ActorCell,
     life: Arc<ActorLifecycle>,
     /// The message whose outcome the host has not been told yet.
-    handover: Option<Arc<MessageInFlight>>,
+    in_flight: Option<Arc<MessageInFlight>>,
 }
 
 /// The outcome of a call. `None` if the instance has not taken it, so that it stays with the host.
@@ -104,7 +107,7 @@ impl ShardedInstance {
         let life = Arc::<ActorLifecycle>::default();
         life.set_depth(depth);
         let (actor, task) = code.spawn(member, cx, life.clone())?;
-        let instance = Self { actor, life: life.clone(), handover: None };
+        let instance = Self { actor, life: life.clone(), in_flight: None };
         let end = async move {
             task.await;
             life.close(false);
@@ -149,21 +152,21 @@ impl ShardedInstance {
         });
         self.life.set_depth(depth);
         let passed = code.pass(self, &message.body, port);
-        let handover =
+        let in_flight =
             passed.clone().unwrap_or_else(|why| Arc::new(MessageInFlight::finished(MessageOutcome::Unreadable(why))));
         let reply = receiver.map(|receiver| {
-            let (reply, handover) = (self.life.clone().reply(passed.map(drop), receiver), handover.clone());
-            reply.map(move |reply| outcome_of_call(reply, deadline, &handover)).boxed()
+            let (reply, in_flight) = (self.life.clone().reply(passed.map(drop), receiver), in_flight.clone());
+            reply.map(move |reply| outcome_of_call(reply, deadline, &in_flight)).boxed()
         });
         let actor = self.actor.clone();
-        self.handover = Some(handover.clone());
-        (poll_fn(move |cx| handover.poll_outcome(cx, &actor)), reply)
+        self.in_flight = Some(in_flight.clone());
+        (poll_fn(move |cx| in_flight.poll_outcome(cx, &actor)), reply)
     }
 
     /// Returns the outcome of the last message, once.
     pub(super) fn take_outcome(&mut self) -> Option<MessageOutcome> {
-        let outcome = self.handover.as_ref()?.outcome()?;
-        self.handover = None;
+        let outcome = self.in_flight.as_ref()?.outcome()?;
+        self.in_flight = None;
         Some(outcome)
     }
 
@@ -206,7 +209,7 @@ impl Drop for ShardedInstance {
 fn outcome_of_call(
     reply: Result<Bytes, ActorFailure>,
     deadline: Option<Instant>,
-    handover: &MessageInFlight,
+    in_flight: &MessageInFlight,
 ) -> Option<Result<Bytes, DeliveryFailure>> {
     match reply {
         Ok(reply) if reply.len() <= MESSAGE_MAX => Some(Ok(reply)),
@@ -218,6 +221,6 @@ fn outcome_of_call(
         Err(ActorFailure::Failed(_)) if deadline.is_some_and(|deadline| deadline <= Instant::now()) => {
             Some(Err(DeliveryFailure::Unknown))
         }
-        Err(why) => handover.is_taken().then_some(Err(DeliveryFailure::Actor(why))),
+        Err(why) => in_flight.is_taken().then_some(Err(DeliveryFailure::Actor(why))),
     }
 }

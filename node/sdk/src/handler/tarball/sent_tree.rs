@@ -3,6 +3,7 @@
 //!
 //! Suppose that a user sends `src` with a long command, and edits `src/main.c` while it runs. When the client fetches
 //! the returned files, it can tell that they were made from an older source. A *tree* is one sent file or directory.
+//! It is described by one *stamp* for each file and directory in it, which is a hash of that entry's path and state.
 //!
 //! The list is JSON after the end of the archive, where tar and the clients of release 0.10.0 do not read.
 
@@ -86,6 +87,8 @@ impl SentTree {
         let entries = Vec::from_iter(listing.into_entries());
         let counts = count_by_parent(entries.iter().map(|entry| entry.0.as_path()).filter(|path| self.has_name(path)));
         let (mut edited, mut added_or_shrunk, mut is_same_tree) = (Vec::new(), Vec::new(), false);
+        // `bytes` is `None` for a directory. An entry is unchanged if its stamp was sent, changed if only its path was
+        // sent, and added otherwise.
         for (path, bytes, modified_ns) in &entries {
             let stamp = match bytes {
                 Some(bytes) => Stamp::new(path, *bytes, *modified_ns),
@@ -105,7 +108,7 @@ impl SentTree {
         Ok(if is_same_tree { [added_or_shrunk, edited].concat() } else { edited })
     }
 
-    /// Returns true if it was sent with a file or a directory that has this path on the client.
+    /// Returns true if this tree was sent with a file or a directory that has this path on the client.
     fn has_name(&self, path: &Path) -> bool {
         self.stamps.binary_search_by_key(&Stamp::new(path, 0, 0).path_hash(), |sent| sent.path_hash()).is_ok()
     }

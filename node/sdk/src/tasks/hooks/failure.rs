@@ -1,13 +1,14 @@
 //! The failure that an attempt of a hook gets as its input.
+//!
 //! A hook is a task that the cluster submits after another task has failed, for example to send an alert. The cluster
-//! stores only a short *notice* of the failure with it. Before the hook's handler runs, its node reads the record of
-//! the failed task, and passes the full description to the handler.
+//! stores only a short *notice* of the failure with it. So `informed` wraps the hook's handler. The wrapper reads the
+//! record of the failed task (`Failure::read`), and puts the full description into the hook's input (`into_input`).
 //!
 //! # Invariants
 //!
-//! * The program and the arguments of a hook never change. It gets the failure in environment variables and on stdin,
-//!   so an error message is never run as code.
-//! * Its stdin has neither the input nor the output of the failed task, because hooks pass it on to webhooks.
+//! * If the hook is a command, its program and arguments never change. It gets the failure in environment variables and
+//!   on stdin, so an error message is never run as code.
+//! * That stdin has neither the input nor the output of the failed task, because hooks pass it on to webhooks.
 
 use std::sync::Arc;
 
@@ -136,7 +137,8 @@ impl Failure {
     fn into_input(self, kind: &str, payload: Bytes) -> Bytes {
         let json = |failure: &Self| serde_json::to_string(failure).expect("a failure is plain data");
         let Some(mut exec) = ExecPayload::of_task(kind, &payload) else {
-            // Clients that always send every field use `null` for an empty one.
+            // The hook is not a command, so the failure becomes its whole input, unless it has one. A payload of `null`
+            // counts as none, because clients that always send every field use it for an empty one.
             return if payload.is_empty() || payload == "null" { json(&self).into() } else { payload };
         };
         exec.env.extend(self.variables());

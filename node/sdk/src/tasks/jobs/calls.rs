@@ -1,5 +1,7 @@
 //! The requests about one job. The library and the HTTP routes both send them.
 //!
+//! A job's tasks are called its *members*, and each has a number within the job.
+//!
 //! # Invariants
 //!
 //! * After the first response, each request carries the id of the job. So it never reaches a later job with that name.
@@ -99,6 +101,7 @@ impl JobCalls {
         let (waiting, plain) = (JobQuery::AwaitMembers(self.job(), range), JobQuery::Members(self.job(), range));
         let (job, members): (JobView, Vec<MemberView>) = self.long_poll(waiting, wait, plain).await?.try_into()?;
         let page = MemberPage::new(self.remember_id(job), members, range);
+        // A page that is not full, of a job that still runs, shows that the reader has caught up with the workers.
         let has_caught_up = page.job.counts.unfinished() > 0 && page.members.len() < range.limit as usize;
         if has_caught_up && !wait.is_zero() {
             tokio::time::sleep(CATCH_UP_DELAY).await;
@@ -132,6 +135,7 @@ impl JobCalls {
             uploads: retry.uploads,
         } = wanted.clone();
         retry.after = after;
+        // Adapts the request to the cluster's version.
         let retry = compat::replays::adapted(&self.client, retry).await?;
         Ok(self.write(JobAction::Retry(Box::new(retry))).await?.try_into()?)
     }
@@ -180,11 +184,11 @@ impl JobCalls {
 impl MemberPage {
     fn new(job: JobView, members: Vec<MemberView>, range: MemberRange) -> Self {
         let next = members.last().map_or(range.from, |last| last.number + 1);
-        let exists = next <= job.counts.total();
+        let next_exists = next <= job.counts.total();
         let has_more = match range.filter {
             // A reader of results also waits for members that have not been added yet.
-            MemberFilter::Ended => exists || (!job.is_closed && job.ended.is_none()),
-            _ => exists && !members.is_empty(),
+            MemberFilter::Ended => next_exists || (!job.is_closed && job.ended.is_none()),
+            _ => next_exists && !members.is_empty(),
         };
         Self { job, members, next: has_more.then_some(next) }
     }

@@ -46,7 +46,7 @@ use crate::tasks::sending::{Packed, SentPath};
 pub(crate) struct Input {
     args: InputArgs,
     source: Box<dyn Read + Send>,
-    /// The fields that all commands share. Tasks of another type have none.
+    /// The part of the payload that all commands share. `None` if the tasks are not commands, but have another type.
     exec: Option<ExecPayload>,
     /// The files that all commands receive.
     shared: SharedFiles,
@@ -72,6 +72,7 @@ impl Input {
     pub(crate) fn open(args: InputArgs, output: &Output) -> Result<Self, Diagnostic> {
         let source = lines::open(args.input.as_deref())?;
         let options = &args.command_options;
+        // A command runs in the user's directory, unless it sends or returns files. It then gets a workspace.
         let folder = (args.kind.is_none() && !options.files.is_used()).then(|| options.folder()).transpose()?;
         let exec = args.kind.is_none().then(|| ExecPayload { folder, env: options.env(), ..ExecPayload::default() });
         let shared = files::read_shared(&options.files)?;
@@ -83,6 +84,7 @@ impl Input {
         self.shared.are_named = self.args.command_options.files.check(cluster).await?;
         if let Some(exec) = &mut self.exec {
             exec.env = self.args.command_options.whole_env(&settings.resources);
+            // The directory with its symbolic links resolved is sent only if the cluster knows that field.
             if let Some(real) = exec.folder.as_ref().and_then(real_folder)
                 && KnownFields::of(cluster).await.is_ok_and(|known| known.paths)
             {
@@ -164,7 +166,8 @@ impl Input {
         let (mut joins, mut reported_joins) = (JoinedFileDetector::new(&table.header), BTreeSet::new());
         let mut has_warned_of_padding = false;
         while let Some(row) = table.next_row()? {
-            // A join is a row at which another file begins, in a table that was made with `cat *.csv`.
+            // A *join* is a row at which another file begins, in a table that was made with `cat *.csv`. Each sign of a
+            // join is reported once.
             let join = joins.find(&row, table.is_at_new_file())?;
             if let Some(join) = join
                 && reported_joins.insert(join)
@@ -207,7 +210,8 @@ impl InputItem {
     }
 }
 
-/// Chooses the payloads, and prints a hint if the command seems to lack a flag.
+/// Returns the format by which each line or row becomes the input of a task. Prints a hint if the command seems to lack
+/// a flag.
 fn payloads(
     args: &InputArgs,
     exec: Option<ExecPayload>,
