@@ -5,7 +5,7 @@
 //! and clients, so `may_replace` checks the new certificate as they would.
 //!
 //! It looks for three kinds of defect: a name that the new certificate lacks (`lost_name`), a certificate that is
-//! invalid by itself (`fault`), and a CA that the peers do not trust yet (`unknown_to`). An *authority* is a CA
+//! invalid as such (`fault`), and a CA that the peers do not trust yet (`unknown_to`). An *authority* is a CA
 //! certificate. The second half of the file reads PEM files, and turns the errors of the TLS libraries into advice.
 //!
 //! # Invariants

@@ -106,7 +106,7 @@ async fn run_instance<A: Actor>(
     let (mut instance, mut task) =
         member.watch_start(fence, Box::pin(start(make, fence, &member))).await.map_err(Error::Invalid)?;
     let watchdog = kill_if_stop_hangs(instance.actor.get_cell(), instance.life.clone(), fence, &member);
-    // Yields false if the actor's task ends by itself, before `serve` has stopped the actor.
+    // Yields false if the actor's task ends before `serve` has stopped the actor.
     let serve = async {
         tokio::select! {
             _ = &mut task => false,

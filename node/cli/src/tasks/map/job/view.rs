@@ -84,7 +84,7 @@ pub(super) async fn get(name: &str, frame: &CommandFrame) -> Result<(), Diagnost
     Ok(())
 }
 
-/// Chooses one waiting task of a job as an example, and returns the explanation of why it waits. It searches the page
+/// Chooses one waiting task of a job as an example, and returns the explanation of why it waits. It searches one page
 /// of tasks that begins at the first unfinished task, and then tries the last task. The explanation is optional, so
 /// errors are ignored.
 async fn waiting_task(job: &Job, cluster: &Cluster) -> Option<ExplainedTask> {
