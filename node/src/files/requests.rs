@@ -5,6 +5,10 @@
 //!
 //! Two kinds of log occur here. The *whole log* of an attempt is in `TaskLogs`. For a failed attempt, the end of its
 //! log is also kept as a separate file, which is copied like an output.
+//!
+//! The *store* is the output store, a shared directory or a bucket, whose files are called *objects*. The type
+//! `OutputStore`, despite its name, is this node's own disk. `on_disk` runs a closure with it on a thread that may
+//! block. `logs.tasks(age)` lists the tasks that do not run here and whose whole log is at least that old.
 
 use std::time::Duration;
 
@@ -25,6 +29,7 @@ impl Files {
     pub(super) async fn perform(&self, request: Request) -> Result<Response, String> {
         let (client, logs) = (&self.peers.client, || self.logs.clone());
         Ok(match request {
+            // Requests for this node's disk.
             Request::List { must_be_complete } => {
                 let files = if must_be_complete { self.list_all().await? } else { self.list_readable().await };
                 Response::Files(files.iter().map(describe).collect())
@@ -65,6 +70,7 @@ impl Files {
             }
             Request::AwaitArchiveErasure => self.archive.await_erasures().await.into(),
 
+            // Requests to other nodes. `Have` asks a node where it has these files, and `Put` sends it a file.
             Request::Have { node, files, intent } => Response::Locations(self.have(node, files, intent).await?),
             Request::Put { node, file, age, intent } => {
                 Response::Locations(vec![self.put(node, file, age, intent).await?])
@@ -72,6 +78,7 @@ impl Files {
             Request::Probe { nodes, stops_at_first } => Response::Staying(self.probe(nodes, stops_at_first).await),
             Request::HandOverHistory => self.history.hand_over().await.into(),
 
+            // Requests to the output store.
             Request::Upload(file) => self.upload(self.configured_store()?, file).await.into(),
             Request::FindInStore { files, in_any_cluster } => {
                 self.find_in_store(self.configured_store()?, files, in_any_cluster).await
@@ -81,6 +88,7 @@ impl Files {
             }
             Request::DeleteObjects(objects) => self.configured_store()?.delete(self.cluster(), &objects).await.into(),
 
+            // Reads of the replicated state and the task history.
             Request::ReadVoters(consistency) => {
                 Response::Voters(self.peers.voter_facts(self.client(consistency)).await)
             }
@@ -108,15 +116,18 @@ impl Files {
         self.history.has_files() || self.on_disk(|disk| disk.list().next().is_some()).await
     }
 
+    /// Lists the files on this node, and skips the directories that cannot be read.
     async fn list_readable(&self) -> Vec<LocalFile> {
         self.on_disk(|disk| disk.list().collect()).await
     }
 
+    /// Lists the files on this node, and fails if a directory cannot be read.
     async fn list_all(&self) -> Result<Vec<LocalFile>, String> {
         let listed = self.on_disk(OutputStore::list_all).await;
         listed.map_err(|error| format!("cannot list the stored outputs: {error}"))
     }
 
+    /// Calls `read` for each file, and leaves out the files for which it returns `None`.
     async fn for_each_file<T: Send + 'static>(
         &self,
         ids: Vec<FileId>,
@@ -145,7 +156,7 @@ impl Files {
     /// Removes erased tasks from the history. With `includes_files`, also deletes their logs and outputs, even if the
     /// history has failed.
     async fn erase(&self, tasks: TaskSet, time: ClusterTime, includes_files: bool) -> Result<(), String> {
-        let history = self.history.erase(tasks.clone(), time).await;
+        let history_result = self.history.erase(tasks.clone(), time).await;
         if includes_files {
             let (logs, erased) = (self.logs.clone(), tasks.clone());
             let is_erased = move |task: &TaskId| erased.contains(*task);
@@ -162,9 +173,10 @@ impl Files {
             self.change_disk(Vec::new(), erased.collect()).await?;
             failure.map_or(Ok(()), Err)?;
         }
-        history
+        history_result
     }
 
+    /// Reads the cluster's list of erased tasks. A cluster version without the exchange of files has no such list.
     async fn erasures(&self, after: u64, consistency: Consistency) -> Result<Erasures, String> {
         if consistency == Consistency::Stale && !self.peers.exchanges_files().await {
             return Err("the cluster has no list of erased tasks yet".into());

@@ -4,10 +4,26 @@
 //! for a *place* in the client's session, that is, for a sequence number. Each step handles its input, then the calls
 //! whose time has come, and then opens, renews or closes the session as needed.
 //!
-//! Two numbers identify a call. The application chooses `call`, and the client chooses the *request number* (`number`),
-//! also for its own calls that open and renew sessions. To *ask* is to send one *try* of a call to one node. A node is
-//! *silent* if it has let a try time out. The client has its *own* session, in which it numbers its writes. It also
-//! renews the *kept* sessions, which the application has opened, for example for its locks.
+//! Two numbers identify a call. The application chooses one, which is the field `call` of inputs, events and
+//! `CallPurpose`. The client chooses the *request number* (`number`), also for the calls with which it opens and renews
+//! sessions. To *ask* is to send one *try* of a call to one node. The field `turn` numbers the tries of a call.
+//!
+//! The client has its *own* session, in which it numbers its writes. The cluster stores the response to each write, so
+//! that a repeated write is not applied twice. `first_incomplete` is the first sequence number that still lacks its
+//! response, and tells the cluster which stored responses it may forget. The client also renews the *kept* sessions,
+//! which the application has opened, for example for its locks.
+//!
+//! # The choice of a node
+//!
+//! `target` prefers the replica of this process, then the leader, and then the other linked nodes in rotation. Three
+//! fields of a call make it skip a node:
+//!
+//! * `avoid` applies to the next try only. It is the node that has just timed out (`on_time`), or has responded that it
+//!   is not the master (`retry`).
+//! * `silent` applies to all further tries, until that node responds. It is the last remote node that has let a try
+//!   (`on_time`) or a probe (`probe`) time out, or the leader that the local replica has lost (`on_response`).
+//! * `may_ask_silent` suspends `silent` for one try. `retry` sets it at every fourth pause, if the node that
+//!   responded is not the master, because the silent node may have become the leader.
 //!
 //! # Invariants
 //!
@@ -57,7 +73,7 @@ pub struct Client {
     probes: Probes,
     /// Writes that wait for a place in a session, oldest first.
     queue: BTreeSet<u64>,
-    /// Writes that were refused as busy. They pause before they return to `queue`.
+    /// Writes that were refused as busy, and have given up their place. They pause before they return to `queue`.
     put_off: BTreeSet<u64>,
     /// True if the session is to be closed as soon as no write of it is in flight.
     is_closing: bool,
@@ -183,13 +199,15 @@ impl Client {
     /// Sends a call to the node that is most likely to answer. Without any link, the call waits for the next one.
     fn ask(&mut self, now: Nanos, number: u64, effects: &mut Effects) {
         let Some(call) = self.calls.get(&number) else { return };
-        let Some(to) = self.target(call.avoid, call.silent.filter(|_| !call.may_ask_silent)) else {
+        let silent_to_skip = call.silent.filter(|_| !call.may_ask_silent);
+        let Some(to) = self.target(call.avoid, silent_to_skip) else {
             self.set_phase(number, CallPhase::Stranded);
             return;
         };
         let body = match &call.purpose {
             CallPurpose::Register => RequestBody::Register { ttl: self.config.ttl },
             CallPurpose::Renew(sessions) => {
+                // A renewal of the own session also tells the cluster which responses the client has received.
                 let own = sessions.iter().find_map(|session| self.own_session(*session));
                 RequestBody::Renew {
                     sessions: sessions.clone(),
@@ -244,14 +262,14 @@ impl Client {
     /// node to avoid is asked only if the only other one is silent. The silent node is asked only if there is no other
     /// one.
     fn target(&self, avoid: Option<NodeId>, silent: Option<NodeId>) -> Option<NodeId> {
-        let own = Some(self.config.node).filter(|_| self.config.local_replica);
-        if own.is_some() && own != avoid && own != silent {
-            return own;
+        let local = Some(self.config.node).filter(|_| self.config.local_replica);
+        if local.is_some() && local != avoid && local != silent {
+            return local;
         }
         let leader = self.leader.filter(|leader| self.links.contains(leader));
         let after = (Bound::Excluded(self.last_in_rotation), Bound::Unbounded);
-        let in_turn = self.links.range(after).chain(self.links.iter()).copied();
-        let candidates = || own.into_iter().chain(leader).chain(in_turn.clone());
+        let in_rotation = self.links.range(after).chain(self.links.iter()).copied();
+        let candidates = || local.into_iter().chain(leader).chain(in_rotation.clone());
         candidates()
             .find(|node| Some(*node) != avoid && Some(*node) != silent)
             .or_else(|| candidates().find(|node| Some(*node) != silent))
@@ -284,11 +302,11 @@ impl Client {
                 }
                 let call = &self.calls[&number];
                 let is_waiting_query = matches!(&call.purpose, CallPurpose::Read { query, .. } if query.waits());
-                let is_own = node == self.config.node;
+                let is_local = node == self.config.node;
                 self.change(number, |call| {
                     call.avoid = Some(node).filter(|_| !is_waiting_query);
                     // Nodes that have not noticed that a leader is frozen still name it. Do not wait for it again.
-                    if !is_waiting_query && !is_own {
+                    if !is_waiting_query && !is_local {
                         call.silent = Some(node);
                     }
                 });
@@ -305,6 +323,7 @@ impl Client {
         let silent = self.probes.end_round();
         let waits = self.calls.iter().filter_map(|(&number, call)| Some((number, call.waits_at()?)));
         let waits: Vec<(u64, NodeId)> = waits.filter(|(_, node)| *node != self.config.node).collect();
+        // Each node gets one probe per round. With a single link, a query could not move, so no probe is sent.
         let mut probed = BTreeSet::new();
         for (number, node) in waits {
             self.probes.schedule(now + self.config.timeout);
@@ -360,9 +379,9 @@ impl Client {
         }
         // The replica of this process has lost the leader, so this client probably cannot reach the leader either. A
         // query that waits would not notice that for seconds, and any other replica can serve it.
-        let own = self.config.node;
-        if response.result == Err(Denied::NotMaster) && response.leader.is_none() && call.waits_at() == Some(own) {
-            let lost = self.leader.filter(|leader| *leader != own);
+        let local = self.config.node;
+        if response.result == Err(Denied::NotMaster) && response.leader.is_none() && call.waits_at() == Some(local) {
+            let lost = self.leader.filter(|leader| *leader != local);
             self.change(number, |call| call.silent = call.silent.or(lost));
         }
         let is_new_leader = response.leader.is_some() && response.leader != self.leader;
@@ -429,6 +448,7 @@ impl Client {
         }
     }
 
+    /// Completes all queued writes with the refusal that the request for a session has received.
     fn refuse_queue(&mut self, answer: &Answer, effects: &mut Effects) {
         for number in std::mem::take(&mut self.queue) {
             self.end_write(number, Ok(answer.clone()), effects);
@@ -446,8 +466,8 @@ impl Client {
     /// node. So while there is no leader, three of four tries go to this replica, which keeps the load low during an
     /// election.
     fn retry(&mut self, now: Nanos, number: u64, denied: Denied, effects: &mut Effects) {
-        let (own, has_own) = (self.config.node, self.config.local_replica);
-        let has_leader = self.leader.is_some_and(|leader| leader != own && self.links.contains(&leader));
+        let (local, has_local_replica) = (self.config.node, self.config.local_replica);
+        let has_leader = self.leader.is_some_and(|leader| leader != local && self.links.contains(&leader));
         let factor = if denied == Denied::Busy { 1 } else { self.crowd_factor };
         self.change(number, |call| {
             if denied != Denied::Unknown {
@@ -458,8 +478,8 @@ impl Client {
             call.may_ask_silent = denied == Denied::NotMaster && call.has_paused_often();
             if let CallPhase::Asked(node, _) = call.phase {
                 call.silent = call.silent.filter(|silent| *silent != node);
-                let stays_with_own_replica = has_own && node == own && !has_leader && !call.has_paused_often();
-                call.avoid = Some(node).filter(|_| denied == Denied::NotMaster && !stays_with_own_replica);
+                let stays_local = has_local_replica && node == local && !has_leader && !call.has_paused_often();
+                call.avoid = Some(node).filter(|_| denied == Denied::NotMaster && !stays_local);
             }
             call.phase = CallPhase::Pausing(now + call.pause(number) * factor);
         });
@@ -623,6 +643,7 @@ impl Client {
         self.calls.get(&number).is_some_and(|call| !call.may_be_applied() && is_late(call))
     }
 
+    /// Renews the client's own session if that is due. The response schedules the next renewal.
     fn renew(&mut self, now: Nanos, effects: &mut Effects) {
         let ClientSession::Open(open) = &mut self.session else { return };
         if open.renew_at > now {
@@ -672,6 +693,7 @@ impl Client {
         }
     }
 
+    /// Handles the response to a renewal. `lease_start` is the time from which the TTL of the sessions counts.
     fn on_renewed(
         &mut self,
         now: Nanos,

@@ -12,10 +12,20 @@
 //! the P of its own profile. A node that is restarted with a shorter P must therefore stay down until the old promise
 //! has ended. Only lease reads depend on that.
 //!
-//! In the code, `waived` is true while this node has evidence that the last leader is dead, and `hard` is its epoch and
-//! vote. `contact` is the time and the sender of the last message from a leader, and `boot` is the time of a restart. A
-//! *batch* is one write to the disk, and a message with `after` leaves only when that batch is durable. The functions
-//! named `draw_*` return random times. Codes such as E3 name rules in `docs/internals/rules.md`.
+//! An election takes this path on the candidate: `on_election_deadline`, `pre_campaign`, `count_pre_votes`, `campaign`,
+//! `count_votes` and `win`. The voters respond in `on_pre_vote` and `on_vote`.
+//!
+//! The code uses these parts of `Consensus`:
+//!
+//! * `hard` is the epoch and the vote. They are written in a *batch*, which is one numbered write to the disk.
+//!   `hard_pending()` returns that batch until it is durable. A message with `after` waits for the batch that it names.
+//! * `contact` is the time and the sender of the last message from a leader, and `boot` is the time of a restart.
+//! * `waived` is true while this node has evidence that the last leader is dead.
+//! * `deadline` is the time of this node's next pre-vote. The functions named `draw_*` return random times for it.
+//! * `stalls_at()` is the time from which the disk counts as stalled, because a batch has waited for E.
+//! * `conf()` is the set of voters and learners. While the voters change, `outgoing` has the old voters.
+//!
+//! Codes such as E3 name rules in `docs/internals/rules.md`. `is_on(Bug::…)` is true only in tests that inject a bug.
 //!
 //! # Invariants
 //!
@@ -133,6 +143,7 @@ impl Consensus {
     pub(super) fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Vec<Effect>) {
         let is_epoch_invalid = message.epoch() > EPOCH_MAX;
         if matches!(message, Message::PreVote { .. } | Message::Vote { .. } | Message::AppendReply(_)) {
+            // If the sender was removed from the cluster, tell it so, or it would keep asking for votes.
             self.answer_outsider(from, effects);
         }
         if !self.is_founded() || from == self.node || self.role == Role::Halted || is_epoch_invalid {
@@ -205,7 +216,7 @@ impl Consensus {
         let may_not_stand = (self.is_sticky() && !is_on(Bug::BreaksOwnPromise)) || !self.is_electable(self.log.last());
         let own_vote = (!may_not_stand).then_some(true);
         match self.tally(own_vote) {
-            VoteTally::Won if !may_not_stand => self.campaign(false, effects),
+            VoteTally::Won if !may_not_stand => self.campaign(/* transfer */ false, effects),
             VoteTally::Lost => self.role = Role::Follower,
             VoteTally::Won | VoteTally::Pending => {}
         }
@@ -263,6 +274,7 @@ impl Consensus {
         self.leader = Some(self.node);
         self.votes.clear();
         (self.waived, self.election_grace) = (false, Duration::ZERO);
+        // Reset the fields that only a leader uses.
         self.elected_at = self.now;
         self.time_base = self.log.last_time();
         self.uncommitted = 0;
@@ -271,6 +283,7 @@ impl Consensus {
         self.health.reset();
         (self.is_lease_off, self.owes_surrender) = (false, false);
         self.reset_peers();
+        // The epoch begins with an empty entry, whose commit also commits the entries of earlier epochs.
         self.noop = self.write(Payload::Noop, effects).index;
         self.heartbeat_all(effects);
     }
@@ -330,8 +343,8 @@ impl Consensus {
     /// while the heartbeats arrive: on a long link, gossip suspects a healthy leader again and again, and only a
     /// follower serves its clients.
     pub(super) fn on_suspected(&mut self, node: NodeId, effects: &mut Vec<Effect>) {
-        let is_leader = self.leader == Some(node) && node != self.node;
-        if !is_leader || self.role != Role::Follower || !self.may_campaign() || self.now >= self.stalls_at() {
+        let suspects_leader = self.leader == Some(node) && node != self.node;
+        if !suspects_leader || self.role != Role::Follower || !self.may_campaign() || self.now >= self.stalls_at() {
             return;
         }
         let timeout = self.profile.election_timeout;
@@ -388,6 +401,7 @@ impl Consensus {
     /// that a quorum elects holds all committed entries. The condition protects entries that another voter has
     /// acknowledged and then lost with its disk.
     pub(super) fn is_electable(&self, last: LogId) -> bool {
+        // `required` is zero unless this node's own log lacks entries that a leader has called committed.
         let has_committed_entries = last.epoch >= self.required.epoch && last.index >= self.required.index;
         last >= self.log.last() && (has_committed_entries || is_on(Bug::ForgetsCommits))
     }
@@ -409,6 +423,7 @@ impl Consensus {
     pub(super) fn is_sticky(&self) -> bool {
         let timeout = self.profile.election_timeout;
         if self.role == Role::Leader {
+            // `quorum_contact` is the last time at which this leader is known to have reached a quorum.
             return self.now < self.lease_end() || self.now < self.quorum_contact() + timeout;
         }
         if self.now < self.promise_end() && !(self.waived && is_on(Bug::EvidenceWaivesPromise)) {

@@ -9,6 +9,12 @@
 //! which of them are durable. Codes such as C1 or E12 are rules in `docs/internals/rules.md`. Fields that begin with
 //! `told_` remember what was last reported, so that only changes are reported.
 //!
+//! A *configuration* (`conf`) is a set of voters and learners, as an entry of the log records it. A follower that hears
+//! from a leader *promises* to help no other node get elected for a short time, and the leader's lease rests on these
+//! promises. `is_on(Bug::…)` is true only in tests that inject a bug.
+//!
+//! Each step calls `begin`, then the handler of its input in one of the modules below, and then `finish`.
+//!
 //! # Invariants
 //!
 //! * At most one node is elected in any epoch. A vote is durable before it is sent.
@@ -78,7 +84,7 @@ use progress::FollowerProgress;
 use snapshot::Installing;
 use transfer::LeadershipTransfer;
 
-/// The configuration of a consensus core.
+/// The settings of a consensus core.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Config {
     /// This node.
@@ -115,7 +121,7 @@ pub struct Consensus {
     pending: VecDeque<PendingBatch>,
     /// The size of the commands in these batches, in bytes.
     unsaved: usize,
-    /// The position of this step's batch in the caller's effects. `None` between steps.
+    /// The position of this step's batch in the caller's effects. `None` until the step has something to write.
     open: Option<usize>,
     /// The commit index that was last written to a batch, as a hint for the next start.
     hinted: Index,
@@ -165,6 +171,7 @@ pub struct Consensus {
     time_base: ClusterTime,
     /// The index of the empty entry with which this leader has begun its epoch.
     noop: Index,
+    /// The progress of replication to each follower and learner.
     peers: Vec<FollowerProgress>,
     heartbeat_due: Nanos,
     /// The time at which the leader reports the commit index to followers that have not received it with an append.
@@ -183,13 +190,14 @@ pub struct Consensus {
     owes_surrender: bool,
     /// The index of the newest configuration whose removed nodes were told of their removal.
     told_leavers: Index,
+    /// The linearizable reads that this leader has not answered yet.
     reads: VecDeque<PendingRead>,
     /// The start of the last round of heartbeats for reads.
     read_round: Nanos,
 
     /// The role, the epoch and the leader that were last reported to the caller.
     told_role: (Role, Epoch, Option<NodeId>),
-    /// The lease that was last reported to the caller.
+    /// The lease that was last reported to the caller. Its epoch and its end are called the master's *authority*.
     told_authority: Option<MasterAuthority>,
 }
 
@@ -199,7 +207,7 @@ impl Consensus {
     pub fn new(config: Config, durable: Durable, now: Nanos) -> Self {
         let Durable { genesis, hard_state, snapshot, base, entries, commit_hint, .. } = durable;
         let snapshot = snapshot.map(|snapshot| snapshot.meta);
-        let covered = snapshot.as_ref().map_or(base, |meta| meta.last);
+        let snapshot_end = snapshot.as_ref().map_or(base, |meta| meta.last);
         let log = Log::after(base, snapshot.as_ref().map_or(ClusterTime(0), |meta| meta.time), entries);
         let mut confs = Vec::new();
         // The configuration of the snapshot, and those that begin after it (F16).
@@ -208,12 +216,12 @@ impl Consensus {
         } else if let Some(genesis) = &genesis {
             confs.push((base.index, ConfState { voters: genesis.voters.clone(), ..ConfState::default() }));
         }
-        for entry in log.from(covered.index.next()) {
+        for entry in log.from(snapshot_end.index.next()) {
             if let Payload::Config(conf) = &entry.payload {
                 confs.push((entry.id.index, conf.clone()));
             }
         }
-        let commit = commit_hint.clamp(covered.index, log.last().index);
+        let commit = commit_hint.clamp(snapshot_end.index, log.last().index);
         let mut core = Self {
             node: config.node,
             profile: config.profile,
@@ -230,7 +238,7 @@ impl Consensus {
             unsaved: 0,
             open: None,
             hinted: commit,
-            applied: covered.index,
+            applied: snapshot_end.index,
             is_applying_paused: false,
             snapshot,
             installing: None,
@@ -304,6 +312,7 @@ impl Consensus {
     /// while this node is in touch with a leader.
     pub fn campaign_now(&mut self, now: Nanos, effects: &mut Vec<Effect>) {
         self.begin(now);
+        // A node is *sticky* while it refuses to help with an election, because a leader was heard recently.
         let is_led = self.leader.is_some() && self.is_sticky();
         if matches!(self.role, Role::Follower | Role::PreCandidate) && !is_led && self.may_campaign() {
             self.pre_campaign(effects);
@@ -341,13 +350,16 @@ impl Consensus {
         self.is_eager = is_eager;
     }
 
-    /// Takes back the last [`Effect::Apply`] from this entry on, and applies nothing until
+    /// Pauses the applying of entries, because the caller needs more time for the entry `from`.
+    ///
+    /// This takes back the last [`Effect::Apply`] from that entry on, and applies nothing until
     /// [`Consensus::resume_applying`]. The caller must not answer reads of the same step that need these entries, or
     /// show a lease that needs them. It must not install a snapshot during the pause.
     pub(crate) fn pause_applying(&mut self, from: Index) {
         assert!(self.log.base().index < from && from <= self.applied, "a pause at an entry that was not handed out");
         self.applied = Index(from.0 - 1);
         self.is_applying_paused = true;
+        // The caller ignores a lease that needs the paused entries, so the lease has to be reported again later.
         if self.applied < self.noop {
             self.told_authority = None;
         }
@@ -503,6 +515,7 @@ impl Consensus {
         }
         self.advance_follower_reads(effects);
         self.tell(effects);
+        // The commit index is only a hint for the next start, so it is stored only if this step writes anyway.
         if self.open.is_some() && self.commit.index > self.hinted {
             self.hinted = self.commit.index;
             self.batch(effects).commit_hint = Some(self.hinted);

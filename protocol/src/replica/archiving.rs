@@ -11,6 +11,11 @@
 //! * `written`: up to this number, the node has the bundles that still wait for a quorum.
 //! * `complete`: up to this number, the node has all bundles, except for those that no voter has.
 //!
+//! `take_archive_work` feeds the archiver, and `on_archive` receives the reports. `advance_archiving` forwards this
+//! node's report or, on the master, calls `propose_archive_command`. Before the voters change, the master asks
+//! `archive_allows`. During such a change the configuration is *joint*: its two *halves* are the new voters and the old
+//! ones (`outgoing`).
+//!
 //! # Invariants
 //!
 //! * A bundle is logged as stored only if a quorum of the voters has reported it, in both halves of a joint
@@ -40,8 +45,8 @@ use crate::version::Version;
 pub(super) struct Archiving {
     /// The work that the caller has not taken yet. `None` if this node has no archiver.
     work: Option<Vec<ArchiveWork>>,
-    /// The facts that were last passed to the archiver: the catalog's stamp, which changes when a file must be written
-    /// or removed, the quota, and the nodes that must hold the files.
+    /// The facts that were last passed to the archiver, as `((stamp, quota), holders)`. The catalog's stamp changes
+    /// when a file must be written or removed. The holders are the nodes that must have the files.
     told: Option<((u64, u64), ArchiveHolders)>,
     /// The losses that the archiver of this node has found.
     losses: Losses,
@@ -57,7 +62,7 @@ pub(super) struct Archiving {
     /// The last proposal, and the time at which it may be repeated.
     in_flight: Option<(ArchiveCommand, Nanos)>,
     /// True while a change of the voters waits for files.
-    holds_change: bool,
+    is_change_waiting: bool,
 }
 
 impl Replica {
@@ -93,6 +98,7 @@ impl Replica {
         std::mem::take(work)
     }
 
+    /// Passes a client's read of the archive to the archiver. Without an archiver, the client has to ask another node.
     pub(super) fn ask_archive(&mut self, waiter: WaitingRequest, read: ArchiveRead, effects: &mut Effects) {
         let question = PendingArchiveRead { read, origin: waiter.origin, from: waiter.from, leader: self.leader() };
         match &mut self.archiving.work {
@@ -110,6 +116,7 @@ impl Replica {
         stats
     }
 
+    /// Handles a message from an archiver. Reports and this node's losses stay here, and all else goes to the archiver.
     pub(super) fn on_archive(&mut self, from: NodeId, message: Message) {
         match message {
             Message::Report(report) => {
@@ -135,13 +142,15 @@ impl Replica {
         if now < self.archiving.due_at {
             return;
         }
+        // `mastering` is set while this node is the master.
         if self.mastering.is_some() {
             self.archiving.due_at = now + self.profile.election_timeout;
-            self.decide_about_archive(now);
+            self.propose_archive_command(now);
         } else if let Some(leader) = self.consensus.leader().filter(|leader| *leader != self.node)
             && let Some(report) = self.archiving.reports.get(&self.node).filter(|_| self.part() != Part::Outside)
         {
             let catalog = self.state.catalog();
+            // A report that the leader has yet to act on is repeated sooner.
             let is_awaited = report.written > catalog.stored_through() || report.settings != catalog.settings();
             self.archiving.due_at = now + if is_awaited { self.profile.renewal } else { REPORT_EVERY };
             effects.send(leader, Message::Report(*report));
@@ -159,12 +168,13 @@ impl Replica {
         }
     }
 
-    fn decide_about_archive(&mut self, now: Nanos) {
+    /// Proposes the bundles that a quorum has written as stored, or else the settings that the voters agree on.
+    fn propose_archive_command(&mut self, now: Nanos) {
         let Some(conf) = self.consensus.conf() else { return };
         let (archiving, catalog) = (&self.archiving, self.state.catalog());
         let halves = [&conf.voters, &conf.outgoing].into_iter().filter(|half| !half.is_empty());
         // While the voters change, a bundle needs a quorum of the old voters and a quorum of the new ones.
-        let through = halves.map(|half| archiving.stored_by(half)).min().unwrap_or(0);
+        let through = halves.map(|half| archiving.written_by_quorum(half)).min().unwrap_or(0);
         let settings = archiving.settings_of(&conf.voters, catalog.settings());
         let command = if through > catalog.stored_through() {
             self.archiving.proposed = self.archiving.proposed.max(through);
@@ -195,11 +205,13 @@ impl Replica {
         self.archiving
             .reports
             .retain(|node, _| *node == self.node || !self.known_nodes.is_displaced(*node, &old_voters));
+        // These are the nodes that have recently responded to this leader, and keep up with its log.
         let heard = self.consensus.heard(now);
         self.archiving.forget_voters_that_are_down(now, old, |node| *node == self.node || heard.contains(node));
         let is_allowed = self.archiving.keeps_files(stored, old, voters, |node| heard.contains(node));
         // Log the wait only when it begins.
-        if !std::mem::replace(&mut self.archiving.holds_change, !is_allowed) && !is_allowed {
+        let was_waiting = std::mem::replace(&mut self.archiving.is_change_waiting, !is_allowed);
+        if !was_waiting && !is_allowed {
             effects.note("the voters change as soon as enough of the new ones have copied the archive");
         }
         if !is_allowed {
@@ -230,6 +242,7 @@ impl Archiving {
         new: &BTreeSet<NodeId>,
         is_working: impl Fn(&NodeId) -> bool,
     ) -> bool {
+        // `before` and `after` count the old and the new voters that have all files. `None` means no report.
         let is_complete = |node: &NodeId| self.reports.get(node).map(|report| report.complete >= stored);
         // A working voter whose report has not arrived yet probably has the files.
         let before = old.iter().filter(|node| is_complete(node).unwrap_or(is_working(node))).count();
@@ -244,13 +257,13 @@ impl Archiving {
             |node| self.reports.get(node).filter(|report| report.written >= stored).map(|it| it.complete);
         let mut leaving = old.iter().filter(|node| is_working(node) && !new.contains(node));
         let staying = || new.iter().filter(|node| is_working(node) || !old.contains(node));
-        leaving.all(|left| {
-            complete_up_to(left).is_some() && staying().all(|node| complete_up_to(node) == complete_up_to(left))
+        leaving.all(|leaver| {
+            complete_up_to(leaver).is_some() && staying().all(|node| complete_up_to(node) == complete_up_to(leaver))
         })
     }
 
     /// Returns the serial number up to which a quorum of these voters has written the bundles.
-    fn stored_by(&self, voters: &[NodeId]) -> u64 {
+    fn written_by_quorum(&self, voters: &[NodeId]) -> u64 {
         let needed = if is_on(Bug::ArchivesOnOneDisk) { 1 } else { quorum(voters.len()) };
         self.reported(voters, |report| report.written).into_iter().nth_back(needed - 1).unwrap_or(0)
     }

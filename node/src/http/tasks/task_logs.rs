@@ -1,8 +1,14 @@
 //! The route `/v1/tasks/{id}/logs`: the output of an attempt, also while it runs.
 //!
-//! The output is on the node that ran the attempt. Any other node reads it there through the port for links, part by
-//! part, and passes it on. If that fails or is slow, the copy of a failed attempt's log is used instead. If the task's
-//! record has expired, the task history names the node.
+//! The *log* of an attempt is what it has printed. The *original* is on the node that ran the attempt. Any other node
+//! reads it there through the port for links, and passes it on. Each read returns a *part*: a range of bytes with its
+//! position in the log. A *view* selects what to read: stdout, stderr or both, and all of it or only its end.
+//!
+//! If an attempt has failed, the cluster also keeps a *copy* of the end of its log. The copy is used if the original is
+//! missing or slow. If the task's record has expired, the task history names the node.
+//!
+//! `show` finds the attempt with `AttemptOutput::find`, and reads with `AttemptOutput::part`: once for `wait`, and
+//! otherwise repeatedly in a `LogStream`. `state.answer` awaits a call to the cluster, and converts its error.
 //!
 //! | parameter | response |
 //! |---|---|
@@ -101,8 +107,8 @@ fn node_of(task: &TaskView, attempt: Attempt) -> Result<NodeId, Diagnostic> {
     {
         return Ok(node);
     }
-    let assigned = task.history.iter().rev().filter(|line| line.attempt == attempt.number);
-    let mut nodes = assigned.filter_map(|line| match line.what {
+    let events = task.history.iter().rev().filter(|line| line.attempt == attempt.number);
+    let mut nodes = events.filter_map(|line| match line.what {
         HistoryEvent::Assigned(node) => Some(node),
         _ => None,
     });
@@ -140,6 +146,7 @@ struct AttemptOutput {
     attempt: Attempt,
     /// The node that ran the attempt, or the reason why it is unknown.
     node: Result<NodeId, Diagnostic>,
+    /// True if the task still has its record, and false if it was found only in the task history.
     has_record: bool,
     /// True if the task is done and still has its result.
     has_result: bool,
@@ -148,6 +155,7 @@ struct AttemptOutput {
 impl AttemptOutput {
     /// Finds the attempt with this number, or the last one. The reads also check that the client may see the task.
     async fn find(state: HttpState, client: Client, id: TaskId, number: Option<u32>) -> Result<Self, Diagnostic> {
+        // A wait of zero only reads the task's record.
         let record = state.answer(client.wait(id, Duration::ZERO)).await;
         let task = match record {
             Err(error) if error.code == Code::NotFound => return Self::find_past(state, client, id, number).await,
@@ -229,13 +237,15 @@ impl AttemptOutput {
     async fn read_copy(&self, view: LogView, offset: u64) -> Option<Part> {
         let file = self.state.node.files().filter(|_| view.stream.is_none())?.failed_log(self.attempt);
         let file = tokio::time::timeout(COPY_TIMEOUT, file).await.ok()??;
+        // The first read finds the end of the log, from which the start of a requested tail is computed.
         let whole = log_part(file.clone(), 0)?;
         log_part(file, offset.max(view.start(whole.offset + whole.bytes.len() as u64)))
     }
 
     /// Reads at the node that ran the attempt.
     async fn read_original(&self, view: LogView, offset: u64, wait: Duration) -> Result<Part, Diagnostic> {
-        let (Self { state, attempt, .. }, node) = (self, self.node.clone()?);
+        let Self { state, attempt, .. } = self;
+        let node = self.node.clone()?;
         // A stopping node cuts a waiting read short with an empty part. It completes a read without a wait, because
         // there an empty part would mean that no further output exists.
         let stopping = async {
@@ -268,6 +278,8 @@ impl AttemptOutput {
     /// its tail, which is safe because the response names its position.
     async fn supported_view(&self, view: LogView) -> Result<LogView, Diagnostic> {
         let client = self.state.node.client();
+        // `LogView::SINCE` is the cluster version that introduced views. `require` fails in an older cluster, whereas
+        // `speaks` returns false.
         if view.stream.is_some() {
             self.state.answer(client.require(LogView::SINCE)).await?;
         } else if view.tail_bytes.is_some() && !self.state.answer(client.speaks(LogView::SINCE)).await? {
@@ -276,8 +288,8 @@ impl AttemptOutput {
         Ok(view)
     }
 
-    /// Asks the node that ran the attempt. The client need not ask further nodes after an error, because they would ask
-    /// the same one.
+    /// Asks the node that ran the attempt. Every failure is reported as "not found", so that the HTTP client does not
+    /// retry at other nodes, which would only ask the same node again.
     async fn read_remote(&self, node: NodeId, question: OutputQuestion, view: LogView) -> Result<Part, Diagnostic> {
         let members = self.state.node.members();
         let (attempt, name) = (self.attempt, name_of(&members, node));
@@ -305,7 +317,7 @@ impl AttemptOutput {
         }
     }
 
-    /// Returns true if the grant of the attempt is live.
+    /// Returns true if the cluster still has this attempt assigned to a worker.
     async fn is_granted(&self) -> Result<bool, Diagnostic> {
         let Attempt { task, number } = self.attempt;
         let task = self.state.answer(self.client.wait(task, Duration::ZERO)).await?;
@@ -330,6 +342,7 @@ impl LogStream {
         loop {
             let Part { offset, bytes, is_last } = std::mem::take(&mut self.part);
             if !bytes.is_empty() {
+                // Leave an empty part at the new position, so that the next call reads from there.
                 self.part = Part { offset: offset + bytes.len() as u64, bytes: Bytes::new(), is_last };
                 return Ok(Some((bytes, self)));
             }

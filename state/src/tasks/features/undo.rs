@@ -7,8 +7,12 @@
 //! task is pending until [`ClusterTime::NEVER`].
 //!
 //! In this file, a *record* is an undo record, and `self.records` in `Tasks` is the table of the tasks themselves. The
-//! variable `by` is the id of an undo task. The parameter `step` is the context of the command that is being applied,
-//! and not a step of a workflow.
+//! method `Tasks::record` creates a task. The *original* task is the task whose attempt is undone, and `by` is the id
+//! of its current undo task. These two form a *pair*. The parameter `step` is the context of the command that is being
+//! applied, and not a step of a workflow.
+//!
+//! `add_undo` adds a record. When the attempt has ended, `undo_next` submits the last record, and `follow_undo`
+//! continues each time that an undo task has ended.
 //!
 //! # Invariants
 //!
@@ -46,10 +50,11 @@ pub(in crate::tasks) struct Undo {
     records: OrdMap<(TaskId, u32), Arc<TaskDefinition>>,
     /// The tasks whose last attempt is being undone, each with its current undo task.
     running: OrdMap<TaskId, Undoing>,
-    /// The reverse of `running`: for each undo task, the original task. Such an entry is called a *pair* below.
+    /// The reverse of `running`: for each undo task, the original task.
     tasks: OrdMap<TaskId, TaskId>,
     /// Size of all records, in bytes.
     bytes: u64,
+    /// The sum of the hashes of all records and pairs, which is updated with each change.
     digest: Sum,
 }
 
@@ -152,6 +157,7 @@ impl Undo {
         Some(undo)
     }
 
+    /// Adds a pair.
     fn begin(&mut self, task: TaskId, undoing: Undoing) {
         self.digest.add(fingerprint(Tag::Undoing, &(task, undoing)));
         self.tasks.insert(undoing.by, task);
@@ -201,8 +207,8 @@ impl Tasks {
         if self.undo.tasks.contains_key(&id) {
             return Err(Refused::Invalid(format!("{id} is an undo task, and cannot be undone itself")));
         }
-        // Undo tasks wait until the attempt has stopped. If a task survives outages, the end of its session does not
-        // prove that.
+        // Undo tasks wait until the attempt has stopped. Normally, the end of the worker's session proves that. But
+        // with the option `survive_outage`, an attempt keeps running while its worker is cut off from the cluster.
         let survives = self.records.get(&id).is_some_and(|stored| !stored.record().options.survive_outage().is_zero());
         if survives || !undo.options.survive_outage.is_zero() {
             return Err(Refusal::new(RefusalCode::UNDONE_SURVIVOR).into());
@@ -236,18 +242,19 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         let plan = (!pause.is_zero()).then(|| TaskPlan { start: Some(When::In(pause)), ..TaskPlan::default() });
+        // The undo task of a closing task is retained at least as long as that task and its ancestors.
         let spec = TaskSpec { keep: undo.spec.keep.max(self.keep_of_closing(id)), ..undo.spec.clone() };
         let options = Options { submitter: self.submitter_of(id), ..undo.options.clone() };
         let by = self.record(&spec, plan.as_ref(), Some(&options.into()), step).task;
         self.undo.begin(id, Undoing { by, not_before });
         if self.workflows.is_closing(id) {
-            // The undo task must wait for the `one_per` key of the closing task, because another task may have taken
-            // that key while the closing task slept.
+            // Tasks with the same `one_per` key run one at a time. The undo task must wait for the key of the closing
+            // task, because another task may have taken that key while the closing task slept.
             let key = TaskLimits { one_per: self.permits.named_by(id).one_per, ..TaskLimits::default() };
             self.add_limits(by, &key, undo.spec.priority);
         }
         // After a restore or a recovery, the undo task is held for an operator if the original cluster may have run it,
-        // or may have continued the workflow.
+        // or may have continued the workflow (`is_inherited`). `in_doubt` has the marks for such uncertain tasks.
         let may_have_run = self.in_doubt.has(InDoubtMark::Undo, id) && undo.spec.delivery == Delivery::AtMostOnce;
         if may_have_run || (undo.options.undoes_step && self.is_inherited(id)) {
             self.mark_in_doubt(by, InDoubtMark::Start);
@@ -279,6 +286,7 @@ impl Tasks {
         if self.undo_next(id, not_before, Duration::ZERO, step) {
             return;
         }
+        // If the original task is closing, submit the next undo task of its steps, or end the closing.
         self.go_on_closing(id, step);
         // The original task may have ended, and its record may have expired.
         if self.state(id) == Some(TaskState::Pending { not_before: ClusterTime::NEVER }) {

@@ -3,6 +3,11 @@
 A stored value names its own types. Suppose that a deployment changes the return annotation of a step from ``int`` to a
 dataclass. The new code would then fail on the old value. Only the outer types and the item types of containers are
 compared. An annotation that cannot be evaluated accepts every value.
+
+``returned_by`` finds the expected type, and ``fitted`` checks a value against it. A value *fits* if it has that type,
+or is plain JSON that can be converted to it, such as a dictionary for a dataclass. A *model* is a pydantic model.
+``decoder_of`` returns the decoder of a class with a known encoding, such as a date. ``stable`` gives a set an order
+that is the same in every process, and ``plain_type`` is like ``type``, but takes such a set for an ordinary one.
 """
 
 from __future__ import annotations
@@ -48,7 +53,9 @@ def fitted(value: Any, wanted: Any) -> Any:
     if origin is Literal or not isinstance(cls, type) or _is_unchecked(cls):
         return value
     try:
-        fit = _with_fitted_items(value if _is_instance(value, cls) else _converted(value, cls), arguments)
+        instance = value if _is_instance(value, cls) else _converted(value, cls)
+        fit = _with_fitted_items(instance, arguments)
+        # `MAPPINGS` has the constructors of the classes that are stored as a plain `dict`, such as `defaultdict`.
         return MAPPINGS[cls](fit) if cls in MAPPINGS and type(fit) is dict else fit
     except ValueError:
         raise
@@ -88,6 +95,7 @@ def _is_unchecked(cls: type) -> bool:
 
 def _is_instance(value: Any, cls: type) -> bool:
     """Return true if a value is an instance of a class, or of the base class as which that class is encoded."""
+    # A class with `_fields` is a named tuple.
     if issubclass(cls, Enum) or hasattr(cls, "_fields") or dataclasses.is_dataclass(cls):
         return isinstance(value, cls)
     if models.is_model(cls):
@@ -125,13 +133,15 @@ def _with_fitted_items(value: Any, arguments: tuple[Any, ...]) -> Any:
     """Return a container with fitted items. Keys are not compared, since a result has them as text."""
     if type(value) is dict and len(arguments) == 2:
         return {key: fitted(item, arguments[1]) for key, item in value.items()}
+    # Older versions of Python give the empty tuple, `tuple[()]`, the arguments `((),)`.
     if plain_type(value) not in (list, tuple, set, frozenset) or not arguments or arguments == ((),):
         return value
     # `list[int]` and `tuple[int, ...]` have one type for all items. `tuple[int, str]` has a type for each position.
     is_uniform = len(arguments) == 1 or arguments[1] is Ellipsis
     if not is_uniform and len(arguments) != len(value):
         raise ValueError(f"it has {len(value)} items, and the code expects {len(arguments)}")
-    return stable(plain_type(value)(map(fitted, value, [arguments[0]] * len(value) if is_uniform else arguments)))
+    item_types = [arguments[0]] * len(value) if is_uniform else arguments
+    return stable(plain_type(value)(map(fitted, value, item_types)))
 
 
 #: The types that are never built from a string, because its meaning would be ambiguous.

@@ -4,6 +4,9 @@ The order is: arguments, ``TENURE_NODES``, a context of ``tenure context``, the 
 started last and still runs, and ``127.0.0.1:7480``. A *context* is a named set of addresses and credentials in the
 user's file ``context.toml``. The second half of this module parses that file, because Python has no TOML parser before
 3.11.
+
+The result is a :class:`Place`. Tokens are wrapped in ``Hidden``, a string that tracebacks do not show. ``Dev``
+describes one running ``tenure dev``, the local cluster for development.
 """
 
 from __future__ import annotations
@@ -49,8 +52,10 @@ class Place:
 
     def packed(self) -> tuple[Any, ...]:
         """Return plain data for a message to another process."""
-        token, file = self.token and self.token.encode(), self.authority_file and str(self.authority_file)
-        return self.nodes, token, self.authority, file, self.dev and (self.dev_directory, *self.dev)
+        token = self.token and self.token.encode()
+        file = self.authority_file and str(self.authority_file)
+        dev = self.dev and (self.dev_directory, *self.dev)
+        return self.nodes, token, self.authority, file, dev
 
     @staticmethod
     def unpacked(fields: Sequence[Any]) -> Place:
@@ -80,7 +85,8 @@ def find(
 
 def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, context: str | None) -> Place:
     # A context that is given as an argument overrides TENURE_NODES.
-    listed = _addresses(nodes if nodes is not None else "" if context else os.environ.get("TENURE_NODES", ""))
+    from_environment = "" if context else os.environ.get("TENURE_NODES", "")
+    listed = _addresses(nodes if nodes is not None else from_environment)
     context = context or (os.environ.get(WORKER_CONTEXT) if nodes is None else None)
     saved = _saved(context) if context or not listed else {}
     if "secret" in saved:
@@ -90,12 +96,15 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
             "and save a context with --token-file and --ca",
         )
     listed = listed or _addresses(saved.get("nodes", ()))
+    # If nothing names a cluster, look for the files that a running `tenure dev` has written.
     directory = None if listed else str(_tenure_directory("XDG_STATE_HOME", ".local/state").absolute())
     dev = newest_dev(directory) if directory else None
     listed = dev.nodes if dev else listed
+    # `masked` changes a text only if there is a token in it.
     if any(masked(node) != node for node in listed):
         raise _unusable("the address of a node contains a token", "give the token with `token` or TENURE_TOKEN")
     token = _token(token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token"))
+    # A CA file that is named here is read now. A context has the certificates themselves, and may name their file.
     ca = ca or os.environ.get("TENURE_CA")
     file = _path(ca).absolute() if ca else _trusted_ca_file(saved.get("authority_file"))
     authority = _read(file) if ca and file else saved.get("authority")
@@ -126,6 +135,7 @@ def _path(name: str) -> Path:
 
 
 def _addresses(nodes: str | Sequence[str]) -> tuple[str, ...]:
+    """Return the normalised addresses in a list, or in a string with commas."""
     words = nodes.split(",") if isinstance(nodes, str) else nodes
     bare = (word.strip().rstrip("/") for word in words)
     return tuple(_address(word) for word in bare if word)
@@ -157,6 +167,7 @@ def _saved(name: str | None) -> Mapping[str, Any]:
 
 
 def _tenure_directory(variable: str, default: str) -> Path:
+    """Return ``TENURE_CONTEXT``, or else ``tenure`` in the XDG directory of this variable or in its default."""
     if os.environ.get("TENURE_CONTEXT"):
         return _path(os.environ["TENURE_CONTEXT"])
     base = os.environ.get(variable)
@@ -234,6 +245,7 @@ def _unquoted_key(part: str) -> str:
 
 
 def _matched(pattern: re.Pattern[str], text: str, at: int) -> re.Match[str]:
+    """Match a pattern at the offset ``at``, or raise an error that names the line."""
     found = pattern.match(text, at)
     if found is None:
         line = text.count("\n", 0, at) + 1

@@ -2,7 +2,13 @@
 
 The *supervisor* is the part of a worker that talks to the cluster, and its children run the functions of tasks.
 ``Child`` is the supervisor's end of the socket to one of them (see ``messages``). ``ChildThread`` and ``ChildProcess``
-add the start and the end of the thread or the process.
+add the start and the end of the thread or the process. The *pool* is the part of the supervisor that owns the children.
+
+One thread per child runs ``_serve``. It calls ``_read``, which passes messages to the pool until the child has ended,
+and then reports that end. A process has a second thread, ``_wait``, which waits for its exit and then stops the reader.
+
+A process whose attempts have resources, such as a GPU, also has a *janitor*: a separate process that kills the programs
+that the child has left behind. A *survivor* is such a program that still runs after SIGKILL.
 """
 
 from __future__ import annotations
@@ -40,21 +46,21 @@ class Listener(Protocol):
         """Handle messages of a child."""
 
     def on_child_exit(self, child: Child, end: str) -> None:
-        """Handle the end of a child, after its last message."""
+        """Handle the end of a child, after its last message. ``end`` describes it, as in "has ended"."""
 
 
 class Child:
     """The connection to a child. A message never blocks its sender, although the child may not read for long."""
 
-    def __init__(self, end: socket.socket, listener: Listener) -> None:
+    def __init__(self, our_socket: socket.socket, listener: Listener) -> None:
         #: False until :meth:`admit`. The child gets no message before that, so its process does not import the
         #: application yet.
         self.is_admitted = False
         #: Set when the pool closes. No other child will get this child's resources, so its end need not wait for
         #: programs that have survived SIGKILL, such as the programs of another user.
         self.is_last = threading.Event()
-        self._channel = Channel(end)
-        end.setblocking(False)  # On macOS, `send` ignores MSG_DONTWAIT.
+        self._channel = Channel(our_socket)
+        our_socket.setblocking(False)  # On macOS, `send` ignores MSG_DONTWAIT.
         self._listener = listener
         self._sending = threading.Lock()
         #: The messages that will be sent together with the next ones.
@@ -77,6 +83,7 @@ class Child:
             self._staged += frames(*messages)
 
     def send(self, *messages: Message) -> None:
+        """Send these messages and the staged ones. Before :meth:`admit`, they are only staged."""
         if messages:
             self.stage(*messages)
         if not self.is_admitted:
@@ -111,20 +118,22 @@ class Child:
         return "has ended"
 
     def _serve(self) -> None:
-        end = "is lost"
+        how_it_ended = "is lost"
         try:
-            end = self._read()
+            how_it_ended = self._read()
         finally:
             with suppress(OSError):
                 self._channel.socket.shutdown(socket.SHUT_RDWR)
             with self._sending, self._channel.sending:
                 self._channel.socket.close()
-            self._listener.on_child_exit(self, end)
+            self._listener.on_child_exit(self, how_it_ended)
 
     def _write_backlog(self) -> None:
         while True:
             with self._sending:
-                data, self._backlog = self._backlog, bytearray() if self._backlog else None
+                # Take the waiting bytes. If there are none, `None` tells `send` that this thread has ended.
+                data = self._backlog
+                self._backlog = bytearray() if data else None
             if not data:
                 return
             with self._channel.sending, suppress(OSError):
@@ -178,17 +187,19 @@ class ChildProcess(Child):
         command = [sys.executable, *flags, "-c", _PROGRAM, str(Path(__file__).parents[2]), str(theirs.fileno())]
         pipes = {"stdout": subprocess.PIPE, "stderr": subprocess.PIPE, "bufsize": 0}
         variables = environment_with(env) if env else None
+        # `THREADS` is OMP_NUM_THREADS. If it is set, none of the defaults applies.
         if limits and THREADS not in (inherited := variables or os.environ):
             variables = {**limits, **inherited}
         with theirs:
             try:
+                # A `Tied` process has its own process group, and does not outlive this process.
                 self._tied = Tied(command, signal.SIGKILL, pass_fds=[theirs.fileno()], env=variables, **pipes)
             except OSError:
                 ours.close()
                 raise
         advise_memory(self._tied.process.pid, env or {})
-        # Programs that a task starts could keep its resources. They inherit the mark, by which the janitor, a helper
-        # process, finds and kills them when this child has ended (see `_processes/marks.py`).
+        # Programs that a task starts could keep its resources. So the child gets a *mark*, a number that they inherit,
+        # by which the janitor finds and kills them when this child has ended (see `_processes/marks.py`).
         mark = give_mark(self._tied.process.pid) if env else None
         try:
             self._janitor = Janitor(self._tied.process.pid, mark) if mark else None
@@ -231,7 +242,8 @@ class ChildProcess(Child):
         written: list[Message] = []
         for source, _ in events.poll(0):
             if source in pipes and (data := os.read(source, READ_MAX)):
-                written.append(Output(0, data, pipes[source]))
+                # A pipe does not tell which attempt has written, and the fencing token 0 stands for that.
+                written.append(Output(fence=0, data=data, stream=pipes[source]))
             elif source in pipes:
                 events.unregister(source)
         self._listener.on_messages(self, written + (messages or []))
@@ -245,6 +257,7 @@ class ChildProcess(Child):
         self._stop_reading()
 
     def _wait_with_descendants(self, janitor: Janitor) -> None:
+        """Wait until the process and its survivors have ended. A survivor that stays for long is reported."""
         notice = threading.Timer(SURVIVOR_TIME, self._report_survivor, [janitor])
 
         def kill() -> None:
@@ -260,7 +273,7 @@ class ChildProcess(Child):
     def _report_survivor(self, janitor: Janitor) -> None:
         if pid := janitor.survivor():
             text = f"[tenure: process {pid} has not ended at SIGKILL; its task keeps its resources until it ends]\n"
-            self._listener.on_messages(self, [Output(0, text.encode(), 2)])
+            self._listener.on_messages(self, [Output(fence=0, data=text.encode(), stream=2)])
 
 
 def _killed(number: int) -> str:

@@ -2,6 +2,9 @@
 
 ``Workflow.step`` creates a :class:`CodeRun` for each try of a step without a stored outcome. The *code* is the function
 that the application has passed to ``step``. It may be blocking or ``async``, and may have a time limit.
+
+While the code runs, ``steps.within`` makes a ``RunningStep`` the current step, which collects the code's effects. A
+``Mistake`` is a wrong use of the API. It is raised to the caller, and is never stored as the outcome of the step.
 """
 
 from __future__ import annotations
@@ -69,6 +72,7 @@ class CodeRun:
         except asyncio.TimeoutError:
             self.has_timed_out = True
             self.error = TimeoutError(f"the step `{self.step.name}` has exceeded its time limit of {self._timeout:g} s")
+        # The step remembers a mistake, so that it counts even if the code has caught it.
         if isinstance(mistake := self.step.mistake or self.error, Mistake):
             raise mistake
         if inspect.iscoroutine(self._value):
@@ -76,12 +80,14 @@ class CodeRun:
             raise Mistake(f"the code of the step `{self.step.name}` is `async`; run it with `await step_async(…)`")
 
     def outcome(self) -> dict[str, Any]:
-        """Return the fields that store the end of the code."""
-        step, took = self.step, {"took_ms": int((time.monotonic() - self._began) * 1000)}
+        """Return the fields of the request that stores the outcome: the value or the error, effects and duration."""
+        step = self.step
+        took = {"took_ms": int((time.monotonic() - self._began) * 1000)}
         texts = {"output": _output_of(step.name, self._value)} if self.error is None else error_fields(self.error)
         if len(sys.modules) > self._module_count:
             _warn_of_imports(step.name, [*sys.modules][self._module_count :], "".join(texts.values()))
-        return {**texts, **({"effects": _effects_of(step)} if step.effects and self.error is None else {}), **took}
+        effects = {"effects": _effects_of(step)} if step.effects and self.error is None else {}
+        return {**texts, **effects, **took}
 
     def _run_blocking(self) -> ValueAndError:
         if self._timeout is None:
@@ -105,7 +111,8 @@ class CodeRun:
 
     def _call_code(self) -> ValueAndError:
         try:
-            # A thread stays in the step after a timeout or a cancellation.
+            # The step is entered again here, because this thread may continue after `run` has left it on a timeout or
+            # a cancellation. `ending_children` makes a process that the code has forked exit at the end of the block.
             with state_of(self._attempt).steps.within(self.step), ending_children():
                 return self._code(), None
         except Exception as error:
@@ -152,6 +159,7 @@ def is_wrong_call(code: partial[Any], error: Exception) -> bool:
 
 
 def _output_of(name: str, value: Any) -> str:
+    """Return the value of a step as the JSON text to store. Raises :class:`Mistake` if it cannot be stored."""
     try:
         output = "" if value is None else json_text(to_json(value, is_exact=True))
         # Decode the value once, to make sure that later attempts can read it.
@@ -176,6 +184,7 @@ def _effects_of(step: RunningStep) -> Any:
 def _warn_of_imports(name: str, modules: list[str], stored: str) -> None:
     """Warn of a stored class whose module only the step has imported. A later process skips the step and its import."""
     for module in modules:
+        # The stored JSON names a class by a string that begins with its module and a colon.
         if f'["{module}:' in stored:
             text = "the step `%s` imports `%s` and stores one of its classes; import it at the top, for later attempts"
             logging.getLogger("tenure").warning(text, name, module)

@@ -16,6 +16,12 @@ A later attempt *repeats* a stored race when the same step wins again, or when a
 
 The sequencer (``sequencer.py``) collects the losers of each outcome in a ``Reaction``, and passes that to
 ``Races.decide``. A stored race that the attempt has not repeated yet is *pending*.
+
+An *operation* is a step, a sleep or a wait that the function awaits, and a *branch* is an asyncio task of the function.
+A ``Record`` is a stored step, and ``Records.earlier`` has the steps that earlier attempts have reached. The cluster
+numbers the steps in the order of their ends: that is ``end_order`` in a record, and ``Records.orders`` by name.
+``began_since(a, b)`` is true if the cluster knows that step ``a`` began at or after the end of step ``b``. To *pause*
+the task, a method returns a ``Suspended``.
 """
 
 from __future__ import annotations
@@ -43,7 +49,7 @@ class Reaction:
     winner: str
     #: The branch that has received the outcome.
     task: asyncio.Task[Any] | None
-    #: The logical time (``Operations.changes``) at which the reaction began.
+    #: The logical time at which the reaction began. That time is a counter of this attempt (``Operations.changes``).
     began: int
     #: The operations in the other branches of a ``wait`` or ``as_completed``. They lose if the winner's branch ends.
     rivals: list[Operation]
@@ -51,7 +57,7 @@ class Reaction:
     losers: dict[str, bool] = field(default_factory=dict)
     #: The number of losers that :meth:`Races.decide` has seen.
     decided: int = 0
-    #: The stored race that it has repeated.
+    #: The stored race that this reaction has repeated.
     race: Record | None = None
 
 
@@ -77,6 +83,7 @@ class Races:
 
     def winner_over(self, name: str) -> str | None:
         """Return the winner of a stored race in which this step has yet to lose."""
+        # `_by_loser` is cached, so it must not be used before the steps of earlier attempts are loaded.
         races = self._by_loser.get(name, ()) if self._records.is_read else ()
         return next((it["name"] for it in races if self._is_pending(it)), None)
 
@@ -104,6 +111,7 @@ class Races:
             return None
         self._repeated.add(race["name"])
         # A race stays in the step of its first winner, even if a deployment has renamed that step.
+        # The race is stored again if it has new losers, and has room for them.
         if len(race["losers"]) < LOSERS_MAX and reaction.losers.keys() - race["losers"]:
             self.unstored[race["name"]] = reaction
         return None
@@ -132,8 +140,8 @@ class Races:
         """
         wins = f"`{reaction.winner}` wins a race against"
         known = reaction.race["losers"] if reaction.race else ()
-        dropped = (it for it in reaction.losers if it not in known and not self._has_only_come_early(it, reaction))
-        if loser := next(filter(self._was_received, dropped), None):
+        new_losers = (it for it in reaction.losers if it not in known and not self._has_only_come_early(it, reaction))
+        if loser := next(filter(self._was_received, new_losers), None):
             return _pause(f"{wins} `{loser}`, whose outcome an earlier attempt has received")
         if not reaction.race and (
             race := next((it for it in self._pending() if self._is_replaced(it, reaction)), None)
@@ -148,7 +156,8 @@ class Races:
         Work outside of steps may then have delayed it in that attempt. Its outcome still returns in the same order.
         """
         step, winner = self._records.get(loser), self._records.get(reaction.winner)
-        return reaction.losers[loser] and step is not None and winner is not None and began_since(step, winner)
+        may_still_return = reaction.losers[loser]
+        return may_still_return and step is not None and winner is not None and began_since(step, winner)
 
     def _was_received(self, name: str) -> bool:
         """Return true if the function has received the outcome of this step in an earlier attempt.
@@ -166,13 +175,17 @@ class Races:
         It does not if the function is still on its way to the pending race, or has already passed it.
         """
         winner = self._records.get(reaction.winner)
-        # A checkpoint skips races. A replay resets `attempt` to 0, and may repeat any race in front of this one. If the
-        # stored race began after the end of the new winner, it still lies ahead.
+        # The stored race does not count as replaced in these cases:
+        # - The task has a checkpoint, from which the function may resume behind the race.
+        # - The race has the `attempt` 0, so it is from a dead task that this one replays. The replay may repeat any
+        #   race in front of it.
+        # - The new winner has no record, or the stored race began after its end and so still lies ahead.
         if self._records.has_checkpoint or not race.get("attempt") or winner is None or began_since(race, winner):
             return False
         # The function has passed the stored race if it received the step after that race before this reaction.
         following = (it["name"] for it in self._records.earlier if it is not race and began_since(it, race))
-        return self.received.get(next(following, ""), inf) >= reaction.began
+        following_received_at = self.received.get(next(following, ""), inf)  # Infinite if it was not received.
+        return following_received_at >= reaction.began
 
     def _pending(self) -> Iterator[Record]:
         return filter(self._is_pending, self._by_winner.values())

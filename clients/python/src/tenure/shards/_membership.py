@@ -2,7 +2,11 @@
 
 The cluster divides the shards of a set among its members. When another member joins, the cluster *revokes* some grants:
 it asks their holder to stop working on these shards and to *release* them. Here, a granted shard is first *offered*,
-and is *taken* once ``next`` has returned it to the application. ``session._is_own()`` is false in a forked child.
+and is *taken* once ``next`` has returned it to the application. Each grant is identified by its fencing token.
+
+A membership ends in three stages. ``leave`` revokes the shards and waits for their release. ``_end`` ends all shards in
+this process, and decides whether that is a loss. ``_close`` gives up the session. An error or an expired session skips
+the first stage. ``session._is_own()`` is false in a forked child, which must not end its parent's membership.
 
 Invariants:
 
@@ -69,8 +73,8 @@ class ShardMembership:
         self._is_leaving = self._has_ended = self._is_lost = self._knows_of_loss = False
         self._cause: TenureError | None = None
         open_ones.add(self)
-        for loop in (lambda: self._follow(joined), self._write):
-            threading.Thread(target=self._until_end, args=(loop,), name="tenure-shards", daemon=True).start()
+        for loop in (lambda: self._follow_grants(joined), self._send_releases):
+            threading.Thread(target=self._run_then_close, args=(loop,), name="tenure-shards", daemon=True).start()
 
     def __enter__(self) -> Self:
         return self
@@ -112,7 +116,7 @@ class ShardMembership:
                 work(shard)
             except BaseException as error:
                 errors.append(error)
-                self.leave(0)
+                self.leave(timeout=0)  # Revoke the other shards, without waiting for them.
             finally:
                 shard.release()
                 threads.discard(threading.current_thread())
@@ -127,12 +131,12 @@ class ShardMembership:
                     shard.release()
                     raise
         finally:
-            self.leave(0)
+            self.leave(timeout=0)  # Revoke all shards, so that the threads return.
             for thread in filter(threading.Thread.is_alive, tuple(threads)):
                 thread.join()
         if errors:
             raise errors[0]
-        self.leave()
+        self.leave()  # All shards are released, so this closes the session.
         self._check()
 
     def leave(self, timeout: float | None = None) -> bool:
@@ -158,24 +162,28 @@ class ShardMembership:
     # ---- the state ----
 
     def _valid_for(self) -> float:
+        """Return the seconds for which the session is certainly valid. If none are left, end the membership."""
         left = self.session.valid_for
         if left == 0.0 and self.session._is_own():
             self._end()
         return 0.0 if self._has_ended else left
 
     def _check(self) -> None:
+        """Raise :class:`Lost` if the membership is lost, or if this process is a forked child."""
         if self._valid_for() == 0.0 and (self._is_lost or not self.session._is_own()):
             self._knows_of_loss = True
             raise Lost("the membership and its shards may be lost", code="lost", hint=LOSS_HINT) from self._cause
 
     def _wait(self, is_ready: Callable[[], object], timeout: float | None = None) -> None:
         """Wait until a condition holds, or the membership has ended. The caller has the lock."""
+        # `spans` yields the durations of successive waits, until the session or the timeout has ended.
         for span in spans(self._valid_for, timeout):
             if is_ready():
                 return
             self._changed.wait(span)
 
     def _update(self, grants: Mapping[int, Any]) -> None:
+        """Adopt the cluster's list of grants, by fencing token. A shard that is missing from it has ended."""
         for fence in self._granted.keys() - grants.keys():
             self._offered.pop(fence, None)
             self._granted.pop(fence)._end()
@@ -187,6 +195,7 @@ class ShardMembership:
         self._changed.notify_all()
 
     def _revoke(self, shard: Shard) -> None:
+        """Ask the application to stop working on a shard. A shard that it has not taken is released at once."""
         shard._revoked.set()
         if self._offered.pop(shard.fence, None):
             self._released.append(shard.fence)
@@ -204,12 +213,18 @@ class ShardMembership:
         """End all shards in this process."""
         with self._changed:
             if not self._has_ended:
-                self._is_lost, self._cause = bool(self._taken) or not self._is_leaving, cause
+                # The end is orderly only if the member is leaving, and has released all its shards.
+                self._is_lost = bool(self._taken) or not self._is_leaving
+                self._cause = cause
                 self._has_ended = True
                 self._update({})
 
     def _close(self) -> None:
-        """End the membership. If work may still run, the session expires, so that each ``valid_for`` stays true."""
+        """End the membership, and give up its session.
+
+        If the application still has a shard, the session is left to expire. Closing it would hand the shard to another
+        member before the time that ``valid_for`` has promised.
+        """
         if not self.session._is_own():
             return
         self._end()
@@ -222,7 +237,7 @@ class ShardMembership:
 
     # ---- the threads ----
 
-    def _until_end(self, loop: Callable[[], None]) -> None:
+    def _run_then_close(self, loop: Callable[[], None]) -> None:
         try:
             loop()
         except TenureError as error:
@@ -230,7 +245,8 @@ class ShardMembership:
         finally:
             self._close()
 
-    def _follow(self, view: Mapping[str, Any]) -> None:
+    def _follow_grants(self, view: Mapping[str, Any]) -> None:
+        """Apply the cluster's view of this member, and long-poll for the next one, while the membership lasts."""
         while view["is_member"]:
             with self._changed:
                 if self._has_ended:
@@ -238,7 +254,7 @@ class ShardMembership:
                 self._update({grant["fence"]: grant for grant in view["grants"]})
             view = self._ask("GET", f"?after={view['revision']}&wait={millis(LONG_POLL)}ms", wait=LONG_POLL)
 
-    def _write(self) -> None:
+    def _send_releases(self) -> None:
         """Send the releases, and on leaving also the *drain*, after which the cluster grants this member no shards.
 
         Shards that are released during one request are sent together in the next one.

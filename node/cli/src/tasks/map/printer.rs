@@ -1,8 +1,9 @@
 //! The delivery of ended lines: to stdout, as JSON, or into the directory of `--results`.
 //!
 //! `tenure map` runs one task for each *line* of its input, and a line has *ended* when its task has finished. The
-//! task's result has a small output in full. Of a large output it has only the end, and the whole output is in a file
-//! on a node.
+//! task's result (`report`) has a small output in full. Of a large output it has only the end, and the whole output is
+//! in a file on a node. A *cut* says how much of an output is missing. An ended line can have two kinds of problem:
+//! `failure` says why its task has failed, and `lack` says why its output cannot be delivered whole.
 //!
 //! A line takes three steps. [`LinePrinter::fetch`] runs for many lines concurrently. [`LinePrinter::print`] and
 //! [`LinePrinter::report`] follow in the order of the lines. If the output turns out to be missing, a caller can begin
@@ -62,10 +63,12 @@ impl LinePrinter {
     /// Fetches the returned files, and saves the output in the results directory. Without that directory, it loads a
     /// small output into memory.
     pub(super) async fn fetch(&self, ended: &mut EndedLine) -> Result<(), OutputError> {
-        let _turn = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
+        let _fetch_permit = if ended.output.has_files() { self.fetches.acquire().await.ok() } else { None };
         let (line, is_done) = (ended.task.line.number, ended.failure.is_none());
+        // The *returned* files are those that the command has produced for the current directory.
         if let Err(error) = self.outputs.fetch_returned(&ended.output, line).await {
             if let Some(folder) = &self.folder {
+                // Files that an earlier run has saved for this line must not be reported as another job's.
                 folder.recognize(line, is_done, &ended.output).await;
             }
             return Err(error);
@@ -81,6 +84,7 @@ impl LinePrinter {
         if self.is_streaming() || self.output.is_json() {
             self.outputs.load(&mut ended.output).await?;
         }
+        // This fails if the worker has dropped the beginning of stdout.
         if !self.is_streaming() {
             ended.output.check_whole()?;
         }
@@ -112,9 +116,11 @@ impl LinePrinter {
                 self.output.line(&ended.task.id);
                 self.output.complaints(&ended.output.report.stderr);
             }
+            // The output is in the results directory, or cannot be delivered.
             Format::Table | Format::Wide if self.folder.is_some() || ended.lack.is_some() => {}
             Format::Table | Format::Wide => {
                 self.outputs.print(&ended.output, copied).await?;
+                // The result of a task that is not a command is printed with a final newline.
                 if ended.is_value && !ended.output.report.stdout.ends_with(b"\n") {
                     self.output.bytes(b"\n");
                 }
@@ -125,11 +131,12 @@ impl LinePrinter {
 
     /// Counts a printed line, and tells the user what went wrong with it.
     pub(super) fn report(&self, ended: &EndedLine, counts: &mut LineCounts) {
-        let (SubmittedLine { line, id }, output) = (&ended.task, &self.output);
+        let SubmittedLine { line, id } = &ended.task;
+        let output = &self.output;
         // With JSON and no results directory, the user gets only the part of the output that is in the JSON object.
-        let is_only_in_row = output.is_json() && self.folder.is_none();
-        let cut = if is_only_in_row { ended.output.cut_in_report() } else { ended.output.cut() };
-        // All lines have the same directory, so one message is enough.
+        let is_only_in_json = output.is_json() && self.folder.is_none();
+        let cut = if is_only_in_json { ended.output.cut_in_report() } else { ended.output.cut() };
+        // All lines have the same working directory. If a node cannot use it, one message about that is enough.
         let is_repeated = ended.lacks_directory && counts.lacks_directory;
         counts.add(ended, cut.is_some());
         if let Some(cut) = cut {

@@ -11,7 +11,12 @@
 //! value, which pauses the task.
 //!
 //! The parameter `step` is the context of the command that is being applied, with its time. The step of the workflow is
-//! `target`, and its stored row is `stored`.
+//! `target`, and its stored row is `stored`. The time at which a wait ends is a `Moment`: a cluster time or a
+//! wall-clock date, which `plans.cluster_time` converts.
+//!
+//! Three things follow when a wait ends (`on_wait_ended`). `assign_end_order` gives it the next number in the order in
+//! which the task's steps have ended. `offer_to_waits` ends the races that it wins. `wake` resumes the task if it
+//! sleeps on this wait.
 
 use std::sync::Arc;
 
@@ -53,8 +58,8 @@ impl Tasks {
             return self.change_sources(target, stored, of, step.time);
         }
         // A wait that was withdrawn earlier keeps its original timeout (see `withdrawals`).
-        let withdrawn = stored.until.filter(|_| stored.record.began.is_none());
-        let until = withdrawn.unwrap_or_else(|| Moment::of(until, step.time));
+        let earlier_timeout = stored.until.filter(|_| stored.record.began.is_none());
+        let until = earlier_timeout.unwrap_or_else(|| Moment::of(until, step.time));
         let end = self.plans.cluster_time(until);
         require(end.is_none_or(|end| end <= step.time + MAX_WAIT), RefusalCode::LONG_WAIT, 0)?;
         // A race has no signal of its own, so it discards an early signal with its name.
@@ -64,8 +69,10 @@ impl Tasks {
         (stored.record.kind, stored.record.attempt, stored.record.began) = (kind, attempt, Some(step.time));
         (stored.until, stored.record.of) = (Some(until), of.to_vec());
         self.workflows.admit_step(target, &stored.record)?;
+        // A signal or a source that has arrived already may end the wait at once. If the wait was withdrawn earlier,
+        // only those that arrived within its original timeout count.
         if kind == StepKind::Signal && stored.record.outcome.is_none() {
-            let deadline = end.filter(|_| withdrawn.is_some());
+            let deadline = end.filter(|_| earlier_timeout.is_some());
             self.workflows.look_for_winner(target.task, &mut stored.record, deadline, step.time)?;
         }
         if self.is_due(&stored, step.time) {
@@ -73,12 +80,14 @@ impl Tasks {
         }
         self.workflows.put(target.task, stored);
         self.assign_end_order(target.task, target.name);
-        self.note_step_change(target.task, withdrawn.is_none());
+        // Only a new wait counts as progress, which gives the task all its retries again.
+        let is_progress = earlier_timeout.is_none();
+        self.note_step_change(target.task, is_progress);
         self.offer_to_waits(target.task, target.name, step);
         Ok(())
     }
 
-    /// Refuses the wait of a task that cannot have a further attempt.
+    /// Refuses the wait of an at-most-once task. A wait may suspend the attempt, and such a task gets no second one.
     pub(super) fn check_may_wait(&self, id: TaskId) -> Result<(), Refused> {
         require(self.records[&id].record().spec().delivery != Delivery::AtMostOnce, RefusalCode::WAITING_ONCE, 0)
     }
@@ -145,6 +154,7 @@ impl Tasks {
         self.end_wait_for_client(target, stored, StepOutcome::Elapsed, step)
     }
 
+    /// Ends a wait with the outcome that a client's signal or skip gives it, unless that exceeds a limit or the quota.
     fn end_wait_for_client(
         &mut self,
         target: TargetStep<'_>,
@@ -194,7 +204,8 @@ impl Tasks {
         }
     }
 
-    /// Returns the time at which an `Expire` has a wait to end, or rows to remove.
+    /// Returns the time at which the master should next propose the command `Expire`: when a wait ends or a retired
+    /// idempotency key expires, or immediately if rows of removed tasks (`discarded`) have yet to be deleted.
     pub(in crate::tasks) fn next_time_of_steps(&self) -> Option<ClusterTime> {
         if self.workflows.discarded.is_empty() && self.workflows.lines.discarded.is_empty() {
             earliest([self.first_timer().map(|(time, _)| time), self.workflows.lines.retired.next_expiry()])
@@ -215,6 +226,7 @@ impl Tasks {
         // A timer ends either at a cluster time or at a wall-clock date, and all cluster times sort before all dates.
         // So the earliest timer of each kind is converted to cluster time, and the two are compared.
         let has_dates = matches!(timers.get_max(), Some((Moment::Date(_), _)));
+        // The search starts at the smallest possible key with a date.
         let first_date = has_dates.then(|| timers.get_next(&(Moment::Date(UnixTime(0)), (TaskId(0), Arc::default()))));
         let heads = std::iter::once(first).chain(first_date.flatten());
         heads.filter_map(|(moment, key)| Some((self.plans.cluster_time(*moment)?, key.clone()))).min()

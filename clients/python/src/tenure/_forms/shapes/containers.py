@@ -3,9 +3,16 @@
 A *shape* is a parsed annotation that restores the types of a decoded value, and records its findings in ``Notes``: see
 :mod:`.base`. For example, JSON turns a tuple into a list, and the shape of ``tuple[int, ...]`` turns it back.
 
-The sender runs ``restore``, too (``notes.is_sending``), to learn what the receiver would get. ``notes.distance`` counts
-the parts that lack exactly the annotated type, so that a union can choose its closest member. ``notes.misfit`` is set
-if a part does not fit at all. ``found`` always holds the separate notes about one part.
+The sender runs ``restore``, too (``notes.is_sending``), to learn what the receiver would get. The notes have:
+
+* ``distance``: the number of parts that lack exactly the annotated type. A union chooses its closest member.
+* ``misfit``: the first part that does not fit at all. ``notes.reject`` records it, and returns the value unchanged.
+* ``loss``: the first part whose type the receiver could not restore. ``loss_in`` looks for such a part.
+* ``converts``: false if plain JSON must not become a set or an instance of a class.
+
+``notes.fresh()`` returns empty notes for one part, and ``notes.add`` merges them back. ``shape.unchanged`` has the
+classes whose instances a shape would leave as they are, so that a container can skip them. ``stable`` gives a set an
+order that is the same in every process, and ``plain_type`` is like ``type``, but takes such a set for an ordinary one.
 """
 
 from __future__ import annotations
@@ -32,6 +39,7 @@ class Container(Shape):
         self._cls: Any = cls
 
     def restore(self, value: Any, notes: Notes) -> Any:
+        # A class with a decoder is encoded in its own way, even if it is a subclass of a JSON container.
         if isinstance(value, self._json_classes) and not decoder_of(type(value)):
             return self._restore(value, notes)
         return value if isinstance(value, self._cls) else notes.reject(value, self.name)
@@ -65,25 +73,25 @@ class Homogeneous(Container):
             notes.has_inexact_members |= not self._are_exact([*value], notes)
         if notes.is_sending or not notes.converts_members:
             return super().restore(value, notes)
-        items = _each(self._item, [*value], found := notes.fresh())
-        notes.add(found)
-        return self._build(plain_type(value), items) if found.distance else value
+        items = _each(self._item, [*value], part_notes := notes.fresh())
+        notes.add(part_notes)
+        return self._build(plain_type(value), items) if part_notes.distance else value
 
     def _are_exact(self, members: list[Any], notes: Notes) -> bool:
         """Return true if a receiver that converts the members of a set would leave these as they are."""
-        found = Notes(converts=notes.converts, converts_members=True)
+        part_notes = Notes(converts=notes.converts, converts_members=True)
         try:
-            _each(self._item, members, found)
+            _each(self._item, members, part_notes)
         except ValueError:
             return False
-        return not (found.misfit or found.distance)
+        return not (part_notes.misfit or part_notes.distance)
 
     def _restore(self, value: Any, notes: Notes) -> Any:
         is_set = self._built in (set, frozenset)
         if is_set and not notes.converts:
             return notes.reject(value, self.name)
         items = _each(self._item, value, notes)
-        # A tuple that has arrived as one is a sequence, too.
+        # A tuple that has arrived as a tuple stays one if the annotation allows that, as `Sequence[int]` does.
         keeps_class = not notes.is_sending and type(value) is tuple and isinstance(value, self._cls)
         built = tuple if keeps_class else self._built
         notes.distance += plain_type(value) is not built
@@ -141,17 +149,20 @@ class Dictionary(Container):
         if type(value) is self._cls is dict and self._is_unchanged(value):
             return value
         if notes.is_sending and not is_plain_object(value):
-            # It travels with all its types, so the receiver gets what this pass sees.
-            restored = self._restore(value, found := notes.fresh(is_sending=False))
-            notes.add(found)
+            # This dictionary cannot be a JSON object, so its keys and values are sent with their types. The receiver
+            # gets the same value, so it is checked here as the receiver would check it.
+            restored = self._restore(value, part_notes := notes.fresh(is_sending=False))
+            notes.add(part_notes)
             return restored
         keys, items = self._keys(value, notes), _each(self._item, value.values(), notes)
+        # `MAPPINGS` has the constructors of the classes that are sent as a plain `dict`, such as `defaultdict`.
         build = MAPPINGS.get(self._cls)
         notes.distance += type(value) is not (self._cls if build else dict)
         restored = dict(zip(keys, items))
         return build(restored) if build else restored
 
     def _is_unchanged(self, value: dict[Any, Any]) -> bool:
+        """Return true if all keys are plain strings, and no key or value needs to be restored."""
         has_text_keys = str in self._key.unchanged and TEXT.issuperset(map(type, value))
         return has_text_keys and self._item.unchanged.issuperset(map(type, value.values()))
 
@@ -162,26 +173,27 @@ class Dictionary(Container):
             return keys
         if str in self._key.unchanged and TEXT.issuperset(map(type, keys)):
             return keys
-        found = notes.fresh(is_sending=False)
-        restored = [self._restore_key(key, found) for key in keys]
-        if not found.misfit and len(set(restored)) < len(keys):
-            found.reject(keys, f"{self.name} with distinct keys")
-        # JSON has only string keys, so the receiver may take a key for another member of the union.
-        if notes.is_sending and not found.misfit and isinstance(self._key, OneOf):
-            received = (self._restore_key(key_text(key), found.fresh()) for key in keys)
-            found.is_ambiguous = any(type(it) is not type(key) for it, key in zip(received, restored))
-        notes.add(found)
-        return keys if found.misfit else restored
+        part_notes = notes.fresh(is_sending=False)
+        restored = [self._restore_key(key, part_notes) for key in keys]
+        if not part_notes.misfit and len(set(restored)) < len(keys):
+            part_notes.reject(keys, f"{self.name} with distinct keys")
+        # JSON has only string keys. With the union `int | str`, the key `1` would arrive as the string `"1"`.
+        if notes.is_sending and not part_notes.misfit and isinstance(self._key, OneOf):
+            received = (self._restore_key(key_text(key), part_notes.fresh()) for key in keys)
+            part_notes.is_ambiguous = any(type(it) is not type(key) for it, key in zip(received, restored))
+        notes.add(part_notes)
+        return keys if part_notes.misfit else restored
 
     def _restore_key(self, key: Any, notes: Notes) -> Any:
+        """Restore one key. JSON turns the key ``1`` into ``"1"``, so both readings of such a string are tried."""
         is_doubtful = False
         for candidate in _key_candidates(key):
             with suppress(ValueError):
-                restored = self._key.restore(candidate, found := notes.fresh())
-                if not found.misfit:
-                    notes.distance += found.distance + (candidate is not key)
+                restored = self._key.restore(candidate, part_notes := notes.fresh())
+                if not part_notes.misfit:
+                    notes.distance += part_notes.distance + (candidate is not key)
                     return restored
-                is_doubtful |= found.is_doubtful
+                is_doubtful |= part_notes.is_doubtful
         return notes.reject(key, f"{self._key.name} as a key", is_doubtful=is_doubtful)
 
 
@@ -207,6 +219,7 @@ class TypedDictionary(Container):
 
 
 def _each(shape: Shape, items: Collection[Any], notes: Notes) -> Collection[Any]:
+    """Restore each item. Returns ``items`` itself if the shape would change none of them."""
     if (shape is ANY and not notes.is_sending) or shape.unchanged.issuperset(map(type, items)):
         return items
     return [shape.restore(item, notes) for item in items]
