@@ -5,6 +5,8 @@
 //! forgotten member that is alive after all must *renew* its identity, that is, join again under a greater one.
 //!
 //! An *identity*, in variables called `name`, identifies one process of a node. foca is the SWIM library.
+//! `peers` is the table of listed members. `broadcasts` has the facts that gossip spreads, such as tags and removals,
+//! and the tombstones. Its `bury` adds a tombstone, and `covering` returns the tombstone that applies to an identity.
 //!
 //! # Invariants
 //!
@@ -47,6 +49,7 @@ impl Engine {
         // Only a tombstone of the sender's own incarnation counts. One with a later incarnation may come from a copy of
         // the data directory. A renewal could never exceed it, so the sender would be shut out.
         let tombstone = tombstone.filter(|tombstone| tombstone.incarnation == sender.incarnation);
+        // `SeenDown` makes the sender renew its identity. A member that has left on purpose is not asked to.
         if tombstone.is_some_and(|tombstone| !tombstone.has_left) {
             self.send_message(from, &Message::SeenDown { name: sender }, effects);
         }
@@ -74,7 +77,9 @@ impl Engine {
         for name in removals {
             // An active member stays until it is absent. A process that is newer than the removed one stays, too. An
             // unlisted node gets a tombstone.
-            match self.peers.get(name.node).map(|peer| !peer.is_active() && peer.id.incarnation <= name.incarnation) {
+            let may_forget =
+                self.peers.get(name.node).map(|peer| !peer.is_active() && peer.id.incarnation <= name.incarnation);
+            match may_forget {
                 Some(true) => self.forget(name.node, effects),
                 None if name.node != self.me().node => self.broadcasts.lock().bury(&name),
                 _ => {}
@@ -97,6 +102,7 @@ impl Engine {
             }
         }
         let mut broadcasts = self.broadcasts.lock();
+        // `unlisted` has the nodes whose tags have arrived although they are not listed, with the time of arrival.
         self.unlisted.retain(|node, since| {
             let is_kept = now.since(*since) < UNLISTED_TAGS;
             if !is_kept {
@@ -106,6 +112,7 @@ impl Engine {
         });
     }
 
+    /// Removes a member from the table, and leaves a tombstone.
     fn forget(&mut self, node: NodeId, effects: &mut GossipEffects) {
         let Some(peer) = self.peers.remove(node) else { return };
         self.broadcasts.lock().bury(&peer.id);

@@ -3,11 +3,14 @@
 //!
 //! Tests use it to check that the operations which clients have observed are linearizable: that one order of them, in
 //! which each takes effect between its start and its end, explains all responses. The `Model` gives the effect of each
-//! act. An act is *missing* while it is not in the current order, and a `place` is its position in the history.
+//! act. An act is *missing* while it is not in the current order. Its `position` is its index in the history.
 //!
 //! For example, suppose that a read overlaps a write and returns the new value. The search may try the read first, but
 //! the model rejects that, so it puts the write before the read. An act of unknown outcome, such as a write that timed
 //! out, may take effect at any later time, or never.
+//!
+//! `run` keeps a stack, `path`, with one step for each act in the current order. `try_next` finds an act that can
+//! follow, and `enter` pushes its step. If there is none, `leave` pops the last step.
 //!
 //! # Invariants
 //!
@@ -78,10 +81,10 @@ struct SearchStep<S> {
     state_before: Option<S>,
     /// The number of acts of known outcome in the order.
     placed: usize,
-    /// All acts in `known` before this position are in the order.
-    first_missing: usize,
-    /// All acts in `ranked` before this position are in the order.
-    lowest_missing: usize,
+    /// All acts in `known` before this index are in the order.
+    known_cursor: usize,
+    /// All acts in `ranked` before this index are in the order.
+    ranked_cursor: usize,
     /// The acts that may follow and were not tried yet. The last one is tried first.
     next: Vec<usize>,
     /// True if the acts of unknown outcome were added to `next`.
@@ -90,11 +93,11 @@ struct SearchStep<S> {
 
 impl<'a, M: Model> OrderSearch<'a, M> {
     fn new(model: &'a M, acts: &'a [Timed<M::Act>]) -> Self {
-        let mut places: Vec<usize> = (0..acts.len()).collect();
-        places.sort_by_key(|place| acts[*place].begin);
+        let mut positions: Vec<usize> = (0..acts.len()).collect();
+        positions.sort_by_key(|position| acts[*position].begin);
         let (known, unknown): (Vec<usize>, Vec<usize>) =
-            places.into_iter().partition(|place| acts[*place].end.is_some());
-        let rank = |place: &usize| Some((model.rank(&acts[*place].act)?, *place));
+            positions.into_iter().partition(|position| acts[*position].end.is_some());
+        let rank = |position: &usize| Some((model.rank(&acts[*position].act)?, *position));
         let mut ranked: Vec<(u64, usize)> = known.iter().filter_map(rank).collect();
         ranked.sort_unstable();
         let none = Bits(vec![0; acts.len().div_ceil(64)]);
@@ -114,14 +117,14 @@ impl<'a, M: Model> OrderSearch<'a, M> {
                 most_placed = Some(step.placed);
                 failure = CheckFailure::NoOrder {
                     placed: step.placed,
-                    stuck: self.stuck(step.first_missing, step.lowest_missing),
+                    stuck: self.stuck(step.known_cursor, step.ranked_cursor),
                 };
             }
             match self.try_next() {
-                Some((place, state)) => {
+                Some((position, state)) => {
                     let step = self.path.last().expect("looked at above");
-                    let state_before = self.acts[place].end.is_none().then(|| step.state.clone());
-                    self.enter(state, Some(place), state_before);
+                    let state_before = self.acts[position].end.is_none().then(|| step.state.clone());
+                    self.enter(state, Some(position), state_before);
                 }
                 None if self.tries > TRIES_MAX => return Err(CheckFailure::TooHard),
                 None => self.leave(),
@@ -137,19 +140,20 @@ impl<'a, M: Model> OrderSearch<'a, M> {
                 return None;
             }
             let step = self.path.last_mut().expect("called within the search");
-            let Some(place) = step.next.pop() else {
+            let Some(position) = step.next.pop() else {
+                // The acts of known outcome are exhausted. Try the other acts once, and then give up.
                 if std::mem::replace(&mut step.has_added_unknown, true) {
                     return None;
                 }
-                let first_missing = step.first_missing;
-                let unknown = self.unknown_candidates(first_missing);
+                let known_cursor = step.known_cursor;
+                let unknown = self.unknown_candidates(known_cursor);
                 self.path.last_mut().expect("as above").next = unknown;
                 continue;
             };
             self.tries += 1;
-            let act = &self.acts[place].act;
+            let act = &self.acts[position].act;
             // An act cannot come before a missing act with a lower rank.
-            let lowest_rank = self.ranked.get(step.lowest_missing).map(|(rank, _)| *rank);
+            let lowest_rank = self.ranked.get(step.ranked_cursor).map(|(rank, _)| *rank);
             if lowest_rank.is_some_and(|lowest| self.model.rank(act).is_some_and(|rank| rank > lowest)) {
                 continue;
             }
@@ -162,11 +166,11 @@ impl<'a, M: Model> OrderSearch<'a, M> {
             if makes_no_difference {
                 continue;
             }
-            self.flip(place);
+            self.flip(position);
             if self.is_new(&state) {
-                return Some((place, state));
+                return Some((position, state));
             }
-            self.flip(place);
+            self.flip(position);
         }
     }
 
@@ -182,68 +186,70 @@ impl<'a, M: Model> OrderSearch<'a, M> {
     }
 
     /// Adds an act to the current order, or removes it if it is there.
-    fn flip(&mut self, place: usize) {
-        let is_known = self.acts[place].end.is_some();
-        if is_known { &mut self.done.known } else { &mut self.done.unknown }.flip(place);
+    fn flip(&mut self, position: usize) {
+        let is_known = self.acts[position].end.is_some();
+        let acts = if is_known { &mut self.done.known } else { &mut self.done.unknown };
+        acts.flip(position);
     }
 
     /// Extends the path by the step that the act `reached_by` has led to.
     fn enter(&mut self, state: M::State, reached_by: Option<usize>, state_before: Option<M::State>) {
-        let (placed, mut first_missing, mut lowest_missing) =
-            self.path.last().map_or((0, 0, 0), |step| (step.placed, step.first_missing, step.lowest_missing));
+        let (placed, mut known_cursor, mut ranked_cursor) =
+            self.path.last().map_or((0, 0, 0), |step| (step.placed, step.known_cursor, step.ranked_cursor));
         // Only acts of known outcome count, and those have no `state_before`.
         let placed = placed + usize::from(reached_by.is_some() && state_before.is_none());
-        while self.known.get(first_missing).is_some_and(|place| self.done.known.has(*place)) {
-            first_missing += 1;
+        while self.known.get(known_cursor).is_some_and(|position| self.done.known.has(*position)) {
+            known_cursor += 1;
         }
-        while self.ranked.get(lowest_missing).is_some_and(|(_, place)| self.done.known.has(*place)) {
-            lowest_missing += 1;
+        while self.ranked.get(ranked_cursor).is_some_and(|(_, position)| self.done.known.has(*position)) {
+            ranked_cursor += 1;
         }
-        let mut next = self.candidates(first_missing);
+        let mut next = self.candidates(known_cursor);
         // In most cases the act that ended first is the next one.
-        next.sort_by_key(|place| std::cmp::Reverse(self.acts[*place].end));
+        next.sort_by_key(|position| std::cmp::Reverse(self.acts[*position].end));
         self.path.push(SearchStep {
             state,
             reached_by,
             state_before,
             placed,
-            first_missing,
-            lowest_missing,
+            known_cursor,
+            ranked_cursor,
             next,
             has_added_unknown: false,
         });
     }
 
+    /// Backtracks: removes the last act from the current order.
     fn leave(&mut self) {
-        if let Some(place) = self.path.pop().and_then(|step| step.reached_by) {
-            self.flip(place);
+        if let Some(position) = self.path.pop().and_then(|step| step.reached_by) {
+            self.flip(position);
         }
     }
 
     /// Returns the acts of known outcome that may follow: they began before any other missing one had ended.
-    fn candidates(&self, first_missing: usize) -> Vec<usize> {
+    fn candidates(&self, known_cursor: usize) -> Vec<usize> {
         let mut first_end = u64::MAX;
         let mut found = Vec::new();
-        for &place in self.known[first_missing..].iter().filter(|place| !self.done.known.has(**place)) {
-            if self.acts[place].begin > first_end {
+        for &position in self.known[known_cursor..].iter().filter(|position| !self.done.known.has(**position)) {
+            if self.acts[position].begin > first_end {
                 break;
             }
-            first_end = first_end.min(self.acts[place].end.unwrap_or(u64::MAX));
-            found.push(place);
+            first_end = first_end.min(self.acts[position].end.unwrap_or(u64::MAX));
+            found.push(position);
         }
         found
     }
 
     /// Returns the acts of unknown outcome that may follow. Of acts with the same effect, it returns only the first.
-    fn unknown_candidates(&self, first_missing: usize) -> Vec<usize> {
-        let first_end = self.acts[self.first_to_end(first_missing)].end.unwrap_or(u64::MAX);
+    fn unknown_candidates(&self, known_cursor: usize) -> Vec<usize> {
+        let first_end = self.acts[self.first_to_end(known_cursor)].end.unwrap_or(u64::MAX);
         let mut found: Vec<usize> = Vec::new();
-        for &place in self.unknown.iter().filter(|place| !self.done.unknown.has(**place)) {
-            if self.acts[place].begin > first_end {
+        for &position in self.unknown.iter().filter(|position| !self.done.unknown.has(**position)) {
+            if self.acts[position].begin > first_end {
                 break;
             }
-            if !found.iter().any(|other| self.model.is_same(&self.acts[*other].act, &self.acts[place].act)) {
-                found.push(place);
+            if !found.iter().any(|other| self.model.is_same(&self.acts[*other].act, &self.acts[position].act)) {
+                found.push(position);
             }
         }
         found.reverse();
@@ -252,16 +258,20 @@ impl<'a, M: Model> OrderSearch<'a, M> {
 
     /// Returns the act that most likely prevents a valid order. That is the act that comes next by its rank, if it
     /// began after another missing act had ended. Otherwise it is the missing act that ends first.
-    fn stuck(&self, first_missing: usize, lowest_missing: usize) -> usize {
-        let candidates = self.candidates(first_missing);
-        let late = self.ranked.get(lowest_missing).map(|(_, place)| *place).filter(|place| !candidates.contains(place));
-        late.unwrap_or_else(|| self.first_to_end(first_missing))
+    fn stuck(&self, known_cursor: usize, ranked_cursor: usize) -> usize {
+        let candidates = self.candidates(known_cursor);
+        let late = self
+            .ranked
+            .get(ranked_cursor)
+            .map(|(_, position)| *position)
+            .filter(|position| !candidates.contains(position));
+        late.unwrap_or_else(|| self.first_to_end(known_cursor))
     }
 
     /// Returns the act that ends first among the missing acts of known outcome.
-    fn first_to_end(&self, first_missing: usize) -> usize {
-        let candidates = self.candidates(first_missing).into_iter();
-        candidates.min_by_key(|place| self.acts[*place].end).expect("the order lacks something")
+    fn first_to_end(&self, known_cursor: usize) -> usize {
+        let candidates = self.candidates(known_cursor).into_iter();
+        candidates.min_by_key(|position| self.acts[*position].end).expect("the order lacks something")
     }
 }
 
@@ -270,12 +280,12 @@ impl Bits {
         self.0.iter().zip(&other.0).all(|(own, other)| own & !other == 0)
     }
 
-    fn has(&self, place: usize) -> bool {
-        self.0[place / 64] & (1 << (place % 64)) != 0
+    fn has(&self, position: usize) -> bool {
+        self.0[position / 64] & (1 << (position % 64)) != 0
     }
 
-    fn flip(&mut self, place: usize) {
-        self.0[place / 64] ^= 1 << (place % 64);
+    fn flip(&mut self, position: usize) {
+        self.0[position / 64] ^= 1 << (position % 64);
     }
 }
 

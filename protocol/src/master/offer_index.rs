@@ -7,7 +7,8 @@
 //! kind and each label, so a placement can start with the smallest group that a task's requirements name. A group is
 //! **complete** if it contains all workers.
 //!
-//! A worker's resources are **spare** if no attempt holds them and no earmark reserves them.
+//! A worker's resources are **spare** if no attempt holds them and the master has not reserved them for a waiting
+//! task. A worker's **load rank** orders it among the workers that can take a task. A *kind* is a task type.
 //!
 //! # Invariants
 //!
@@ -28,6 +29,7 @@ use crate::types::NodeId;
 /// The workers that may get tasks, including the full ones.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub(super) struct OfferIndex {
+    /// The offer and the current entry of each worker.
     listed: BTreeMap<NodeId, (WorkerOffer, OfferEntry)>,
     groups: AllGroups,
     /// The workers by their spare custom resources, which are those other than CPUs, memory and GPUs.
@@ -92,6 +94,7 @@ pub(super) struct LoadRank {
 impl OfferIndex {
     /// Records the offer and the load of a worker, or that it gets no tasks.
     pub(super) fn set(&mut self, node: NodeId, new: Option<(&WorkerOffer, OfferEntry)>) {
+        // In the common case the offer is unchanged, so the worker stays in its groups and only its entry changes.
         if let (Some((known, old)), Some((offer, new))) = (self.listed.get_mut(&node), &new)
             && known == *offer
         {
@@ -103,7 +106,8 @@ impl OfferIndex {
             return;
         }
         let old = self.listed.remove(&node);
-        // Every worker is in every complete group, so the offer of any other worker leads to all these groups.
+        // Adding or removing this worker can change which groups are complete. Such a group contains all the other
+        // workers, so the offer of any one of them names it.
         let other = self.listed.values().next().map(|(offer, _)| offer);
         if let Some((offer, old)) = old {
             self.groups.remove(node, &offer, &old, other);
@@ -127,6 +131,7 @@ impl OfferIndex {
         &'a self,
         requirements: &Requirements,
     ) -> Option<Box<dyn Iterator<Item = NodeId> + 'a>> {
+        // Only one index is searched: by the first custom resource if there is one, and else by the other resources.
         Some(match requirements.resources.custom().next() {
             Some((name, amount)) => Box::new(self.custom.get(name)?.range((amount, NodeId(0))..).map(|it| it.1)),
             None => Box::new(self.narrowest(requirements)?.spare.covering(&requirements.resources)),
@@ -138,6 +143,7 @@ impl OfferIndex {
         self.listed.get(&node).map(|(offer, _)| offer)
     }
 
+    /// Returns the total slots and resources of the workers that offer this kind.
     pub(super) fn offered(&self, kind: &str) -> Option<&Amounts> {
         self.offered.get(kind)
     }
@@ -213,6 +219,7 @@ impl AllGroups {
         }
     }
 
+    /// Replaces the entry of a worker in `all`, and in each of its groups that is not complete.
     fn reorder(&mut self, node: NodeId, offer: &WorkerOffer, old: Option<&OfferEntry>, new: Option<&OfferEntry>) {
         self.all.reorder(node, old, new);
         // With a single worker, every group is complete.
@@ -228,7 +235,7 @@ impl AllGroups {
 }
 
 impl NamedGroups {
-    /// Does the same as [`Self::change`], but neither adds nor removes a group.
+    /// Calls `visit` for each existing group of an offer. Unlike [`Self::change`], it neither adds nor removes a group.
     fn visit(&mut self, offer: &WorkerOffer, visit: impl Fn(&mut OfferGroup)) {
         for kind in &offer.kinds {
             if let Some(group) = self.kinds.get_mut(kind) {
@@ -242,7 +249,7 @@ impl NamedGroups {
         }
     }
 
-    /// Changes each group of an offer. It may change a group twice.
+    /// Changes each group of an offer, possibly twice. A missing group is created, and an empty one is removed.
     fn change(&mut self, offer: &WorkerOffer, change: impl Fn(&mut OfferGroup)) {
         for kind in &offer.kinds {
             change_entry(&mut self.kinds, kind, &change);
@@ -295,6 +302,7 @@ impl LoadRank {
     }
 }
 
+/// Adds the slots and resources of an offer to the totals of its kinds, or subtracts them, as `change` does.
 fn update_offered(
     offered: &mut BTreeMap<String, Amounts>,
     offer: &WorkerOffer,
@@ -309,6 +317,7 @@ fn spare_of(offer_entry: Option<&OfferEntry>) -> Option<&Resources> {
     offer_entry?.spare.as_ref()
 }
 
+/// Replaces the spare custom resources of a worker in their index.
 fn reorder_custom(custom: &mut ByAmount, node: NodeId, old: Option<&OfferEntry>, new: Option<&OfferEntry>) {
     for (name, amount) in spare_of(old).into_iter().flat_map(Resources::custom) {
         change_entry(custom, name, |workers| _ = workers.remove(&(amount, node)));

@@ -1,5 +1,8 @@
 //! The search for tasks in old clusters. Before version 3, a cluster can list tasks but cannot search them, so the
 //! client reads page after page and filters them itself.
+//!
+//! `client.speaks(version)` is true if the cluster understands the requests of that cluster version. In a result,
+//! `next` is the task after which a further search continues, and is `None` if no task is left to check.
 
 use std::time::{Duration, Instant};
 
@@ -40,7 +43,7 @@ async fn find_in_pages(
     timeout: Duration,
 ) -> Result<SearchResult, Error> {
     // Without a condition, every task matches, so pages of the requested size are enough.
-    let asked = if filter == TaskFilter::default() { limit } else { PAGE };
+    let page_size = if filter == TaskFilter::default() { limit } else { PAGE };
     let matches_filter = |task: &TaskView| {
         (filter.stages.is_empty() || filter.stages.contains(&task.state.stage()))
             && filter.kind.as_ref().is_none_or(|kind| *kind == task.kind)
@@ -49,8 +52,8 @@ async fn find_in_pages(
     let mut found = SearchResult::default();
     loop {
         let page = match range {
-            TaskRange::After(after) => client.tasks(after, asked).await?,
-            TaskRange::Before(before) => client.newest_tasks(before, asked).await?,
+            TaskRange::After(after) => client.tasks(after, page_size).await?,
+            TaskRange::Before(before) => client.newest_tasks(before, page_size).await?,
         };
         // A page may be shorter than requested if results are large. Only an empty page is the end.
         let Some(last) = page.last().map(|task| task.id) else {
@@ -72,6 +75,7 @@ async fn find_in_pages(
                 return Ok(found);
             }
         }
+        // Continue behind the last task of this page, in the same direction.
         range = beyond(range, last);
         if begin.elapsed() >= timeout {
             return Ok(found);

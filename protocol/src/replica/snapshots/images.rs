@@ -5,6 +5,10 @@
 //! leader has already removed fetches an image in their place. The received chunks are *staged* on disk, and the
 //! complete image is then *installed*: it replaces the follower's state.
 //!
+//! `local_snapshots` tracks the images that this node saves or receives, and `snapshot_sender` serves the nodes that
+//! fetch from it. `compaction` has the thresholds for a new snapshot. `install` asks consensus to accept a staged
+//! image, and `installed` replaces the state once consensus has done so.
+//!
 //! # Invariants
 //!
 //! * The state and the applied index change together. The state of an image is installed in the step that makes it
@@ -28,6 +32,7 @@ use crate::types::{Index, Nanos, NodeId};
 use crate::{consensus, image};
 
 impl Replica {
+    /// Handles a message from another node: a request for a chunk of this node's image, or a chunk for this node.
     pub(in crate::replica) fn on_image(
         &mut self,
         now: Nanos,
@@ -43,6 +48,7 @@ impl Replica {
         }
     }
 
+    /// Handles the end of disk work: an image was saved, a chunk was read for another node, or a chunk was staged.
     pub(in crate::replica) fn on_image_done(&mut self, now: Nanos, done: image::ImageWorkDone, effects: &mut Effects) {
         match done {
             image::ImageWorkDone::Saved { last } => {
@@ -67,6 +73,7 @@ impl Replica {
     fn on_saved(&mut self, now: Nanos, meta: SnapMeta, effects: &mut Effects) {
         let oldest_fetched = self.snapshot_sender.replaced(now, self.consensus.snapshot(), effects);
         let kept_for_fetchers = oldest_fetched.map_or(0, |fetched| meta.last.index.0.saturating_sub(fetched.0));
+        // `erasure_cut` limits the kept entries, so that the data of erased tasks leaves the log.
         let trailing =
             self.trailing(meta.last.index).min(self.erasure_cut.trailing_max(meta.last.index)) + kept_for_fetchers;
         self.step_consensus(now, consensus::Input::Saved { meta, trailing }, effects);
@@ -106,6 +113,7 @@ impl Replica {
         if !self.local_snapshots.should_save(self.compaction) {
             return;
         }
+        // Snapshots are taken less often if the state is large, and while another node fetches the current one.
         let compaction = self.compaction.for_image(self.state.image_bytes());
         let compaction = if self.snapshot_sender.is_busy(now) { compaction.while_served() } else { compaction };
         if !self.local_snapshots.should_save(compaction) || self.consensus.is_installing() || self.is_broken {
@@ -126,9 +134,11 @@ impl Replica {
                 .push(Event::Fatal(format!("the state of the installed snapshot at {} is missing", meta.last)));
             return;
         };
+        // `speaks` is the newest cluster version that this node supports.
         if state.version() > self.speaks {
             return self.stop(upgrade::too_old(state.version(), self.speaks), effects);
         }
+        // Replace the state, and then tell everything that follows the log entry by entry that entries were skipped.
         self.heavy.discard(std::mem::replace(&mut self.state, state));
         self.snapshot_sender.installed();
         self.change_history = ChangeHistory::from(self.state.revision());

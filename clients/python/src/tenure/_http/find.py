@@ -100,7 +100,7 @@ def _find(nodes: str | Sequence[str] | None, token: str | None, ca: str | None, 
     directory = None if listed else str(_tenure_directory("XDG_STATE_HOME", ".local/state").absolute())
     dev = newest_dev(directory) if directory else None
     listed = dev.nodes if dev else listed
-    # `masked` changes a text only if there is a token in it.
+    # `masked` changes a string only if there is a token in it.
     if any(masked(node) != node for node in listed):
         raise _unusable("the address of a node contains a token", "give the token with `token` or TENURE_TOKEN")
     token = _token(token or os.environ.get("TENURE_TOKEN", "").strip() or saved.get("token"))

@@ -12,6 +12,10 @@ step is the number of markers that were stored before it. So ``check`` has a lat
 shows that it was added. A step that is not stored yet is later than all generations.
 
 None of this applies to an attempt that resumes from a checkpoint, because that skips stored steps without a deployment.
+
+A ``Record`` is a stored step. Its ``number`` is its position in the order in which the steps were stored. Its *end
+number* (``end_order``, or ``Records.orders`` by name) is its position in the order in which they ended. A stored step
+is *unreached* if this attempt has not come to it yet. An *open operation* is a step or a wait that the function awaits.
 """
 
 from __future__ import annotations
@@ -47,8 +51,8 @@ class Deployments:
         """
         if self._records.has_checkpoint:
             return None
-        record, before = self._records[name], self._records.orders.get(name, inf)
-        for skipped in self._records.unreached(self._reached, before=before):
+        record, end_number = self._records[name], self._records.orders.get(name, inf)
+        for skipped in self._records.unreached(self._reached, before=end_number):
             if self._generation(skipped) >= self._generation(record) and _overlap(skipped, record):
                 return skipped
         return None
@@ -72,18 +76,19 @@ class Deployments:
 
         The sequencer calls this when the step returns its outcome.
         """
-        generation, before = self._generation(self._records[name]), self._records.orders[name]
-        unreached = self._records.unreached(self._reached, before=before)
+        generation, end_number = self._generation(self._records[name]), self._records.orders[name]
+        unreached = self._records.unreached(self._reached, before=end_number)
         self._records.stop_expecting({it["name"] for it in unreached if self._generation(it) >= generation})
 
     def is_ahead(self, operations: Collection[Operation]) -> bool:
         """Return true if the new work of these open operations comes before stored steps, and has no marker yet."""
         if self._records.has_checkpoint:
             return False
-        stored = (it.step for it in operations if it.step and self._records.get(it.step))
-        last = self._records.last_before(None)
+        stored_names = (it.step for it in operations if it.step and self._records.get(it.step))
+        last = self._records.last_before(marker=None)  # The step that earlier attempts have begun last.
         # The stored steps that still lie ahead: those that an open step would overtake, and the last one to begin.
-        unreached = [*map(self.skipped_by, stored), last if last and last["name"] not in self._reached else None]
+        last_if_unreached = last if last and last["name"] not in self._reached else None
+        unreached = [*map(self.skipped_by, stored_names), last_if_unreached]
         # If such a step is of the newest generation, no marker separates it from the new work yet.
         is_ahead = any(it and self._generation(it) == len(self._records.markers) for it in unreached)
         # A cluster before version 10 does not number the ends of steps, so there is no order to keep.
@@ -98,6 +103,7 @@ class Deployments:
                 self.needs_marker = False
 
     def _generation(self, record: Record | None) -> float:
+        """Return the number of markers that were stored before a step. It is infinite for a step without a record."""
         return inf if record is None else sum(it["number"] < record["number"] for it in self._records.markers)
 
 

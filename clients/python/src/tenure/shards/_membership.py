@@ -195,7 +195,7 @@ class ShardMembership:
         self._changed.notify_all()
 
     def _revoke(self, shard: Shard) -> None:
-        """Ask the application to stop working on a shard. A shard that it has not taken is released at once."""
+        """Ask the application to stop working on a shard. A shard that it has not taken is released immediately."""
         shard._revoked.set()
         if self._offered.pop(shard.fence, None):
             self._released.append(shard.fence)

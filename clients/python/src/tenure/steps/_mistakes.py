@@ -6,7 +6,10 @@ fixed.
 
 Three kinds of errors pause a task: a ``Mistake``, which Tenure raises for a wrong use of its API; a *slip*, which is a
 programming error such as that ``NameError``; and the errors that the task lists in its option ``pause_on``. The first
-two do so only if a failure could undo steps. A checkpoint that the code cannot read also pauses its task.
+two do so only if a failure could undo steps, which ``pauses_at_mistakes`` in the attempt's state tells.
+
+A pause is expressed as a ``Suspended`` error, whose message tells the operator how to continue. ``members_of`` yields
+the errors in an exception group, or else the error itself. A checkpoint that the code cannot read also pauses its task.
 """
 
 from __future__ import annotations
@@ -44,13 +47,14 @@ def pause_for(attempt: Attempt, error: BaseException) -> Suspended | None:
         return None
     attempt.log(masked("".join(traceback.format_exception(type(error), error, error.__traceback__))).rstrip())
     # `step` names a step whose code has run, but whose outcome could not be stored. Otherwise it is empty.
-    step, resume = error.unstored if isinstance(error, Mistake) else "", f"tenure task resume {attempt.task}"
+    step = error.unstored if isinstance(error, Mistake) else ""
+    resume = f"tenure task resume {attempt.task}"
     if isinstance(error, Mistake) and error.is_out_of_steps:
         remedy = f"`{resume} --restart` starts over and repeats every step, and `{resume} --result VALUE` ends the task"
     elif step:
         remedy = f"its code has run: `{resume} --step {step} --value VALUE` continues, and `{resume}` runs it again"
     else:
-        remedy = way_out(attempt.task)
+        remedy = way_out(attempt.task)  # The general advice: correct the mistake and resume, or end the task.
     pause = Suspended(step, f"{message_of(error)}; {remedy}", needs_resume=bool(step))
     pause.__cause__ = error
     return pause
@@ -62,7 +66,10 @@ def is_slip(attempt: Attempt, error: BaseException) -> bool:
 
 
 def name_task(attempt: Attempt, ending: BaseException) -> None:
-    """Put the task's id into the commands that a pause message advises. The code that reads steps lacks the id."""
+    """Replace the placeholder ``TASK`` by the task's id in the commands that the message of a pause advises.
+
+    The code that reads stored steps writes such messages without knowing the id.
+    """
     if isinstance(ending, Suspended) and ending.pause:
         pause = re.sub(r"(`tenure task \w+) TASK ", rf"\1 {attempt.task} ", ending.pause)
         ending.args, ending.pause = (str(ending).replace(ending.pause, pause),), pause
@@ -76,9 +83,13 @@ def warn(attempt: Attempt, text: str) -> None:
 
 
 def _is_programming_error(attempt: Attempt, error: BaseException) -> bool:
-    if isinstance(error, Fatal):  # A stored failure also has the class of its cause.
+    # The stored failure of a step is a `Fatal` that also has the class of its cause, such as `NameError`.
+    # It must not count as a slip.
+    if isinstance(error, Fatal):
         return isinstance(error, Mistake)
-    classes = type(attempt), _WithOptions, Started, First  # A function uses its workflow through these.
+    # These classes are the API of a workflow. A wrong attribute or argument there is a flaw in the program, whereas the
+    # same error on another object may come from data.
+    classes = type(attempt), _WithOptions, Started, First
     return isinstance(error, SLIPS) or _is_unknown_attribute(error, classes) or _is_wrong_call(error, classes)
 
 
@@ -106,7 +117,8 @@ def _is_wrong_call(error: BaseException, classes: tuple[type, ...]) -> bool:
 def _is_in_pause_on(attempt: Attempt, error: Exception) -> bool:
     """Return true if the task's option ``pause_on`` names this error."""
     function = state_of(attempt).assignment.function
-    pause_on, errors = function.pause_on if function else (), [error, *members_of(error)]
+    pause_on = function.pause_on if function else ()
+    errors = [error, *members_of(error)]
     # These errors say themselves how the attempt ends, so `pause_on` does not apply to them.
     decides_own_ending = any(isinstance(one, (Fatal, Retry, Stopped)) for one in errors)
     return not decides_own_ending and any(isinstance(one, pause_on) for one in errors)

@@ -4,7 +4,8 @@
 //! task for two reasons. The cluster may have dropped its work (see `result_of`). Or the task has succeeded, but the
 //! file with its output was lost together with its node. To *remake* the output is to run the line again.
 //!
-//! `submitter.open` holds the tasks that the run must cancel if it stops early.
+//! `wait` calls `result_of`, which waits for the task, and then `fetch`, which gets its output. Both use `replace` to
+//! give the line a new task. `submitter.open` holds the tasks that the run must cancel if it stops early.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,6 +32,7 @@ pub(super) struct ResultWaiter<'a> {
     pub(super) submitter: &'a LineSubmitter,
     pub(super) printer: &'a LinePrinter,
     pub(super) ends: EndWatcher,
+    /// The tasks whose records the run does not need any more.
     pub(super) acknowledgements: Acknowledgements,
 }
 
@@ -83,6 +85,7 @@ impl ResultWaiter<'_> {
         ended.may_be_remade() && may_run_twice(&self.submitter.settings) && !self.submitter.stopping.is_cancelled()
     }
 
+    /// Fetches the output of a line. While the output is missing or damaged, runs the line again if that is allowed.
     async fn fetch(&self, mut ended: EndedLine) -> Result<EndedLine, Diagnostic> {
         loop {
             let fetched = self.printer.fetch(&mut ended).await;
@@ -91,11 +94,13 @@ impl ResultWaiter<'_> {
                 Err(OutputError::Missing(why) | OutputError::Damaged(why)) if self.may_remake(&ended) => {
                     ended = self.run_again(ended, &why).await?
                 }
+                // `note` stores an error that concerns only this line, and returns one that ends the run.
                 fetched => return ended.note(fetched).map(|()| ended),
             }
         }
     }
 
+    /// Gives a line a new task and waits for its end. The result counts the attempts of both tasks.
     async fn run_again(&self, mut earlier: EndedLine, why: &Diagnostic) -> Result<EndedLine, Diagnostic> {
         self.printer.note_remake(&earlier, why);
         self.replace(&mut earlier.task).await?;
@@ -118,6 +123,7 @@ impl ResultWaiter<'_> {
                 self.submitter.check_running()?;
             }
             if is_given_up(&view) {
+                // Forget the ended session, so that the next tasks belong to a new one.
                 self.submitter.presence.was_missed(view.once_key.as_deref().unwrap_or_default()).await;
             }
             let is_refused = compat::is_result_refused(&view);

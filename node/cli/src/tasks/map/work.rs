@@ -1,8 +1,16 @@
-//! Submits ("records") one task for each line of a run, and waits while the cluster's quota is full.
+//! Submits one task for each line of a run, and waits while the cluster's quota is full.
 //!
 //! A *run* is one execution of `tenure map` without `--job`. Its `backlog` has the lines that are submitted but not
 //! printed yet, and decides when the next line may be submitted. Each task's idempotency key consists of a `prefix`,
-//! which names the session of the run, and the number of its line.
+//! which names the session of the run, and the number of its line. A task is *recorded* once it is stored.
+//!
+//! The functions call each other in this order:
+//!
+//! * `submit_all` collects the lines into batches.
+//! * `submit_batch` turns a batch into tasks, and passes each line on with its task's id.
+//! * `record_each` sends the tasks one by one if the cluster refuses their batch because of a single task.
+//! * `record_when_room` uploads the files that the lines send along (`sent`), and retries while the quota is full.
+//! * `try_record` sends one request.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -65,6 +73,7 @@ impl LineSubmitter {
                 self.backlog.wait_for_capacity().await;
                 Some(line)
             };
+            // `None` if the input has ended or the run is stopping.
             let mut next = self.stopping.run_until_cancelled(next_line).await.flatten();
             if next.is_none() {
                 return Ok(());
@@ -78,7 +87,7 @@ impl LineSubmitter {
                 let has_capacity = batch.len() < BATCH_MAX && size < BATCH_BYTES && self.backlog.has_capacity();
                 next = if has_capacity { lines.try_recv().ok() } else { None };
             }
-            self.submit(batch, &tasks).await?;
+            self.submit_batch(batch, &tasks).await?;
         }
     }
 
@@ -93,10 +102,10 @@ impl LineSubmitter {
         // The line's own key would return the old task. With the old task's id appended, the key is new, and the same
         // if this request is repeated.
         spec.once_key = spec.once_key.map(|key| format!("{key}-{}", task.id));
-        Ok(self.record(&NewTasks { tasks: vec![spec] }, &Vec::from_iter(&task.line.sent)).await?.remove(0))
+        Ok(self.record_when_room(&NewTasks { tasks: vec![spec] }, &Vec::from_iter(&task.line.sent)).await?.remove(0))
     }
 
-    /// Returns an error if the run stops.
+    /// Returns an error if the run is stopping.
     pub(super) fn check_running(&self) -> Result<(), Diagnostic> {
         if self.stopping.is_cancelled() {
             Err(Diagnostic::new(Code::Interrupted, "the run has stopped"))
@@ -105,7 +114,7 @@ impl LineSubmitter {
         }
     }
 
-    async fn submit(
+    async fn submit_batch(
         &self,
         batch: Vec<InputItem>,
         tasks: &mpsc::UnboundedSender<SubmittedLine>,
@@ -119,7 +128,8 @@ impl LineSubmitter {
             let id = if line.refusal.is_some() {
                 String::new()
             } else {
-                recorded.next().expect("one for each line that was sent").unwrap_or_else(|why| {
+                let id_or_refusal = recorded.next().expect("one for each line that was sent");
+                id_or_refusal.unwrap_or_else(|why| {
                     line.refusal = Some(why);
                     String::new()
                 })
@@ -137,7 +147,7 @@ impl LineSubmitter {
         sent: &[&SentPath],
     ) -> Result<Vec<Result<String, String>>, Diagnostic> {
         let batch = NewTasks { tasks: specs };
-        match self.record(&batch, sent).await {
+        match self.record_when_room(&batch, sent).await {
             // A batch is recorded as a whole or not at all. A single refused task must not stop the others, so they
             // are sent one by one.
             Err(error) if concerns_single_task(&error) => {}
@@ -145,7 +155,7 @@ impl LineSubmitter {
         }
         let mut ids = Vec::with_capacity(batch.tasks.len());
         for spec in batch.tasks {
-            match self.record(&NewTasks { tasks: vec![spec] }, sent).await {
+            match self.record_when_room(&NewTasks { tasks: vec![spec] }, sent).await {
                 Err(error) if concerns_single_task(&error) => ids.push(Err(error.message)),
                 recorded => ids.extend(recorded?.into_iter().map(Ok)),
             }
@@ -154,7 +164,7 @@ impl LineSubmitter {
     }
 
     /// Sends the files of tasks, and records the tasks. Retries while the cluster is full.
-    async fn record(&self, batch: &NewTasks, sent: &[&SentPath]) -> Result<Vec<String>, Diagnostic> {
+    async fn record_when_room(&self, batch: &NewTasks, sent: &[&SentPath]) -> Result<Vec<String>, Diagnostic> {
         let begin = Instant::now();
         loop {
             self.stopping.run_until_cancelled(self.uploader.ensure(sent)).await.transpose()?;

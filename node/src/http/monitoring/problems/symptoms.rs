@@ -1,7 +1,10 @@
 //! Checks for faults that leave the nodes running: slow disks and processes, and a network that works only in part.
 //!
 //! Each node observes its own symptoms, and publishes them in its gossip tags. This file turns the symptoms of all
-//! members into entries of `GET /v1/problems`.
+//! members into entries of `GET /v1/problems`. The module `cluster::symptoms` defines them and words their messages.
+//!
+//! A node can report a slow disk, timers that fire late (`late_ms`), a link that fails, a link that loses packets, and
+//! that it is *cut off*: it cannot reach the master.
 
 use std::collections::BTreeMap;
 
@@ -16,15 +19,19 @@ use crate::cluster::node_access::{Member, NodeAccess, Presence, name_of};
 use crate::cluster::reach::WithoutGossip;
 use crate::cluster::symptoms::{self, SlowDisk, Symptoms};
 
+/// Adds a problem to `report` for each symptom of a present member, and for UDP that seems to be blocked.
 pub(super) fn all(node: &dyn NodeAccess, status: &Status, report: &ProblemReport) {
     let (members, foreigners) = (node.members(), node.foreigners());
     // A *foreigner* is a member that belongs to another cluster of the same name.
     let is_present = |member: &&Member| {
         matches!(member.presence, Presence::Alive | Presence::Suspect) && !foreigners.contains_key(&member.node)
     };
+    // The *alarms* of a member are what it has last published about its own problems.
     let symptoms =
         members.iter().filter(is_present).map(|member| (member.node, node.last_alarms(member.node).symptoms));
-    let (voters, reach) = (node.known_voters(status, &members), node.reach());
+    let voters = node.known_voters(status, &members);
+    // This tells which other nodes respond over the links of this node.
+    let reach = node.reach();
     let cluster = ClusterSymptoms {
         members: &members,
         voters: &voters,
@@ -51,7 +58,7 @@ impl ClusterSymptoms<'_> {
     fn problems(&self) -> Vec<ClusterProblem> {
         let of_node = |(&node, symptoms): (&NodeId, &Symptoms)| {
             let name = &self.name(node);
-            // The tags of a node lag behind a change of the master.
+            // The tags of a node lag behind a change of the master, so ignore a report about an earlier master.
             let cut_off_from = symptoms.cut_off_from.filter(|from| self.master.is_none_or(|master| master == *from));
             [
                 symptoms.disk.map(|disk| self.slow_disk(node, disk)),
@@ -68,7 +75,8 @@ impl ClusterSymptoms<'_> {
     }
 
     fn slow_disk(&self, node: NodeId, disk: SlowDisk) -> ClusterProblem {
-        // A write needs a majority, so it waits for these disks only if the other voters are too few.
+        // A write needs a majority. So a bad disk of a voter delays writes only if the unaffected voters are no
+        // majority: those that respond, reach the master, and have no disk for which `is_bad_enough` is true.
         let delays_writes = |is_bad_enough: fn(SlowDisk) -> bool| {
             let is_unaffected = |voter: &&NodeId| {
                 let found = self.symptoms.get(voter).copied().unwrap_or_default();
@@ -98,6 +106,7 @@ impl ClusterSymptoms<'_> {
         let &(from, worst) = links.iter().max_by_key(|(_, loss)| loss.percent)?;
         let is_on_every_link = |node: &NodeId| links.iter().all(|(from, loss)| from == node || loss.node == *node);
         let common_nodes: Vec<NodeId> = [from, worst.node].into_iter().filter(is_on_every_link).collect();
+        // If exactly one node is at an end of every lossy link, it is the likely cause, and the problem names it.
         let subject = if let [node] = common_nodes[..] { self.name(node) } else { String::new() };
         let others = counted(links.len() - 1, "other node");
         let extent = match links.len() {

@@ -1,5 +1,7 @@
-//! The search for the tasks that an erasure also removes: all tasks with an idempotency key (its *runs*), and the tasks
-//! that derive from the *named* tasks, which the request asks to erase.
+//! The search for the tasks that an erasure removes, which deletes all data of tasks at an operator's request.
+//!
+//! The request names tasks by their ids or by an idempotency key. `runs_of` finds the *runs* of a key: all tasks that
+//! were submitted with it. `related_to` finds the tasks that derive from the *named* tasks.
 //!
 //! Suppose that an operator erases a workflow because its input has personal data. Its child tasks and hooks may have
 //! copies of that data, so they must be found, too.
@@ -63,7 +65,7 @@ impl<'a> RelatedSearch<'a> {
         let (mut in_records, mut in_history) = (TaskSearch::default(), HistorySearch::new(u32::MAX));
         (in_records.key, in_history.key) = (Some(key.to_owned()), Some(key.to_owned()));
         let mut runs = BTreeSet::from_iter(self.find(&in_records, &in_history, None).await?.into_keys());
-        // The key may have outlasted the record of its task.
+        // The key may have outlasted the record of its task, so also look up the newest task of the key itself.
         runs.extend(work::find(self.client, key, None, Duration::MAX).await?.task);
         Ok(runs)
     }
@@ -81,6 +83,8 @@ impl<'a> RelatedSearch<'a> {
                 if named.contains(&task) || related.parts.contains_key(&task) {
                     continue;
                 }
+                // The root is the named task from which this task derives. The replays of a root are not searched
+                // further.
                 let root_of = |source: &TaskId| named.get(source).or_else(|| related.parts.get(source)).copied();
                 let Some(root) = found.sources.iter().find_map(root_of) else { continue };
                 if found.replay_of == Some(root) {
@@ -98,9 +102,9 @@ impl<'a> RelatedSearch<'a> {
     /// Returns the given tasks from which others may derive, with the dates of their submissions.
     async fn possible_sources(&self, tasks: &BTreeSet<TaskId>) -> Result<Vec<(TaskId, Option<UnixTime>)>, Error> {
         let mut sources: BTreeMap<TaskId, Option<UnixTime>> = tasks.iter().map(|task| (*task, None)).collect();
-        for part in Vec::from_iter(tasks.iter().copied()).chunks(PART) {
-            let mut search = HistorySearch::new(part.len() as u32);
-            search.tasks = part.iter().copied().collect();
+        for chunk in Vec::from_iter(tasks.iter().copied()).chunks(PART) {
+            let mut search = HistorySearch::new(chunk.len() as u32);
+            search.tasks = chunk.iter().copied().collect();
             for task in self.client.task_history(&search).await?.tasks {
                 if may_be_source(&task) {
                     sources.insert(task.id, task.submitted);
@@ -112,14 +116,15 @@ impl<'a> RelatedSearch<'a> {
         Ok(sources.into_iter().collect())
     }
 
+    /// Returns the tasks that derive directly from these sources. Each source comes with the date of its submission.
     async fn derived_from(&mut self, sources: &[(TaskId, Option<UnixTime>)]) -> Result<FoundTasks, Error> {
         let mut found = FoundTasks::new();
-        for part in sources.chunks(PART) {
+        for chunk in sources.chunks(PART) {
             let (mut in_records, mut in_history) = (TaskSearch::default(), HistorySearch::new(u32::MAX));
-            in_records.sources = part.iter().map(|(task, _)| *task).collect();
+            in_records.sources = chunk.iter().map(|(task, _)| *task).collect();
             in_history.sources.clone_from(&in_records.sources);
             // `None` sorts first, so one unknown date means that there is no lower bound.
-            let since = part.iter().map(|(_, submitted)| *submitted).min().flatten();
+            let since = chunk.iter().map(|(_, submitted)| *submitted).min().flatten();
             found.extend(self.find(&in_records, &in_history, since).await?);
         }
         Ok(found)
@@ -136,6 +141,7 @@ impl<'a> RelatedSearch<'a> {
         unfinished.filter.stages = vec![TaskStage::Pending, TaskStage::Assigned];
         let mut found = self.find_records(&unfinished).await?;
         let mut page = self.client.task_history(in_history).await?;
+        // A gap that ended before `since` cannot hide a wanted task.
         page.gaps.retain(|gap| gap.until.is_none() || gap.until >= since);
         if !page.gaps.is_empty() {
             found.extend(self.find_records(in_records).await?);
@@ -147,12 +153,15 @@ impl<'a> RelatedSearch<'a> {
         Ok(found)
     }
 
+    /// Searches the task records in the replicated state.
     async fn find_records(&self, search: &TaskSearch) -> Result<FoundTasks, Error> {
         if self.lacks_sources {
             return Ok(FoundTasks::new());
         }
-        let (mut tasks, mut after) = (Vec::new(), Some(search.sources.first().copied().unwrap_or_default()));
-        // A view has the output of its task, so only one page is in memory at a time.
+        let mut tasks = Vec::new();
+        // A derived task has a greater id than its source, so the search can start after the first source.
+        let mut after = Some(search.sources.first().copied().unwrap_or_default());
+        // A page includes the results of its tasks, which may be large, so only the ids are kept.
         while let Some(last) = after {
             let range = TaskRange::After(last);
             let page = search::find_by_origin(self.client, search, range, PART as u32, Duration::ZERO).await?;

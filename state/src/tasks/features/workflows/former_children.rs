@@ -7,7 +7,10 @@
 //! The children of a step are the members of a job that the parent owns. The replay borrows the job with the former
 //! children, and its attempt submits the step as a new one. A new child that has the number, the task type and the
 //! input of a former child inherits that child's result. If there is no result, it inherits everything that the replay
-//! of a root task would inherit, such as the stored steps.
+//! of a root task would inherit, such as the stored steps. A *root* is a task without a parent.
+//!
+//! A `step` of the type `StepRecord` is a step of the workflow. A `step` of the type `Step` is the context of the
+//! command that is being applied. `Tasks::record` creates a task, and `records[…].record()` reads the record of a task.
 //!
 //! # Invariants
 //!
@@ -28,7 +31,7 @@ type Former = (JobId, TaskId);
 
 impl Tasks {
     /// Returns the children with which the replay of `dead` can continue this step, in case the replay does not keep
-    /// the step's outcome.
+    /// the step's outcome. If `dead` is itself a replay that still borrows former children, it passes those on.
     pub(super) fn children_to_continue(&self, dead: TaskId, step: &StepRecord) -> Option<Former> {
         let own_children = || step.children.as_ref().map(|children| (children.job, dead));
         let former =
@@ -42,8 +45,8 @@ impl Tasks {
         let Some((job, _)) = step.former_children else { return 0 };
         let added_count =
             step.children.as_ref().and_then(|it| self.jobs.counts(it.job)).map_or(0, |counts| counts.total());
-        let fresh = (part.first..=u64::MAX).zip(&part.tasks).filter(|(number, _)| *number > added_count);
-        let former = fresh.filter_map(|(number, task)| self.former_child(job, number, &task.definition.spec));
+        let new_children = (part.first..=u64::MAX).zip(&part.tasks).filter(|(number, _)| *number > added_count);
+        let former = new_children.filter_map(|(number, task)| self.former_child(job, number, &task.definition.spec));
         former
             .map(|former_task| {
                 self.result_of(former_task).map_or_else(|| self.workflows.bytes_of(former_task), |it| it.len())
@@ -54,6 +57,7 @@ impl Tasks {
     /// Returns the job with the former children from which the members of this job inherit.
     pub(in crate::tasks) fn former_job(&self, job: JobId) -> Option<JobId> {
         let owner = self.jobs.owner(job)?;
+        // `open_jobs` has the name of the step to which each unfinished job belongs.
         let step = self.workflows.step(owner, self.workflows.open_jobs.get(&(owner, job))?)?;
         step.record.former_children.map(|(former, _)| former)
     }
@@ -72,12 +76,15 @@ impl Tasks {
         if let Some(result) = self.result_of(former_task) {
             return (self.record(&spec, None, Some(&options.into()), step).task, Some(result));
         }
-        let inherited = self.inherit_steps(former_task, self.records.last_id().next(), options);
-        // The replay of a root derives the keys of its steps from the first task of its lineage (`resumes`,
-        // `key_round`). A child derives them from its `child_key` instead, so these options are cleared.
+        let new_id = self.records.last_id().next();
+        let inherited = self.inherit_steps(former_task, new_id, options);
+        // The replay of a root derives the idempotency keys of its steps from the options `resumes` and `key_round`,
+        // which refer to the first task in its chain of replays. A child derives them from its `child_key` instead, so
+        // these options are cleared.
         let child_key = self.key_to_inherit(former_task).map(Box::new).or_else(|| inherited.child_key.clone());
         let options = Options { resumes: None, key_round: 0, child_key, ..inherited };
         let task = self.record(&spec, Some(&plan), Some(&options.into()), step).task;
+        // Note the new child as the successor of the former one.
         self.link(former_task, task);
         (task, None)
     }
@@ -100,7 +107,8 @@ impl Tasks {
     }
 
     /// Adds to the `view` of a step the paths of the finished steps that a replay repeats or keeps in these children
-    /// and their descendants. If the `budget` of visited children and steps runs out, the last paths end with `*`.
+    /// and their descendants. For example, `orders/charge` is the step `charge` in a child of the step `orders`. If the
+    /// `budget` of visited children and steps runs out, the last paths end with `*`.
     pub(super) fn preview_children(&self, job: JobId, path: &str, budget: &mut usize, view: &mut StepRecord) {
         for child in self.jobs.unsuccessful(job) {
             let cost = 1 + self.count_steps(child) as usize;
@@ -110,6 +118,7 @@ impl Tasks {
                 return;
             }
             *budget -= cost;
+            // `continued` has the steps of this child whose own children the replay would continue.
             let (is_repeated, continued) = (self.repeated_by_replay(child), self.continued_by_replay(child));
             for step in self.workflows.steps_after(child, "").map(|stored| &stored.record) {
                 if is_repeated(step) {
@@ -117,6 +126,8 @@ impl Tasks {
                 } else if let Some(&job) = continued.get(&step.name) {
                     self.preview_children(job, &format!("{path}/{}", step.name), budget, view);
                 } else if step.queued_as.is_none() && self.workflows.has_lasting_work(child, step) {
+                    // Work or a signal that nothing undoes is kept. A signal from the queue (`queued_as`) is not
+                    // listed.
                     add_path(&mut view.kept_in_children, path, &step.name);
                 }
             }

@@ -4,6 +4,9 @@
 //! For example, a subscription may restart after each month's payment, with the next month as its input. So its steps
 //! do not accumulate, however long it runs. Other systems call this continue-as-new.
 //!
+//! The parameter `step` is the context of the command that is being applied, and not a step of the workflow. `metadata`
+//! has the keys and counters that the *effects* of a restart change.
+//!
 //! # Invariants
 //!
 //! * A signal that no wait has taken yet stays available in the next round.
@@ -44,6 +47,7 @@ pub(crate) struct RoundInput {
 
 impl Tasks {
     /// Restarts a task for its live attempt. The caller has checked the sizes, and ends the attempt.
+    /// If the restart is refused, the error is the reason with which the task pauses.
     pub(super) fn restart(
         &mut self,
         id: TaskId,
@@ -66,15 +70,18 @@ impl Tasks {
         }
         metadata.perform_at_end(&restart.effects, step).map_err(|why| StepPause::at_restart(&why))?;
         self.undo.forget(id);
-        self.begin_round(id, restart, true);
+        self.begin_round(id, restart, /* has_begun */ true);
         Ok(())
     }
 
-    /// Begins the next round of a task. If it is the run of a schedule and `has_begun` is true, because it has reached
-    /// a step, it keeps the schedule's `one_per` key reserved, so that no other run starts (W13).
+    /// Begins the next round of a task. `has_begun` is true if the task has reached a step.
+    ///
+    /// Tasks with the same `one_per` key run one at a time. If a schedule has submitted this task and it has begun, it
+    /// keeps the schedule's key reserved, so that no other task of the schedule starts between its rounds (W13).
     pub(super) fn begin_round(&mut self, id: TaskId, restart: &Restart, has_begun: bool) {
         self.clear_steps(id);
         if !self.has_undo_records(id) {
+            // After a restore, undo records may be marked as uncertain. Without records, that mark is not needed.
             self.in_doubt.settle_undo(id);
         }
         self.reports.forget_checkpoint(id);
@@ -85,7 +92,8 @@ impl Tasks {
             record.options = options.into();
         });
         self.replace_input(id, restart.input.clone(), restart.headers.clone());
-        self.note_step_change(id, true);
+        // A restart counts as progress, which gives the task all its retries again.
+        self.note_step_change(id, /* is_progress */ true);
     }
 
     /// Returns the input and the headers that the attempts of a task get.
@@ -98,6 +106,7 @@ impl Tasks {
 
     /// Gives the later attempts of a task this input, and these headers if there are any.
     pub(super) fn replace_input(&mut self, id: TaskId, input: Bytes, headers: Option<BTreeMap<String, String>>) {
+        // The record of a job's member keeps its first input, so the new one is stored separately.
         if self.version >= Version::V10 && self.records[&id].record().options.job().is_some() {
             let known = self.round_input(id);
             let next = RoundInput { input, headers: headers.unwrap_or_else(|| known.headers.clone()) };

@@ -69,7 +69,7 @@ impl Tasks {
         (stored.record.kind, stored.record.attempt, stored.record.began) = (kind, attempt, Some(step.time));
         (stored.until, stored.record.of) = (Some(until), of.to_vec());
         self.workflows.admit_step(target, &stored.record)?;
-        // A signal or a source that has arrived already may end the wait at once. If the wait was withdrawn earlier,
+        // A signal or a source that has arrived already may end the wait immediately. If the wait was withdrawn,
         // only those that arrived within its original timeout count.
         if kind == StepKind::Signal && stored.record.outcome.is_none() {
             let deadline = end.filter(|_| earlier_timeout.is_some());
