@@ -14,7 +14,7 @@
 //!
 //! A read goes through `on_read` and `queue_read`. If the lease does not confirm it directly, it waits in `reads` until
 //! `answer_reads` finds it confirmed and applied. The remaining functions tell other modules how certain this node is
-//! of its leadership. `reached` (in `quorum`) returns the greatest value that a quorum has reached, given this node's
+//! of its leadership. `reached` (in `leader`) returns the greatest value that a quorum has reached, given this node's
 //! own value and a function for the value of each peer. A peer's `acked` is the time at which the leader sent the
 //! latest message that this peer has answered.
 //!

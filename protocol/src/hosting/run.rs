@@ -109,9 +109,8 @@ impl BatchRun {
         self.turns.results.push(result);
     }
 
-    /// Returns the recorded turns.
-    #[must_use]
     /// Returns the recorded turns, together with the retry policy unless it is the default.
+    #[must_use]
     pub fn finish(self) -> HostWork {
         match self.retry {
             ActorRetry::DEFAULT => HostWork::Turns(self.turns),

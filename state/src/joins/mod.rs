@@ -9,8 +9,8 @@
 //!
 //! | event | retention |
 //! |---|---|
-//! | the worker joins, renews its certificate or ends its session | `WORKER_KEEP`, plus `EXTENSION` after long service
-//! |
+//! | the worker joins with a token | `WORKER_KEEP` |
+//! | it renews its certificate or ends its session | `WORKER_KEEP`, plus `EXTENSION` after long service |
 //! | a *transient* worker, one with `--never-vote`, ends its session | `TRANSIENT_KEEP` |
 //! | an operator removes the worker | `REMOVED_KEEP` |
 //!

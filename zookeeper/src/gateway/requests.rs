@@ -102,7 +102,7 @@ impl Gateway {
         let has_progressed = match connection.phase {
             ConnectionPhase::Greeting | ConnectionPhase::Calling(_) => false,
             ConnectionPhase::Settling(..) if connection.batch.lacks_read_points() => self.wait(id, connection)?,
-            // Watches that take no memory do not exist. So no event can belong before the replies.
+            // A size of zero means that the connection has no watches, so no event can belong before the replies.
             ConnectionPhase::Settling(revision, ClusterCallOutcome::Written) if self.watches.bytes_of(id) == 0 => {
                 self.reply_to_call(id, connection, revision)?
             }

@@ -209,9 +209,9 @@ class Operations:
         """
         if self.cancellation is None or self.cancellation is not self.state.ending.error:
             return False
+        # `members_of` unpacks an exception group. An error that was raised while a timeout was being handled counts as
+        # that timeout.
         return isinstance(error, Exception) and not any(
-            # `members_of` unpacks an exception group. An error that was raised while a timeout was being handled counts
-            # as that timeout.
             isinstance(it, asyncio.TimeoutError) for one in members_of(error) for it in (one, one.__context__)
         )
 

@@ -106,7 +106,6 @@ fn member_changes(before: Option<&Document<Member>>, now: &Document<Member>) -> 
         descriptions.push(format!("is now {role}"));
     }
     // If a node is known only through its session, its HTTP address is unknown.
-    // The field is `None` if it is absent from the response, and `Some(None)` if it is null.
     if let Some(Some(http)) = now.http.as_ref().filter(|_| before.http != now.http) {
         descriptions.push(format!("now serves HTTP at {http}"));
     }
@@ -119,8 +118,8 @@ fn member_changes(before: Option<&Document<Member>>, now: &Document<Member>) -> 
     // `failing` names a task type whose tasks keep failing on the node, so that the master sends it fewer of them.
     match (&before.failing, &now.failing) {
         (None, Some(Some(failing))) => all.push(change("failing", &failure(failing))),
-        // The field has disappeared, so the task type has stopped failing. That conclusion needs a session, because a
-        // node without one never has the field.
+        // A null and a missing field are both parsed as `None`. So this shows that the task type has stopped failing
+        // only if the node has a session, because a node without one never has the field.
         (Some(_), None) if now.session.is_some() => {
             all.push(change("changed", "gets as many tasks as the other nodes again"))
         }

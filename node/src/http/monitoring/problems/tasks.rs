@@ -4,8 +4,8 @@
 //! tasks have failed permanently or were lost, and *held* tasks wait for an operator after a restore or a recovery.
 //!
 //! The entry points are `stuck`, `held` and `dead`. `stuck` relies on the *survey*, a summary that the replicated state
-//! computes. It lists the schedules that skip, and the *demands*: groups of waiting tasks with the same type, labels
-//! and resources. A survey or a search that *is cut* is incomplete.
+//! computes. It lists the schedules that skip, and the *demands*: groups of waiting tasks with the same type and
+//! labels. A survey or a search that *is cut* is incomplete.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -260,7 +260,7 @@ impl Permits {
             return true;
         }
         let due = self.later.get_min().filter(|(time, _)| *time <= now).map(|&(_, id)| id);
-        // A task is *paused* while no worker can run it, and *parked* while its job is full.
+        // A task is *paused* while its kind is paused or no worker can run it, and *parked* while its job is full.
         due.is_some_and(|id| self.line_up(id)) || self.pause_or_unpause() || self.park_or_unpark()
     }
 

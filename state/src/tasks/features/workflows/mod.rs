@@ -10,7 +10,7 @@
 //! `restore_workflow` reads them back. Four more terms appear here:
 //!
 //! * The *standing* of a task says that it sleeps, is paused or is closing, and what it waits for.
-//! * A *starter* is the data of a task that a signal has started.
+//! * A *starter* is the definition of the next task to start if a task returns its result while signals are queued.
 //! * A *line* is a workflow together with its replays.
 //! * *Round* has two senses. A task that restarts begins a new round, with a new input (`round_inputs`). And the
 //!   idempotency key of a child contains a round, which counts the earlier children in its position whose steps were
