@@ -1,4 +1,6 @@
 //! Parsers for values on the command line and in HTTP queries.
+//!
+//! A function whose name ends in `_text` is the inverse of a parser: `duration_text` writes what `duration` reads.
 
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -108,6 +110,7 @@ fn past_from(text: &str, now: &Zoned) -> Result<UnixTime, String> {
     }
     // A full date would also parse as a time of day, so a string with `-` or `+` is excluded.
     let time = text.trim().parse::<Time>().ok().filter(|_| !text.contains(['-', '+']));
+    // The first such time after this moment yesterday is the most recent one.
     let last_time = time.and_then(|time| next_time(time, &now.yesterday().ok()?));
     Ok(match when(text)? {
         When::In(span) => UnixTime(unix_ms(now).saturating_sub(crate::types::millis(span))),

@@ -1,4 +1,12 @@
 //! `tenure node`: runs one node until it is told to stop. The verbs under it are in [`roster`](cli::cluster::roster).
+//!
+//! Without a verb, `run` calls `start`, which has the whole life of the process: it checks the flags, turns them into a
+//! node with `builder`, waits for a reason to stop, and shuts the node down. Meanwhile, the `Notifier` reports the
+//! node's state to a service manager such as systemd. `Sources` tells where each setting came from.
+//!
+//! SIGHUP has two meanings. A node with a secret, a join token, an audit log or a service manager treats it as a
+//! request to reload (`reload_on_hangup`), and stops only if its terminal was really closed. Any other node stops at
+//! SIGHUP, unless it was started to ignore the signal, as with `nohup`.
 
 pub(crate) mod audit_log;
 mod conflicts;
@@ -293,6 +301,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
     if let Some(file) = &args.config {
         tracing::info!(file = %file.display(), "read the configuration file; `tenure config show` lists all settings");
     }
+    // `resolve` decides between settings that exclude each other, and returns warnings.
     for Diagnostic { message, hint, .. } in args.resolve(sources)? {
         tracing::warn!(remedy = hint, "{message}");
     }

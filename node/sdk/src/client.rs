@@ -2,7 +2,8 @@
 //! ([`Client::connect`]).
 //!
 //! This file has the handle, its calls and the plain queries. Each feature, such as `submit`, `kv` or `session`, adds
-//! its own methods to [`Client`].
+//! its own methods to [`Client`]. All of them reach the cluster through a `Backend`. A `CallWork` is the content of one
+//! call, such as a read or a write, and is called *work* here.
 //!
 //! # Invariants
 //!
@@ -120,7 +121,9 @@ impl Client {
 /// The data that all clients of one backend share.
 #[derive(Default)]
 struct SharedCaches {
+    /// The cluster version as far as it is known, which tells whether a call must be adapted to an older cluster.
     version: SeenVersion,
+    /// The replies of actors that this process has received and not yet confirmed.
     received: Received,
     steps: crate::handler::known_steps::StepCache,
     #[cfg(feature = "ractor-0-16")]

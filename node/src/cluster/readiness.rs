@@ -13,6 +13,10 @@
 //!   respond counts as a vacancy, because this member may be the replacement for that voter's machine. This is checked
 //!   only until the member is ready for the first time, so a voter that dies later does not make it unready.
 //!
+//! `checks` lists all conditions. `missing_role` applies the four rules above, and calls `vacancy` for the last one. In
+//! the master's view of the roster, `seats` has the master's report on each voter or learner, and `is_here` is true if
+//! the master hears from that node.
+//!
 //! # Invariants
 //!
 //! * The leader reports the present voters only after it has heard from them again. So a voter that died a moment ago
@@ -116,6 +120,7 @@ async fn missing_role(node: &dyn NodeAccess, status: &Status) -> Option<Diagnost
     let has_been_ready = &node.readiness().has_been_ready;
     // `Part::Outside` is a node that does not hold the log. An observer holds it, but is judged like such a node.
     let stays_non_voter = status.part == Part::Outside || (status.part == Part::Learner && node.identity().is_observer);
+    // `is_seated` is true for a voter that has caught up.
     let has_final_role = if stays_non_voter { has_been_ready.load(Ordering::Relaxed) } else { status.is_seated };
     if has_final_role {
         has_been_ready.store(true, Ordering::Relaxed);

@@ -5,6 +5,9 @@
 //! `Look` only counts copies, `Pair` makes the two nodes partners, and `Leave` comes from a node that hands over its
 //! files, which may then have any size. `caller.is_member` is false for a worker that has joined with a token.
 //!
+//! The state machine is the one in `protocol::files`. `self.machine()` gives direct access to it, `self.step` sends it
+//! an input, and `self.call` sends an input and waits for the response.
+//!
 //! # Invariants
 //!
 //! * A worker that has joined with a token can send and query only the files of its own attempts. These files get only
@@ -71,6 +74,7 @@ impl Files {
             return Ok(FileAnswer::Busy);
         };
         self.delete_if_damaged(file.id).await.map_err(|error| format!("cannot replace {}: {error}", file.id))?;
+        // A worker with a token must not get the larger disk space of `Leave`, so its files are stored as for `Pair`.
         let storage_intent = if caller.is_member { intent } else { Intent::Pair };
         let received =
             self.on_disk(move |disk| disk.receive(caller.node, file, age, storage_intent, offset, &part)).await;

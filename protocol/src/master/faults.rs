@@ -6,7 +6,8 @@
 //!
 //! Suppose that three different tasks of one type fail on worker A, while tasks of that type succeed on worker B. These
 //! three are *victims* of A, and A counts as *failing* for this work. It then gets only an occasional *probe*: a single
-//! task that shows whether A works again.
+//! task that shows whether A works again. The success on B is needed as *proof* that the tasks are not broken
+//! themselves.
 //!
 //! The master keeps faults in memory only. The next master rebuilds them from the failure histories of unfinished tasks
 //! and from the reports in the workers' offers.
@@ -70,13 +71,14 @@ pub(super) struct FaultReport {
 pub(super) struct WorkFaults {
     /// The name of its job or tenant.
     name: String,
+    /// The failures at each place. A single place has the type `Site`, too.
     pub(super) places: BTreeMap<Site, FaultRecord>,
     /// The sites at which the work was running at the last survey or has begun since, each with one task. A site stays
     /// until the next survey, so the moment between two attempts does not look like the end of the work.
     pub(super) running: BTreeMap<Site, Option<TaskId>>,
     /// The failing workers that were due for a probe at the last review, or that an earlier master has reported.
     pub(super) to_probe: BTreeSet<NodeId>,
-    /// The places with a failure since the last success of the work.
+    /// The places with a failure since the last success of the work. The next success sets their `is_proven`.
     unproven: BTreeSet<Site>,
 }
 
@@ -95,7 +97,8 @@ pub(super) struct FaultRecord {
     is_proven: bool,
     /// True if an earlier master has found that the place fails.
     is_inherited: bool,
-    /// True if the worker allows no retries by default (D34), so that a failed probe could end its task.
+    /// True if the worker allows no retries by default, so that a failed probe could end its task. Such a place gets no
+    /// probes (D34).
     lacks_retries: bool,
     /// The times of the first and of the last failure.
     since: ClusterTime,

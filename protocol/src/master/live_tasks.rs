@@ -13,6 +13,10 @@
 //! under which so many workers have died that it may be the cause. A *placement* is one pass that assigns ready tasks
 //! to workers.
 //!
+//! A task's *failure history* lists the workers at which its attempts have failed, and its `Avoidance` says how
+//! strictly it avoids them: not at all (`Off`), if another worker is free (`Preferred`), or until a certain time
+//! (`Required`). A suspect is `Isolated`: until a certain time, it waits for a worker on which nothing else begins.
+//!
 //! # Invariants
 //!
 //! * A task is in `items` from its first grant until it finishes. Before that, it is in `fresh`. If an earlier master
@@ -173,7 +177,7 @@ impl LiveTasks {
         self.is_queued(task) && !self.fresh.is_blocked(task.id) && !self.pauses().is_paused(&task.requirements.kind)
     }
 
-    /// Returns true if resources may be reserved for a task: it is ready, or it lacks its permits only because no
+    /// Returns true if resources may be set aside for a task: it is ready, or it lacks its permits only because no
     /// worker can run it at present.
     pub(super) fn may_earmark(&self, task: &WaitingTask) -> bool {
         (self.is_queued(task) || self.fresh.is_blocked(task.id)) && !self.pauses().is_paused(&task.requirements.kind)
@@ -363,6 +367,8 @@ impl LiveTasks {
         if let LiveStage::Ready(avoidance) = item.stage
             && let Some(ranks) = self.ready.get_mut(&TaskClass::of(&item.task, avoidance))
         {
+            // A rank is the sort key within a class: the priority, how long a suspect ran before its worker died, and
+            // the id. Only the priority changes.
             let old @ (_, ran_ms, id) = rank(&item.task, avoidance);
             ranks.remove(&old);
             ranks.insert((Reverse(task.spec.priority), ran_ms, id));

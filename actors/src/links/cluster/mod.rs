@@ -9,7 +9,8 @@
 //! A *dialler* is the async task that connects to one *target*, an address to which this process wants a link. A
 //! *caller* is the process at the other end of an accepted connection. The *guard* wraps the socket, so that we notice
 //! its end and can close it at any time (see `stream.rs`). A *session* is ractor_cluster's actor for one connection,
-//! and is unrelated to the sessions of clients.
+//! and is unrelated to the sessions of clients. A *gateway* is the actor that receives a process's messages from its
+//! peers. The `table` holds the links that are up.
 //!
 //! # Invariants
 //!
@@ -152,6 +153,7 @@ struct SharedLinkState {
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
     /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
     admission: tokio::sync::Mutex<()>,
+    /// The peers whose links have ended, and at whose addresses evidence of death may be sought.
     suspects: Mutex<evidence::Suspects>,
     failures: Mutex<LinkFailures>,
     losses: Mutex<PacketLosses>,

@@ -252,6 +252,7 @@ class AsyncKv:
         Cancelling a wait for the next change, for example with ``asyncio.wait_for``, does not end the watch.
         """
         watcher = self._kv._watcher(prefix, after, snapshot, timeout, markers)
+        # `start_first` opens the watch in the background, and makes later calls of this client wait for that.
         return AsyncKeyWatch(self._pool.start_first(lambda: watcher.open(after)))
 
 

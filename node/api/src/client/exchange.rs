@@ -3,6 +3,14 @@
 //!
 //! The client sends the share in the header `X-Timeout-Ms`, and waits a little longer, by the *margin*, so that the
 //! node's own error can arrive. In this file, `left` is the time that remains of the whole request.
+//!
+//! `ask` chooses the secret, `ask_at_best_address` chooses the address, and `exchange` sends the request and judges the
+//! response. The share depends on the request:
+//!
+//! * A request that is not safe to repeat cannot move to another node, so its node gets all the time but the margin.
+//! * A repeatable request gives its node half of the remaining time, and at most `share_max`.
+//! * If the client has `awaits_commit`, a repeatable write gives its node all the time but the margin, because a commit
+//!   may be slow. The client moves on earlier only if the node appears to have lost the master.
 
 use std::borrow::Cow;
 use std::time::{Duration, Instant};
@@ -90,11 +98,11 @@ impl Cluster {
         left: Duration,
     ) -> BoxFuture<'a, Result<Reply, NodeFailure>> {
         Box::pin(async move {
-            let Some(keyring) = self.credentials.keyring() else { return self.reach(node, request, left).await };
+            let Some(keyring) = self.credentials.keyring() else { return self.ask_at_best_address(node, request, left).await };
             let (begin, mut tried) = (Instant::now(), 0);
             loop {
                 let keys = keyring.keys();
-                let answer = self.reach(node, request, left.saturating_sub(begin.elapsed())).await;
+                let answer = self.ask_at_best_address(node, request, left.saturating_sub(begin.elapsed())).await;
                 tried += 1;
                 let is_refused = matches!(&answer, Err(NodeFailure::Final(why)) if why.code == Code::Unauthorized);
                 if !is_refused || tried >= keys.ids().len() {
@@ -108,7 +116,7 @@ impl Cluster {
     /// Sends a request to one node, at its own address or at the address that its signpost gives. A signpost is a local
     /// socket through which a node that requires HTTPS or a token tells the commands on its machine how to reach it
     /// (see `crate::signpost`).
-    async fn reach(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
+    async fn ask_at_best_address(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
         let local_address = self.local_way(node).await;
         match self.exchange(node, local_address.as_deref().unwrap_or(node), request, left).await {
             Err(NodeFailure::Unreached(why)) => {
@@ -164,7 +172,7 @@ impl Cluster {
                 };
             }
         };
-        // Three things can end the exchange: the response; a stalled transfer; and, for a strict client, the end of the
+        // Three things can end the exchange: the response; a stalled transfer; and, with `is_strict`, the end of the
         // request's time, even if the transfer still makes progress.
         let answer = tokio::select! {
             biased;

@@ -7,6 +7,10 @@
 //! it again. So an exit is *excused*, and the program is restarted, if a fault has affected it within the last TTL of a
 //! session. A fault affects a program if it freezes it, disturbs its proxies, or leaves it without a quorum.
 //!
+//! The *timeline* is the test's log of events. An exit is *noted* once it is written there, and *reported* once the
+//! test has received an error about it, or has ordered it. `supervise` runs within an operation of the test, and can
+//! return such an error. `supervise_unattended` runs in the background, so it only notes the exit.
+//!
 //! # Invariants
 //!
 //! * A panic that ends the process, an abort and a segmentation fault are never excused.
@@ -127,8 +131,8 @@ impl Testbed {
     pub(super) async fn shut_down_programs(&mut self, nodes: &[usize]) -> Result<(), Diagnostic> {
         let mut nodes = nodes.to_vec();
         nodes.retain(|&index| self.program(index).is_some_and(|child| child.ended().is_none()));
-        // An earlier fault does not excuse an error after SIGTERM. Otherwise a schedule would hardly ever notice such
-        // an error.
+        // Only a current fault excuses an error after SIGTERM. If recent faults did, too, a random schedule of faults
+        // would hardly ever notice such an error.
         let affected = Vec::from_iter(nodes.iter().copied().filter(|&index| self.is_affected(index)));
         for &index in &nodes {
             self.resume(index);

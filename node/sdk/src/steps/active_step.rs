@@ -11,7 +11,9 @@
 //!
 //! The **journal** (`handler::journal`) holds what the attempt knows about its steps, and `journal.open()` gives access
 //! to the steps that have begun and not yet returned. A step **loses a race** if the handler drops it because another
-//! step has returned first, as in `select!`.
+//! step has returned first, as in `select!`. A dropped wait for a signal is **withdrawn**: the attempt tells the
+//! cluster about it, so that it takes no further signal. To **pause** the task is to halt with an error that uses no
+//! retry, so that an operator can deploy other code or correct the step.
 //!
 //! A step begins in three layers, each of which calls the next: `claim_record` checks that no received signal is lost,
 //! `claim_unchecked` waits until new work may begin, and `find` reserves the name and looks up the record.
@@ -58,7 +60,7 @@ pub(super) struct ActiveStep<'a> {
     ticket: StepTicket,
     /// True if the step only starts a child or a timer; see [`Self::open_start`].
     is_start: bool,
-    /// Set when the code of the step begins.
+    /// Set when the code of the step begins. This field and the next are flags that can be set through `&self`.
     pub(super) began_code: OnceLock<()>,
     /// Set if it is a wait that may take a signal, or has taken one. Such a wait is withdrawn if it loses a race.
     may_take_signal: OnceLock<()>,
@@ -80,13 +82,15 @@ impl<'a> ActiveStep<'a> {
     /// In a spawned task, this returns an error instead of halting. The driver cannot drop such a task, so it would
     /// wait for ever.
     pub(super) fn open(cx: &'a TaskCx, name: String, kind: StepKind) -> Result<Self, TaskError> {
-        Self::enter(cx, name, kind, false)
+        let is_start = false;
+        Self::enter(cx, name, kind, is_start)
     }
 
     /// Opens a step that only starts a child or a timer, and returns without its outcome. The cluster does not store
     /// when that happens, so such a step returns before all others.
     pub(super) fn open_start(cx: &'a TaskCx, name: String, kind: StepKind) -> Result<Self, TaskError> {
-        Self::enter(cx, name, kind, true)
+        let is_start = true;
+        Self::enter(cx, name, kind, is_start)
     }
 
     fn enter(cx: &'a TaskCx, name: String, kind: StepKind, is_start: bool) -> Result<Self, TaskError> {
@@ -96,6 +100,7 @@ impl<'a> ActiveStep<'a> {
         }
         let journal = cx.journal();
         let mut open = journal.open();
+        // The code of another step is opening this one.
         if let Ok(outer) = POLLED.try_with(|outer| *outer) {
             open.set_phase(outer, StepPhase::Halted);
             let running = open.name(outer);
@@ -149,6 +154,8 @@ impl<'a> ActiveStep<'a> {
     pub(super) async fn claim_record(&self) -> Option<StepRecord> {
         let known = self.claim_unchecked().await;
         let is_new_work = known.as_ref().is_none_or(|record| record.kind == StepKind::Run && !is_finished(record));
+        // Suppose that an earlier attempt has received a signal, and changed code begins new work without reaching that
+        // wait. The signal would be lost, so the task pauses instead.
         if is_new_work && let Some(pause) = pause_before_work(self) {
             return self.halt(pause).await;
         }
@@ -159,6 +166,7 @@ impl<'a> ActiveStep<'a> {
     /// remedy for the pause that the check causes.
     pub(super) async fn claim_unchecked(&self) -> Option<StepRecord> {
         let known = self.find().await;
+        // `Beginning` is the phase in which a step without an outcome waits for the driver's permission to work.
         if !self.is_start && !known.as_ref().is_some_and(is_finished) {
             self.wait_in_phase(StepPhase::Beginning).await;
         }
@@ -183,8 +191,10 @@ impl<'a> ActiveStep<'a> {
             return self.halt(TaskError::mistake(why)).await;
         }
         self.load_records().await;
+        // A withdrawal changes stored records, so those in flight must complete before the record is used.
         await_withdrawals(self.cx).await;
         let stored = journal.take_stored(&self.name).inspect(|record| journal.open().note_reached(self.ticket, record));
+        // A stored wait that the cluster allows to be withdrawn is treated like a new wait for a signal.
         if stored.as_ref().is_some_and(|record| record.can_withdraw) {
             self.may_take_signal.get_or_init(|| ());
         }
@@ -428,6 +438,7 @@ impl<'a> ActiveStep<'a> {
 impl Drop for ActiveStep<'_> {
     fn drop(&mut self) {
         let Some(phase) = self.phase() else { return };
+        // The journal remembers the first step that was dropped in the middle of its code.
         if phase == StepPhase::Active && self.began_code.get().is_some() {
             self.cx.journal().cut_off.get_or_init(|| self.name.clone());
         }

@@ -11,6 +11,15 @@
 //! driver reads its record periodically. Steps return in the order in which the cluster saw them end, and a step's
 //! position in that order is its **end number** (see `handler::open_steps`).
 //!
+//! The **journal** holds what the attempt knows about its steps, and `journal.open()` gives the steps that have begun
+//! and not returned. A step **halts** the handler by storing there the error that ends the attempt. In a **race**, such
+//! as `select!`, the handler drops the losing steps. Races are stored, and each attempt must decide them alike. So a
+//! step that lost in an earlier attempt is **held** back.
+//!
+//! `drive` polls the handler directly until it reaches a step. From then on, each wake-up calls `poll_parked_steps` and
+//! `poll_handler`. If the handler is at rest, `poll_turns` lets the next step proceed, and if there is none,
+//! `poll_suspension` decides whether the attempt ends.
+//!
 //! # Invariants
 //!
 //! * Steps return one at a time, and only while the handler is at rest.
@@ -55,6 +64,7 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         Poll::Pending => Box::pin(WorkflowDriver::new(cx, handler).run()).await,
     };
     let Some(journal) = cx.begun_journal() else { return returned };
+    // Note the race that the handler may have decided just before it returned.
     if !returned.as_ref().is_err_and(TaskError::is_retryable) {
         decide_race(journal);
     }
@@ -66,8 +76,10 @@ pub(super) async fn drive(handler: &dyn RawHandler, cx: &TaskCx, payload: Bytes)
         matches!(error.suspension(), Some(Suspension::Wait(_) | Suspension::Any(_) | Suspension::Restart(_)))
     };
     if ending.as_ref().err().is_none_or(task_continues) {
+        // Tell the cluster which waits the handler has dropped, so that they take no further signal.
         Box::pin(withdraw_waits(cx)).await;
     }
+    // If this ending would drop a signal that the task has received, the task pauses instead.
     let pause = Box::pin(pause_before_end(cx, ending.as_ref())).await;
     let ending = pause.map_or(ending, Err);
     if ending.as_ref().is_err_and(|error| error.suspension().is_some() || error.is_retryable()) {
@@ -164,8 +176,8 @@ impl<'a> WorkflowDriver<'a> {
     /// Polls the handler once. If it is then at rest, lets the next step proceed, or suspends the attempt if all steps
     /// wait.
     fn poll_handler(&mut self, context: &mut Context<'_>) -> Poll<Result<Bytes, TaskError>> {
-        let probe = Arc::new(PollWaker { task: context.waker().clone(), is_woken: AtomicBool::new(false) });
-        let waker = Waker::from(Arc::clone(&probe));
+        let poll_waker = Arc::new(PollWaker { task: context.waker().clone(), is_woken: AtomicBool::new(false) });
+        let waker = Waker::from(Arc::clone(&poll_waker));
         if let Poll::Ready(returned) = self.handler.as_mut().poll(&mut Context::from_waker(&waker)) {
             return Poll::Ready(returned);
         }
@@ -174,7 +186,7 @@ impl<'a> WorkflowDriver<'a> {
             let has_active = journal.open().has_active();
             return if has_active && !self.cx.is_cancelled() { Poll::Pending } else { Poll::Ready(Err(error.clone())) };
         }
-        let is_woken = probe.is_woken.load(Ordering::SeqCst);
+        let is_woken = poll_waker.is_woken.load(Ordering::SeqCst);
         if is_woken && self.restless_polls < RESTLESS_POLLS_MAX {
             self.restless_polls += 1;
             return Poll::Pending;
@@ -186,9 +198,9 @@ impl<'a> WorkflowDriver<'a> {
             context.waker().wake_by_ref();
             return Poll::Pending;
         }
-        // The local variables `probe` and `waker` hold two of the references. A handler that keeps waking itself counts
+        // The variables `poll_waker` and `waker` hold two of the references. A handler that keeps waking itself counts
         // as one further clone.
-        let other_work = self.other_work(&waker, Arc::strong_count(&probe) - 2 + usize::from(is_woken));
+        let other_work = self.other_work(&waker, Arc::strong_count(&poll_waker) - 2 + usize::from(is_woken));
         ready!(self.poll_turns(other_work, context));
         let ending = ready!(self.poll_suspension(other_work, context));
         journal.halt(ending.clone());
@@ -217,7 +229,9 @@ impl<'a> WorkflowDriver<'a> {
             NextStepEvent::Nothing => return Poll::Ready(()),
             NextStepEvent::Return(_, order) => order,
             NextStepEvent::Begin | NextStepEvent::Held(_) => u32::MAX,
+            // The step that goes first still has work to do.
             NextStepEvent::Await(_) => 0,
+            // Another step has ended before the one that could return, and only the cluster knows which.
             NextStepEvent::Read => {
                 if self.reading.is_none() {
                     // The response to another step's request may be about to bring the missing end number.
@@ -242,7 +256,8 @@ impl<'a> WorkflowDriver<'a> {
         }
         match next {
             NextStepEvent::Held(ticket) => {
-                // Unchanged code may be this slow on its way to the winner, too.
+                // The handler has not reached the stored winner in time. That does not prove that its code has changed,
+                // because it may just be slow. So the held step may begin, and is held again once it has an outcome.
                 let has_begun = may_avert_pause && is_behind() && journal.open().begin_held(ticket);
                 if !has_begun {
                     let contradiction = journal.open().contradiction_of(ticket);
@@ -250,6 +265,8 @@ impl<'a> WorkflowDriver<'a> {
                 }
                 context.waker().wake_by_ref();
             }
+            // The branch of a stored race's loser may still be busy outside of steps, so the journal must not insist
+            // that the handler repeats the race which this step has won.
             NextStepEvent::Return(ticket, _) if other_work != OtherWork::None => {
                 journal.open().note_busy_return(ticket)
             }

@@ -8,6 +8,9 @@
 //!
 //! The settings can add HTTPS and tokens, but not take them away. A node with either also has a Unix socket, for
 //! the commands that it runs and for its administrator: see `socket`.
+//!
+//! The *check of the host* serves only requests whose `Host` is a loopback name or address. Without it, a foreign web
+//! page in a browser on this machine could use a server that needs no token.
 
 use std::collections::BTreeSet;
 use std::ffi::OsString;

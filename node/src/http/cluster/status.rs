@@ -223,6 +223,8 @@ async fn members(
     };
     let mut sessions: BTreeMap<NodeId, WorkerView> = sessions.into_iter().map(|view| (view.node, view)).collect_tree();
     let mut list: Vec<types::Member> = Vec::new();
+    // `foreigners` are the nodes that belong to another cluster. `reach` says which nodes this node can reach, and
+    // corrects the presence that gossip reports.
     let (foreigners, reach) = (state.node.foreigners(), state.node.reach());
     for mut member in state.node.members() {
         member.presence = reach.presence(member.node, member.presence);

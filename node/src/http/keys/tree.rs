@@ -1,5 +1,8 @@
 //! The routes under `/v1/tree`: the keys as ZooKeeper clients see them, with parents and children, versions and access
 //! control lists. The routes read a path, apply a transaction, and import the keys of another system.
+//!
+//! A *step* here is one operation of a transaction, and is unrelated to the steps of tasks. The functions `step`,
+//! `imported`, `value`, `access` and `life` convert parts of a JSON request, and `document` builds the JSON of a read.
 
 use std::time::Duration;
 
@@ -76,7 +79,8 @@ async fn import(
     let request: TreeImport =
         body::parsed(body, |error| Diagnostic::new(Code::Usage, format!("invalid import: {error}")))?;
     let keys = request.keys.into_iter().map(imported).collect::<Result<_, _>>()?;
-    let revision = state.answer(tree(&state, &headers, true).import(Revision(request.above), keys)).await?;
+    let is_admin = true;
+    let revision = state.answer(tree(&state, &headers, is_admin).import(Revision(request.above), keys)).await?;
     Ok(TreeImported { schema: Schema, revision: revision.0 })
 }
 

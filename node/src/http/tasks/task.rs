@@ -3,6 +3,10 @@
 //!
 //! A submitted task is *fresh* if this request has created it. It is not fresh if its idempotency key belongs to an
 //! earlier task, which the response then describes.
+//!
+//! The handlers `submit` and `submit_batch` check their tasks with `definition` or `definitions`, and pass them to
+//! `HttpState::submit`. That method writes them with `record`, and describes earlier tasks with `add_earlier`.
+//! Throughout, `state.answer(call)` awaits a call to the cluster, and turns its error into a message for the client.
 
 mod list;
 
@@ -56,19 +60,21 @@ async fn submit(
     (): (),
     body: UnparsedBody<NewTask>,
 ) -> HandlerResult<CustomResponse<Recorded>> {
+    // `counted` checks the size of the JSON's structure before it is parsed.
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let definition = state.definition(&task).await?;
     let once_key = task.once_key;
     let payload = once_key.is_some().then(|| definition.spec.payload.clone());
     let (mut submitted, mut answers) = state.submit(&headers, vec![definition]).await?;
+    // One task was submitted, so each of the two lists has one element.
     let (first, RecordedTask { id, fresh, kind, state: earlier, note }) = submitted
         .pop()
         .zip(answers.pop())
         .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
-    // The idempotency key may belong to an earlier task with a different input.
+    // The idempotency key may belong to an earlier task with a different input. `payloads` has hashes of earlier inputs.
     let has_other_input = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
     let ignored = has_other_input.then(|| {
         format!("task {id} has this idempotency key: it keeps its original input, and the new input is ignored")
@@ -128,7 +134,7 @@ async fn explain(state: HttpState, headers: HeaderMap, id: Name, (): ()) -> Hand
     let mut facts = state.answer(ExplanationFacts::read(&client, id)).await.map_err(|error| naming_task(id, error))?;
     let members = state.node.members().into_iter().filter(|member| !member.name.is_empty());
     facts.names.extend(members.map(|member| (member.node, member.name)));
-    // `unled` is set if the cluster has no master. This node knows the reason.
+    // If the cluster has no master, `facts.unled` holds a reason. Replace it with this node's own diagnosis.
     if let Some(why) = &mut facts.unled {
         *why = state.no_quorum(client.call_timeout().min(explanation::TIMEOUT)).await.message;
     }

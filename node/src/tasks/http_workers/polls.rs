@@ -6,7 +6,11 @@
 //!
 //! A worker is named by its secret `id`. Its `intake` decides how many attempts it may fetch, and `news` wakes its
 //! polls when the table changes. A `Relayed` is an attempt that this node passes on to a worker. The parent module
-//! defines *stay*.
+//! describes a worker's `stay`, which holds its address in this node's worker state machine. `tell` sends an input to
+//! that machine.
+//!
+//! `fetch` handles a poll: `begin_poll` applies what the worker reports, `open_poll` notes that it is waiting, and a
+//! loop then waits until `has_offer` finds an attempt and `take` hands it out.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::pin;
@@ -80,6 +84,7 @@ impl HttpWorkers {
                     confirm().await?;
                 }
                 if let Some(fetched) = self.take(id, poll, poll_number)? {
+                    // An empty list means that the poll is outdated.
                     if fetched.is_empty() {
                         tokio::time::sleep(OUTDATED_PAUSE).await;
                     }
@@ -115,6 +120,7 @@ impl HttpWorkers {
         if worker.recent_exchanges.is_outdated(Instant::now(), poll.abandoning_attempts()) {
             return Ok(worker.polls);
         }
+        // Only a poll that names its attempts gets a new number, and so makes the earlier polls outdated.
         worker.polls += u64::from(poll.held.is_some());
         worker.intake.has_parents = !poll.parents.is_empty();
         // The state machine is told once that the worker allows prefetching.

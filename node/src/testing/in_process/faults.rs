@@ -2,7 +2,8 @@
 //! in-memory network between them.
 //!
 //! A test calls the public methods by hand, and each notes its fault in the timeline. A random schedule of faults
-//! injects the same ones through the trait `Target`, and writes the timeline itself.
+//! injects the same ones through the trait `Target`, and writes the timeline itself. The *timeline* is the test's log
+//! of events. `common` has the settings of all nodes, and `own` has the additional settings of each node.
 
 use std::time::Duration;
 

@@ -54,6 +54,7 @@ class ObsoleteRuns:
         for id in reversed([id for id in self._unfinished() if id not in self._warned_about]):
             try:
                 run = self._read_after_refusal(id)
+                # A held run waits for an operator's decision after a restore, so it is left alone.
                 if run["is_final"] or run.get("is_held") or not self._is_obsolete(run):
                     continue
                 # The run is read again, because `_is_obsolete` may have taken long to import a whole project, and an
@@ -88,6 +89,7 @@ class ObsoleteRuns:
         functions = _functions_of(run["kind"])
         for function in functions:
             try:
+                # Decode the input as a worker would. This raises `Fatal` if it does not fit the function.
                 function._arguments(payload, header)
             except Fatal:
                 continue

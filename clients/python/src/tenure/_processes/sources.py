@@ -2,7 +2,8 @@
 
 A worker consists of a *supervisor* process and its *children*, which run the tasks. Each child names the files that it
 has imported, and the supervisor compares their modification times and sizes. The files of Python and of installed
-packages are left out, unless the worker was given their modules.
+packages are left out, unless the worker was given their modules. :class:`Imports` is the child's side of this, and
+:class:`Watch` is the supervisor's.
 """
 
 from __future__ import annotations
@@ -102,6 +103,7 @@ class Watch:
             if (version := _version(file)) != before:
                 self._versions[file] = version
                 changed.append(file)
+                # The modification times are in nanoseconds. This compares their whole seconds.
                 if version and before and version[0] // 10**9 == before[0] // 10**9:
                     _drop_bytecode(file)
         return changed

@@ -82,7 +82,7 @@ class Start(NamedTuple):
 
 
 class Lease(NamedTuple):
-    """A renewed lease: only attempts that survive outages may run after ``until``.
+    """A renewed lease. After the time ``until``, only attempts with the option ``survive_outage`` may still run.
 
     The child responds with the progress and the awaited tasks of its attempts.
     """
@@ -353,6 +353,7 @@ class Channel:
 
     def _send_without_signals(self, data: bytes) -> None:
         """Send bytes. A signal would cut the write, and its handler could send another message, or raise an error."""
+        # Blocking an empty set only reads the current mask. The numbers 1 to 31 are all standard signals.
         blocked = signal.pthread_sigmask(signal.SIG_BLOCK, ())
         try:
             signal.pthread_sigmask(signal.SIG_BLOCK, range(1, 32))

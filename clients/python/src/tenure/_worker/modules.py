@@ -69,6 +69,7 @@ def find(
 ) -> dict[str, TaskFunction[Any, Any]]:
     """Return the tasks of these kinds. By default these are the tasks of the named modules, or all if they have none.
 
+    With ``takes_all``, the default is every marked function, including those of modules that were only imported.
     If two functions have the same task type, the one in a named module wins, and ``note`` gets a warning.
     """
     gc.collect()  # This drops the tasks whose names were defined again.
@@ -79,6 +80,8 @@ def find(
     for kind, functions in {**marked, **in_named_modules}.items():
         try:
             if kind in wanted:
+                # `by_kind` raises `ValueError` if different functions have this type. That is fatal only if the user
+                # has named the type or its module.
                 found.update(by_kind(functions))
         except ValueError as error:
             if kinds or kind in in_named_modules:
@@ -121,6 +124,7 @@ def sources_of(functions: Mapping[str, TaskFunction[Any, Any]]) -> list[str]:
 
 
 def _marked_functions() -> list[TaskFunction[Any, Any]]:
+    """Return all marked functions of this process, each with the decorators that stand above it in its module."""
     return [function._as_defined() for function in list(MARKED.values())]
 
 
@@ -137,6 +141,7 @@ def _defining_module(function: TaskFunction[Any, Any]) -> str | None:
         module = sys.modules.get(name)
         if isinstance(module, ModuleType) and function in map(task_of, list(vars(module).values())):
             return name
+    # No module has the task as a global name. An import still defines it if it is a member of a class.
     is_in_class = "." in function._origin.name and function._origin.has_path
     return function.__module__ if is_in_class else None
 

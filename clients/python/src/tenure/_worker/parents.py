@@ -19,7 +19,10 @@ from .pool import Run
 
 
 class Parents:
-    """The waiting parents of a worker that stops."""
+    """The waiting parents of a worker that stops.
+
+    ``note`` prints a line for the user. ``is_pending`` asks the cluster whether a task still waits for a worker.
+    """
 
     def __init__(self, note: Callable[[str], None], is_pending: Callable[[str], bool]) -> None:
         self._note = note
@@ -87,6 +90,8 @@ class Blockade:
         is_due = is_stalled or (not self._is_checked and now() - self._since >= GROWTH_PAUSE)
         if not parents or not is_due or any(run.is_stopped for run in parents):
             return []
+        # `blocked` is a parent whose awaited task lacks only a process. The argument of `_grow` says if there is one,
+        # and its result is false if the worker may start no more processes.
         blocked, self._is_checked = self._blocked(parents), True
         has_grown = (blocked is not None or is_stalled) and self._grow(blocked is not None)
         if not (has_grown or is_stalled):
@@ -98,6 +103,7 @@ class Blockade:
 
     def _blocked(self, parents: list[Run]) -> Run | None:
         """Return a parent whose awaited task lacks only a process: if possible, the newest one that may run again."""
+        # Parents that may run again come first. A higher fencing token means a newer attempt.
         newest = sorted(parents, key=lambda run: (not run.start.may_repeat, -run.start.fence))
         return next((run for run in newest if (task := run.oldest_awaited) and self._lacks_process(task)), None)
 

@@ -28,6 +28,8 @@ def without_queued(
 
     A task that is ``joining`` others usually has all shared objects at hand, so only its locks count.
     """
+    # For each waiting task: whether it wants a lock, and the objects that it awaits. `held` and `at_hand` identify
+    # objects by their `id`, and grow as more tasks turn out to be unable to continue.
     needs = {task: _awaited_objects(task) for task in waiting}
     held = {id(lock) for task in joining for lock in _locks_of(task)}
     at_hand: dict[int, object] = {}
@@ -70,10 +72,10 @@ def _awaited_objects(task: asyncio.Task[Any]) -> tuple[bool, list[object]]:
 
 def _locks_of(task: asyncio.Task[Any]) -> Iterator[object]:
     """Yield the locks and semaphores that a task holds. ``async with`` keeps their ``__aexit__`` on its stack."""
-    for call in calls_of(task):
-        if _module_of(call[1]).startswith("asyncio."):
+    for coroutine, frame in calls_of(task):
+        if _module_of(frame).startswith("asyncio."):
             continue
-        values = gc.get_referents(*call)
+        values = gc.get_referents(coroutine, frame)
         for value, following in zip(values, [*values[1:], None]):
             # From Python 3.14 on, the method and its owner are two entries.
             method, owner = (value.__func__, value.__self__) if type(value) is MethodType else (value, following)

@@ -98,6 +98,7 @@ impl WatchPrinter<'_> {
             if remaining == 0 && position.pages.is_empty() {
                 return Ok(Exit::OK);
             }
+            // `reconnecting` repeats a request while no node responds. `None` means that it has no time limit.
             match reconnecting(None, self.output, || self.poll(Some(&position))).await {
                 Ok((answer, cluster_id)) => {
                     position.cluster_id = cluster_id.or(position.cluster_id);
@@ -185,6 +186,7 @@ impl WatchPrinter<'_> {
     /// Prints the current keys. Returns the position of the first page, after which no change is missing. If a page
     /// comes from another cluster than the first one, that is a gap, and the snapshot begins again.
     async fn snapshot(&self, mut position: WatchPosition) -> Result<WatchPosition, Diagnostic> {
+        // The key after which the next page begins. It is empty for the first page, and `None` after the last one.
         let mut after = Some(String::new());
         while after.is_some() {
             let query = KeysQuery { after, ..self.query() };

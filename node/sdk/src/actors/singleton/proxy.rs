@@ -1,6 +1,9 @@
 //! The *proxy*: a local actor that stands for a singleton. It writes each message that it receives to the singleton's
 //! mailbox in the replicated log, and passes replies back.
 //!
+//! As in ractor, a *cast* is a message without a reply, and a *call* carries a *port* through which its reply returns.
+//! The nodes that offer a singleton are the members of a *set* in the replicated state.
+//!
 //! # Invariants
 //!
 //! * One write is in flight, so the messages keep their order. Those that arrive meanwhile share the next one.
@@ -103,6 +106,7 @@ type ProxyMessage = (NewMessage, Option<EncodedReplyPort>);
 #[cfg_attr(feature = "async-trait", ractor::async_trait)]
 impl<M: Message> Actor for Proxy<M> {
     type Msg = M;
+    /// The queue to the writer, and the writer's task. `post_stop` takes both, to wait until the queue is empty.
     type State = Option<(mpsc::Sender<ProxyMessage>, JoinHandle<()>)>;
     type Arguments = ();
 

@@ -7,6 +7,11 @@
 //! The command's own process is called the *child*, and the field `leader` controls it. `work` runs a command from its
 //! start to its end. It reads the output while `supervise` waits for one of two ends: the child exits, and `linger`
 //! deals with the remaining processes; or a stop is requested, and `terminate` and `kill` end all of them.
+//!
+//! `leader.ended()` waits for the child alone. The other methods of `leader` cover all processes of the command:
+//! `runs()` is true if one may still run, `member()` returns one that is known to run, and `kill()` kills them and
+//! returns true if some may not have ended yet. `mark()` is a number that all of them inherit, and by which they can be
+//! found. A `Cut` says what is missing from the captured output, such as a stream that was not read to its end.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -94,7 +99,7 @@ impl ProcessGroup {
             // The attempt cannot succeed if its stdout cannot be stored, and the command might keep printing forever.
             stdout_lost.run_until_cancelled(stop).await.unwrap_or((Cause::Stopped, LAST_WORDS / 2))
         };
-        // A `Cut` describes what is missing from the output. Here it tracks which streams have not reached their end.
+        // `open` tracks which streams have not reached their end.
         let open = watch::Sender::new(Cut { stdout_open: true, stderr_open: true, ..Cut::default() });
         let log_of = |stream| log.with_stream(self.is_split.then_some(stream));
         let (stdout_log, stderr_log) = (log_of(OutputStream::Stdout), log_of(OutputStream::Stderr));
@@ -132,7 +137,8 @@ impl ProcessGroup {
             log.write(loss.as_bytes()).await;
             // The warning goes to stderr only if the exit code is 0. The last line of a failed command's stderr is the
             // error message of its task, and the warning must not replace it.
-            if status.0 == Some(0) {
+            let exit_code = status.0;
+            if exit_code == Some(0) {
                 written.stderr.add_line(&loss);
             }
         }
@@ -224,6 +230,7 @@ impl ProcessGroup {
     async fn drain(&self, open: &OpenStreams) -> bool {
         let mut linger = Linger::default();
         while timeout(Linger::STEP, self.finished(open)).await.is_err() {
+            // `Linger` counts the time that has passed, and returns false when the wait should end.
             if !linger.step(self.awaits_filter()) {
                 return false;
             }
@@ -278,8 +285,7 @@ impl ProcessGroup {
     /// a process of another user cannot be killed. There is no time limit, because a GPU could otherwise be assigned to
     /// a second task while it is still in use.
     async fn await_resource_holders(&self, log: &AttemptLog) {
-        // A mark is a number that all processes of a command inherit. Only a command that has requested resources has
-        // one.
+        // Only a command that has requested resources has a mark.
         let Some(pid) = self.leader.mark().and_then(|_| self.leader.member()) else { return };
         let text = format!("process {pid} has not ended at SIGKILL; its task keeps its resources until it ends");
         tracing::warn!("{text}");
@@ -311,6 +317,7 @@ impl ProcessGroup {
     }
 
     async fn finish(self) {
+        // Reap the child, so that it does not remain as a zombie.
         self.leader.collect();
         self.place.remove().await;
     }

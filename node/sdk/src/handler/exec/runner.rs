@@ -3,6 +3,9 @@
 //! A *command* is a task that runs a program. Its handler calls `CommandRunner::execute`, which starts the program,
 //! waits until it has exited or must stop, and converts its end into the outcome of the attempt.
 //!
+//! The work crosses two thread boundaries. `execute` spawns `run` on the supervising thread. There, `start` spawns
+//! `launch` on a thread that may block, and `ProcessGroup::work` then supervises the processes.
+//!
 //! # Invariants
 //!
 //! * One thread supervises all commands. Other threads start them, because a start may block indefinitely on a file
@@ -172,19 +175,19 @@ impl CommandRunner {
         abort: Abort,
     ) -> Result<StartedCommand, TaskError> {
         let directories = || NodeDirectories::examine(self.data.as_deref()).on_node(self.node.get().cloned());
-        let place = self.directories.get_or_init(directories).place(exec)?;
-        if place.lacks_preferred && may_pass_on {
+        let directory = self.directories.get_or_init(directories).place(exec)?;
+        if directory.lacks_preferred && may_pass_on {
             return Err(TaskError::retry("the preferred directory cannot be used on this node").declining(true));
         }
-        place.apply(&mut command);
+        directory.apply(&mut command);
         if !exec.split_log {
-            place.note.iter().for_each(|note| log.write_now(note.as_bytes()));
+            directory.note.iter().for_each(|note| log.write_now(note.as_bytes()));
         }
         let (leader, input, outputs) =
             GroupLeader::start(command, has_resources, self.janitor(), abort).map_err(|error| {
                 let start_error = self.start_error(exec, &error, log);
                 // The program is missing from the directory that the user has named. Another node may have it.
-                if exec.folder.is_some() && !exec.has_workspace() && place.lacks_program(&exec.command[0]) {
+                if exec.folder.is_some() && !exec.has_workspace() && directory.lacks_program(&exec.command[0]) {
                     start_error.declining(false)
                 } else {
                     start_error
@@ -196,7 +199,7 @@ impl CommandRunner {
             (true, false) => Background::Kept,
             (true, true) => Background::Awaited,
         };
-        Ok((ProcessGroup { leader, background, place, is_split: exec.split_log }, (input, outputs)))
+        Ok((ProcessGroup { leader, background, place: directory, is_split: exec.split_log }, (input, outputs)))
     }
 
     /// Returns the failure of a command that could not be started.

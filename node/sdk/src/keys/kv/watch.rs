@@ -9,6 +9,12 @@
 //! A snapshot comes in pages, and each page has its own revision. The changes then begin after the revision of the
 //! first page. Changes that a page already contains are left out, so until the changes have reached the revision of the
 //! last page, the keys may be a mixture of several revisions. The watch marks that point with a progress event.
+//!
+//! For example, the keys `a` to `m` are read at revision 10, and the rest at revision 12. A change of `c` at revision
+//! 11 is reported, because its page lacks it. A change of `x` at revision 11 is left out.
+//!
+//! `Watching` is the request, and `Watch` is the stream that the caller gets. `Watcher` is the state behind that
+//! stream: its method `next` fills the queue `ready` by calling `check_revision`, `read_page` or `read_changes`.
 
 use std::collections::VecDeque;
 use std::future::IntoFuture;
@@ -358,7 +364,8 @@ impl Watcher {
         if self.reading.is_none() && page.revision <= self.after {
             self.pages.clear();
         }
-        self.ready.push_back((WatchEvent::Snapshot(page), !self.pages.is_empty()));
+        let is_mid_snapshot = !self.pages.is_empty();
+        self.ready.push_back((WatchEvent::Snapshot(page), is_mid_snapshot));
         Ok(())
     }
 

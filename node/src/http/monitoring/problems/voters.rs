@@ -24,7 +24,8 @@ use crate::cluster::reach::{MAY_BE_CUT_OFF, Reachability};
 use crate::cluster::symptoms::{self, Symptoms};
 use crate::cluster::unheard_voters::VoterProcess;
 
-/// Checks the voters. `master` is a client for the master, if there is one.
+/// Checks the voters. `master` is a client for the master, if there is one. A node without the log (`Part::Outside`)
+/// does not know the voters, and reads them through `client`.
 pub(super) async fn check(
     node: &dyn NodeAccess,
     status: &Status,
@@ -45,7 +46,7 @@ pub(super) async fn check(
         unheard: node.alarms().into_iter().flat_map(|(_, alarms)| alarms.unheard_voters).collect(),
     };
     facts.heard.extend(status.leader.filter(|_| status.master_fresh));
-    // A master from which this node is cut off is working, too.
+    // This node's own alarms may name a master from which it is cut off. That master is working, too.
     facts.heard.extend(node.last_alarms(node.identity().node).symptoms.cut_off_from);
     // The master is asked only if this node can tell of some voter neither that it runs nor that it has stopped.
     let is_in_doubt = |voter: &NodeId| !facts.runs(*voter) && !reach.has_stopped(*voter, &members);

@@ -10,6 +10,10 @@ and ends when it is not needed.
 
 Besides the children of the plan, there are two kinds of **extra** processes. A **quarantine** process runs suspects,
 the tasks that may have crashed a shared process. Others run attempts that need their own environment variables.
+
+A child begins in three stages: ``launch`` creates it, ``admit`` lets it proceed once no earlier child has its GPUs, and
+``note_ready`` records that it can run tasks. To end it, ``_dismiss_if_done`` sends ``Exit`` and sets a deadline, at
+which ``tick`` kills it.
 """
 
 from __future__ import annotations
@@ -38,8 +42,10 @@ class Plan:
     launch: Callable[[Listener, bool, Mapping[str, str] | None], Child]
     #: False if the children are threads, which nothing can end.
     has_processes: bool
+    #: The number of children, and the number of slots of each.
     children: int
     slots: int
+    #: The number of attempts after which a child retires.
     max_tasks: int | None = None
     max_memory: int | None = None
     #: Time in seconds for which the end of a process with a stopped function waits for its other functions.
@@ -95,6 +101,7 @@ class State:
     broken: str | None = None
     #: The earliest time of its next ping.
     ping_at: float = 0.0
+    #: Its unfinished lines of output.
     lines: Lines = field(default_factory=Lines)
 
     @property
@@ -121,7 +128,10 @@ class State:
 
 
 class Processes:
-    """Keeps the children of a plan. The caller holds the lock of the pool, and calls :meth:`tick` on ``timers``."""
+    """Keeps the children of a plan. The caller holds the lock of the pool.
+
+    This class sets the event ``timers`` when it has a new deadline, so that the caller runs :meth:`tick` in time.
+    """
 
     def __init__(self, plan: Plan, listener: Listener, timers: threading.Event) -> None:
         self.states: dict[Child, State] = {}
@@ -200,7 +210,9 @@ class Processes:
             self._needed_at = now()
         # Held children are replaced only if no other child has a free slot.
         counted = present if any(map(self.room, usable)) else usable
-        for _ in range(min(self._plan.children - len(counted), self.limit - self.held() - len(usable))):
+        missing = self._plan.children - len(counted)
+        allowed = self.limit - self.held() - len(usable)
+        for _ in range(min(missing, allowed)):
             if not self.is_closed and now() >= self._next_launch:
                 self.launch()
 
@@ -222,7 +234,10 @@ class Processes:
         self.replenish()
 
     def _dismiss_if_done(self, child: Child, state: State) -> None:
-        """Tell a child to exit if it runs nothing. An attempt whose outcome is withheld has already returned."""
+        """Tell a child to exit if none of its functions still runs.
+
+        A ``withheld`` outcome is reported only after the child has ended. Its function has already returned.
+        """
         if state.exit_at is None and all(run.withheld for run in state.runs.values()):
             child.send(Exit())
             state.is_retiring = True
@@ -277,6 +292,7 @@ class Processes:
                 self._dismiss_if_done(child, state)
             if not state.is_killed and state.exit_at is not None and state.exit_at <= now():
                 self.kill(child)
+        # Take back what `grow` has added to the limit, once fewer processes are held.
         if self.held() < self._plan.processes_max:
             self.limit = self._plan.processes_max
         self.replenish()

@@ -3,6 +3,9 @@
 //! Suppose that a script calls `tenure step build -- make`, and its node dies later. In the next attempt, the same call
 //! prints the stored stdout of `make` instead of running it again.
 //!
+//! The step's *effects* are changes to keys and counters, which the command writes into the file that `TENURE_EFFECTS`
+//! names. `StepFiles` manages that file, and `AttemptScope` identifies the attempt from the script's environment.
+//!
 //! # Invariants
 //!
 //! * The command does not run if its step is stored, or if its undo command could not be recorded.
@@ -84,6 +87,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         let write_error = output.try_bytes(&stdout.unwrap_or_default()).err();
         return args.exit_of(&stored, write_error, &record, output).await;
     }
+    // The command and its undo command get this key in `TENURE_STEP_KEY`.
     let key = scope.key(&args.name);
     // After a stored failure, the script may be in a branch that it takes only because of that failure. So the cluster
     // must learn that this step was reached: from its undo command, or else from `blame`, which names the step that a

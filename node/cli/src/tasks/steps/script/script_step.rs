@@ -3,6 +3,9 @@
 //! For `tenure step build -- make`, the parent module first asks here whether the step `build` is stored. If it is not,
 //! that module records the undo command, runs `make`, and stores the outcome. Requests are repeated while the cluster
 //! does not respond.
+//!
+//! `scope` identifies the attempt in which the script runs: its task, its number and its fencing token. The errors
+//! `is_too_early`, `is_unknown_path` and `is_unknown_field` all mean that the cluster is too old for a request.
 
 use std::time::{Duration, Instant};
 
@@ -104,7 +107,8 @@ impl<'a> ScriptStep<'a> {
         }
     }
 
-    /// Reads the settings with which the task was submitted.
+    /// Reads the settings with which the task was submitted, for its undo task: the labels that it `needs`, and its
+    /// `order`, which is the payload of a command.
     pub(super) async fn declared(&self) -> Result<Declared, Diagnostic> {
         let id = self.scope.task.to_string();
         let found = self
@@ -131,6 +135,8 @@ impl<'a> ScriptStep<'a> {
     /// Stores the step, and returns it. If the cluster refuses its value or its effects, it is stored as failed.
     pub(super) async fn store(&self, success: Success<'_>, took: Duration) -> Result<Step, Diagnostic> {
         let mut store = self.outcome(took);
+        // The match returns early if the step is stored, or if the error is not a refusal of this outcome. Otherwise it
+        // gives the reason with which the step is stored as failed.
         let why = match success {
             Success::Unusable(why) => why,
             Success::Whole(value, effects) => {
