@@ -2,7 +2,7 @@
 //!
 //! Without a verb, `run` calls `start`, which has the whole life of the process: it checks the flags, turns them into a
 //! node with `builder`, waits for a reason to stop, and shuts the node down. Meanwhile, the `Notifier` reports the
-//! node's state to a service manager such as systemd. `Sources` tells where each setting came from.
+//! node's state to a service manager such as systemd. `Sources` tells which settings the user has given.
 //!
 //! SIGHUP has two meanings. A node with a secret, a join token, an audit log or a service manager treats it as a
 //! request to reload (`reload_on_hangup`), and stops only if its terminal was really closed. Any other node stops at

@@ -14,8 +14,8 @@
 //!   only until the member is ready for the first time, so a voter that dies later does not make it unready.
 //!
 //! `checks` lists all conditions. `missing_role` applies the four rules above, and calls `vacancy` for the last one. In
-//! the master's view of the roster, `seats` has the master's report on each voter or learner, and `is_here` is true if
-//! the master hears from that node.
+//! the master's view of the roster, `seats` describes each node that is or could become a voter, and `is_here` is true
+//! if the master can reach that node.
 //!
 //! # Invariants
 //!

@@ -145,6 +145,7 @@ impl FileReplica {
             Input::Progressed => self.progress += 1,
             Input::Verified { file, is_intact } => cx.note_verified(file, is_intact),
             Input::Deleted(id) => cx.ledger.forget(id),
+            // `suspects` are the tasks whose outputs may be lost. They are unrelated to the scheduler's suspects.
             Input::Missed(task) => cx.suspects.add(task),
             Input::Shortage => self.timetable.note_shortage(),
             Input::JoinedLog => self.timetable.bring_forward(Routine::Erasure, now),
@@ -156,6 +157,7 @@ impl FileReplica {
             }
             Input::FinishShutdown { call } => {
                 self.shutdown = Some((call, ShutdownStage::SeekingVoter));
+                // The last probe looks for another voter that stays in the cluster.
                 self.activities.start(FileActivity::LastProbe, LastProbe);
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! All primitives share this record. A lock, a semaphore, a group and a barrier differ in the `Mode` of their claims.
 //! Only a work queue has *items*, and a granted claim on a queue holds one of them. The *line* is the waiting claims,
-//! oldest first.
+//! oldest first. The method `line` is unrelated to it, and returns one row of a list.
 //!
 //! # Invariants
 //!
@@ -152,6 +152,7 @@ impl PrimitiveRecord {
                 Mode::Shared => all_shared || is_on(Bug::ReadsBesideWriter),
                 Mode::Permits { count, limit } => used + u64::from(count) <= u64::from(limit),
                 Mode::Member => true,
+                // The parties of a barrier are granted together, by `next_round`.
                 Mode::Party { .. } => false,
             };
             if !is_free {
@@ -195,8 +196,9 @@ impl PrimitiveRecord {
 
     /// Refuses a claim whose limit or number of parties differs from the existing claims.
     pub(super) fn check_mode(&self, mode: Mode) -> Result<(), Refused> {
-        let used = self.claims.get_min().map(|(_, claim)| claim.mode);
-        match (used, mode) {
+        // All claims agree on these numbers, so the oldest one stands for them.
+        let existing = self.claims.get_min().map(|(_, claim)| claim.mode);
+        match (existing, mode) {
             (Some(Mode::Permits { limit: current, .. }), Mode::Permits { limit, .. }) if current != limit => {
                 Err(Refused::Invalid(format!("the semaphore has {current} permits for all who use it now")))
             }

@@ -153,7 +153,7 @@ struct SharedLinkState {
     targets: Mutex<BTreeMap<SocketAddr, TargetState>>,
     /// Held while a link is admitted. A dialler takes it before it looks for an existing link.
     admission: tokio::sync::Mutex<()>,
-    /// The peers whose links have ended, and at whose addresses evidence of death may be sought.
+    /// The peers that have closed their links, and for which no evidence of death was reported yet.
     suspects: Mutex<evidence::Suspects>,
     failures: Mutex<LinkFailures>,
     losses: Mutex<PacketLosses>,

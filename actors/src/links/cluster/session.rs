@@ -47,11 +47,13 @@ pub(super) struct LinkSession {
 /// The arguments for opening a session.
 pub(super) struct SessionArguments<'a> {
     pub link: &'a Arc<Link>,
+    /// The wrapper of the socket, through which the connection can be closed at any time.
     pub guard: &'a Arc<StreamGuard>,
     pub fatal: Fatal,
     pub our_gateway: ActorCell,
     pub our_name: String,
     pub peer: &'a Arc<PeerGateway>,
+    /// The string that both sides must share to pass the authentication of ractor_cluster.
     pub cookie: &'a str,
     pub is_dialled_by_us: bool,
 }
@@ -95,7 +97,8 @@ impl LinkSession {
         let (authenticated, link, peer) = (Arc::new(Notify::new()), link.clone(), peer.clone());
         let registrar = Registrar { authenticated: authenticated.clone(), guard: guard.clone(), peer: peer.clone() };
         let (registrar, _) = Actor::spawn(None, registrar, ()).await?;
-        let inner = node_session(link.peer.generation, !is_dialled_by_us, cookie, &registrar, our_name.clone());
+        let is_server = !is_dialled_by_us;
+        let inner = node_session(link.peer.generation, is_server, cookie, &registrar, our_name.clone());
         let session = PrivateSession { inner, authenticated, our_gateway, our_name, peer, link, fatal };
         match Actor::spawn_linked(None, session, stream, registrar.get_cell()).await {
             Ok((session, _)) => Ok(Self { session, registrar }),
@@ -133,11 +136,12 @@ impl PrivateSession {
         Ok(())
     }
 
-    /// Brings the link up if the session has created the mirror of the peer's gateway.
+    /// Brings the link up (`raise`) if the session has created the mirror of the peer's gateway.
     fn look_for_mirror(&self, myself: &ActorRef<NodeSessionMessage>) {
         let Some(mirror) = myself.get_children().into_iter().find(|child| !child.get_id().is_local()) else { return };
         self.peer.mirror.get_or_init(|| mirror);
         self.fatal.catch("the start of a link", || self.link.raise());
+        // A peer that takes no messages of applications runs an earlier release.
         if !self.peer.takes_application() {
             // Releases up to 0.9.0 wait for the end of our announcements, or else for our first envelope.
             self.link.nudge();

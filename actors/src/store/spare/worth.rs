@@ -83,7 +83,9 @@ impl Worth {
         }
         let directory = data.join(self.folder());
         let files = self.candidates(&directory, urgency);
-        let (min_count, mut count) = (if self < Self::History { files.len() / BATCH_DIVISOR } else { 0 }, 0);
+        // Spare outputs and task logs are removed in batches, even if the shortage ends earlier.
+        let min_count = if self < Self::History { files.len() / BATCH_DIVISOR } else { 0 };
+        let mut count = 0;
         for file in files {
             if (shortage.exists() || count < min_count) && file.remove() {
                 shortage.bytes = shortage.bytes.saturating_sub(file.space);

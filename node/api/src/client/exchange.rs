@@ -98,7 +98,9 @@ impl Cluster {
         left: Duration,
     ) -> BoxFuture<'a, Result<Reply, NodeFailure>> {
         Box::pin(async move {
-            let Some(keyring) = self.credentials.keyring() else { return self.ask_at_best_address(node, request, left).await };
+            let Some(keyring) = self.credentials.keyring() else {
+                return self.ask_at_best_address(node, request, left).await;
+            };
             let (begin, mut tried) = (Instant::now(), 0);
             loop {
                 let keys = keyring.keys();

@@ -56,6 +56,8 @@ fn create(child: &SpawnArguments<'_>, abort: BorrowedFd<'_>) -> io::Result<(Pid,
     let mut stack = vec![0; STACK + size_of_val(&child.arguments.pointers[..])];
     let mut failure = None;
     let in_child = Box::new(|| {
+        // `run` returns only if it fails. The parent sees the error, because the memory is shared. The closure's value
+        // is the child's exit code.
         let Err(error) = child.run(abort);
         failure = Some(error);
         1

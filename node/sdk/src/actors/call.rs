@@ -3,6 +3,10 @@
 //! The cluster stores each reply until it expires, or until a client *confirms* that it has received the reply. A
 //! confirmation travels with a later request for the same actor type.
 //!
+//! `Call` is the future that users await. It sends its message with `ActorRequests::send_one`, and then waits in
+//! `reply`, or in `keyed_reply` if the message has an idempotency key. Elsewhere in this file, a *call* is a message
+//! that expects a reply. A `SetId`, usually named `kind`, identifies an actor type.
+//!
 //! # Invariants
 //!
 //! * After the cluster has accepted a message, every error except the actor's own failure tells the caller that the
@@ -117,9 +121,11 @@ impl<R: 'static> IntoFuture for Call<R> {
         async move {
             let (is_call, has_key) = (matches!(result, ResultSource::Reply(_)), once.is_some());
             if is_call {
+                // A turn that awaited a reply of its own actor would wait for itself, so that is refused.
                 own_turn::check_call(&actor, &client)?;
             }
             let requests = ActorRequests::begin(client, actor);
+            // The reply is stored while this caller waits, and at least as long as its idempotency key, if it has one.
             let keep = requests.keep().max(if has_key { keep } else { Duration::ZERO });
             let message = NewMessage { body: check_size(body?)?, is_call, once, keep };
             let id = requests.send_one(message).await?;
@@ -192,7 +198,8 @@ impl ActorRequests {
         let result = self.result(id).await?;
         if frees_key && result.as_ref().is_err_and(ActorFailure::is_transient) {
             // If this confirmation fails, a retry of the call gets the stored failure, and confirms it then.
-            let _ = self.write(Vec::new(), vec![id]).await;
+            let (messages, received) = (Vec::new(), vec![id]);
+            let _ = self.write(messages, received).await;
         }
         result.map_err(|failure| self.error(failure))
     }

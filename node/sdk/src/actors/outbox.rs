@@ -47,6 +47,7 @@ impl Outbox {
         to: &ActorId,
         message: &NewMessage,
     ) -> Result<Option<Sent>, Error> {
+        // An older cluster has no request that carries messages for several actors.
         if client.seen_version().unwrap_or_default() < ActorAction::SEND_EACH_SINCE {
             return Ok(None);
         }

@@ -5,7 +5,8 @@
 //!
 //! # Invariants
 //!
-//! * Only the exact HTTP addresses of nodes in this cluster are accepted. `guard` has refused other web sites before.
+//! * Only the exact HTTP addresses of nodes in this cluster are accepted. Where clients need no token, the module
+//!   `guard` has already refused the requests of other web sites.
 //! * Where clients need no token, web pages of other programs on this machine must not change anything. A browser sends
 //!   a simple `POST` without a preflight request, so such a request is refused.
 //! * An accepted origin still needs a token where other clients need one. Browsers never add one automatically.
@@ -46,7 +47,7 @@ pub(crate) async fn share(
     };
     let is_preflight =
         request.method() == Method::OPTIONS && request.headers().contains_key(header::ACCESS_CONTROL_REQUEST_METHOD);
-    // A preflight request has no token.
+    // A preflight request has no token, so it is answered here. `closing` may also end its connection.
     let mut response =
         if is_preflight { newcomers::closing(StatusCode::NO_CONTENT.into_response()) } else { next.run(request).await };
     let headers = response.headers_mut();
@@ -67,6 +68,7 @@ pub(crate) async fn share(
 pub(crate) fn addresses(node: &dyn NodeAccess, headers: &HeaderMap) -> impl Iterator<Item = SocketAddr> + use<> {
     let host = headers.get(header::HOST).and_then(|host| host.to_str().ok()?.parse::<Authority>().ok());
     let is_local = host.is_some_and(|host| address::is_local(host.host()));
+    // These are the members of another cluster with the same name.
     let foreigners = node.foreigners();
     let mut members = node.members();
     // The content security policy of the web UI names only the first addresses, and `remember` in `api.js` prefers the

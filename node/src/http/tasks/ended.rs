@@ -46,6 +46,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
         return found.respond(state, &client, begin).await;
     }
     tokio::select! {
+        // Wait for the first task to end.
         first = tasks.next() => first.into_iter().try_for_each(|(id, task)| found.add(id, task))?,
         // No task has ended, or the cluster has no quorum. In the second case, this query fails.
         () = tokio::time::sleep(wait) => {
@@ -56,6 +57,7 @@ pub(crate) async fn show(state: &HttpState, headers: &HeaderMap, ids: &str, wait
     }
     // The client's next request costs one query for each task that is still unfinished. So wait a little for more tasks
     // to end, until half of them have.
+    // That delay is proportional to the number of unfinished tasks, and stays within the request's wait.
     let mut gathering =
         pin!(tokio::time::sleep((GATHER_EACH * tasks.len() as u32).min(wait.saturating_sub(begin.elapsed()))));
     while tasks.len() > ids.len() / 2 && !found.is_full() {

@@ -60,7 +60,7 @@ async fn submit(
     (): (),
     body: UnparsedBody<NewTask>,
 ) -> HandlerResult<CustomResponse<Recorded>> {
-    // `counted` checks the size of the JSON's structure before it is parsed.
+    // `counted` refuses a body whose lists or maps have too many entries, before it is parsed.
     let mut task: NewTask = parsed(body::counted(body, &shapes::TASK)?)?;
     task.once_key = body::idempotency_key(&headers).or(task.once_key);
     let definition = state.definition(&task).await?;
@@ -74,7 +74,7 @@ async fn submit(
         .ok_or_else(|| Diagnostic::new(Code::Internal, "the cluster's answer to the submission contains no task"))?;
     let status = if fresh { StatusCode::CREATED } else { StatusCode::OK };
     let location = [("location", task::GET.path(&id))];
-    // The idempotency key may belong to an earlier task with a different input. `payloads` has hashes of earlier inputs.
+    // The idempotency key may belong to an earlier task with a different input. `payloads` has the earlier hashes.
     let has_other_input = payload.is_some_and(|payload| state.payloads.differ(first, &payload));
     let ignored = has_other_input.then(|| {
         format!("task {id} has this idempotency key: it keeps its original input, and the new input is ignored")

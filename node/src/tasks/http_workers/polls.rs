@@ -5,9 +5,9 @@
 //! it was in a response that the worker has not read, which the worker shows by repeating the key of its poll.
 //!
 //! A worker is named by its secret `id`. Its `intake` decides how many attempts it may fetch, and `news` wakes its
-//! polls when the table changes. A `Relayed` is an attempt that this node passes on to a worker. The parent module
-//! describes a worker's `stay`, which holds its address in this node's worker state machine. `tell` sends an input to
-//! that machine.
+//! polls when the table changes. A `Relayed` is an attempt that this node passes on to a worker. A worker with a
+//! session has a `stay`, its state while it is connected to this node. `tell` sends an input to this node's worker
+//! state machine.
 //!
 //! `fetch` handles a poll: `begin_poll` applies what the worker reports, `open_poll` notes that it is waiting, and a
 //! loop then waits until `has_offer` finds an attempt and `take` hands it out.

@@ -6,6 +6,9 @@
 //!
 //! The records of a lineage may be removed in any order. If t5 is removed, t1 is linked to t9.
 //!
+//! Only one task can *hold* an idempotency key. A replay does not hold the key of its original, but users must still
+//! find it by that key, so it gets an *alias*.
+//!
 //! # Invariants
 //!
 //! * A task has at most one successor, which is younger. Only a task without a successor can be replayed or retried.
@@ -95,6 +98,7 @@ impl Lineages {
             TaskStage::Cancelled if !record.options.has_steps() && record.options.job().is_none() => Trace::Nothing,
             _ => Trace::Effect,
         };
+        // The two links around the removed task merge into one, which gets the greatest of the three traces.
         let trace = self.unlink(predecessor).iter().chain(&next).map(|link| link.trace).fold(removed_trace, Trace::max);
         if (next.is_some() || trace != Trace::Nothing) && !is_on(Bug::ForgetsSuccessors) {
             self.link(predecessor, Successor { task: next.map_or(task, |next| next.task), trace });

@@ -7,6 +7,9 @@
 //! | `forget` | dead tasks, by id | removes their records |
 //!
 //! If the first two stop early, their answer has the id `next`. The client continues with that id as `after`.
+//!
+//! The parameter `step` is the context of the command that is being applied, with its time. It is unrelated to steps
+//! of tasks. `is_on(Bug::..)` is true only in tests that inject that bug.
 
 use std::ops::Bound;
 use std::time::Duration;
@@ -65,8 +68,10 @@ impl Tasks {
             }
         }
         let reason = kept_text(&purge.reason);
-        let (dependencies_before, mut purged, mut next) =
-            (self.plans.count_needs(), 0, last_visited.filter(|_| visited_count == PURGED_MAX));
+        let dependencies_before = self.plans.count_needs();
+        let mut purged = 0;
+        // If the search has used its whole budget, more records may follow.
+        let mut next = last_visited.filter(|_| visited_count == PURGED_MAX);
         let mut last_purged = None;
         for id in selected {
             // Ending a task removes its dependencies. After too many of them, the rest is left to the next request,

@@ -9,6 +9,10 @@
 //! Tasks that wait for a start time or for other tasks are *held back*. They are in no queue, but the memory of their
 //! future queues counts already. So their release needs no more quota than their submission did.
 //!
+//! The state makes the master's copy with the methods `with`, `with_jobs`, `with_plans` and `with_version`. They add
+//! further facts that the master needs, in fields that stay empty in the original. A task's `place` is its position in
+//! its queue: a pair of its priority and its id.
+//!
 //! # Invariants
 //!
 //! * A queue contains exactly the pending tasks with its requirements that have had no attempt and are not held back.
@@ -335,6 +339,8 @@ impl WaitingTasks {
             all.retain(|(requirements, _)| !self.pauses.is_paused(&requirements.kind));
             return all;
         }
+        // A beginning is a task type with a first label that a worker offers. The map is sorted by these two, so the
+        // queues with one beginning are adjacent.
         let beginnings = Requirements::beginnings(offers).into_iter().filter(|(kind, _)| !self.pauses.is_paused(kind));
         let queues = move |requirements: Requirements| {
             self.queues

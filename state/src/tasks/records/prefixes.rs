@@ -8,6 +8,9 @@
 //! not count against its prefix. It is evicted only when the whole cluster is short of memory, and would otherwise use
 //! up its team's quota until then. Acknowledged results that could move to the archive have a separate sum, because
 //! they cannot be evicted while they wait for that.
+//!
+//! A record's *weight* is the number of bytes with which it counts. *Results* are the done and cancelled records that
+//! are worth archiving. `sum_of` decides in which sum and lists a record counts, and `PrefixSum::resize` updates them.
 
 use std::sync::Arc;
 
@@ -76,7 +79,7 @@ impl RecordsByPrefix {
 }
 
 impl Record {
-    /// Returns true if the sweep of a team visits this record once its task has finished. A record that expires soon is
+    /// Returns true if this record may move to the archive to free its prefix's quota. A record that expires soon is
     /// not worth archiving, and the member of a job stays as long as its job.
     pub(in crate::tasks) fn is_worth_archiving(&self) -> bool {
         !self.state().stage().is_dead()
@@ -198,6 +201,7 @@ impl Records {
         }
         let stored = &self.all[&id];
         let (record, weight) = (stored.record(), stored.weight(self.sizes.weights));
+        // Take the record out of its present sum and lists, and add it again with the new flag.
         self.prefixes.sum_of(&record).resize(weight, 0);
         self.prefixes.forget(id);
         self.prefixes.add(&record, weight, is_evictable);

@@ -3,6 +3,9 @@
 //! The facts about a task are spread over the tables of many features, such as plans, limits, jobs and workflows.
 //! `details_of` collects them, for example for `tenure task get`. In `numbered!`, each optional field has its number in
 //! the encoding, and the cluster version that introduced it.
+//!
+//! A query chooses a `TaskPart`, which decides which of the large or costly fields are filled in. A task *sleeps* while
+//! it has no attempt and waits for the end of a step. A *member* is a task of a job.
 
 use std::collections::BTreeSet;
 
@@ -155,6 +158,7 @@ impl Tasks {
     }
 
     fn details_of(&self, task: TaskId, part: TaskPart, now: ClusterTime) -> Option<TaskDetails> {
+        // The notes are small facts beside the record, such as a warning, or the output of a cancelled attempt.
         let (notes, progress) = (self.reports.notes_of(task), self.progress_of(&[task]).pop());
         let is_held = self.in_doubt.is_held(task);
         let is_notable =
@@ -186,6 +190,7 @@ impl Tasks {
             definition.options.hook_for.iter_mut().for_each(|notice| notice.may_read = false);
         } else {
             definition.clear_input();
+            // A task repeats earlier work if it is a replay, or has a predecessor in its chain of replays and retries.
             let is_repetition =
                 definition.options.replay_of.is_some() || self.lineages.back_from(task).nth(1).is_some();
             if is_repetition && self.version >= Version::V9 {

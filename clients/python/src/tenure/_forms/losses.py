@@ -5,6 +5,8 @@ plain dictionary.
 
 The sender of a value uses :func:`loss_in` to learn whether anything is lost. :func:`as_received` predicts the value
 that the receiver will get.
+
+A class for which ``decoder_of`` finds a decoder is sent as a JSON object with the key ``TAG``, and so keeps its type.
 """
 
 from __future__ import annotations

@@ -90,6 +90,7 @@ class Follower:
             return id
         if not (dev and id and dev.runs()):
             newest = newest_dev(self._directory)
+            # Move on only to a running process, and only if the followed one has ended and is not the later one.
             if newest and newest.runs() and (dev is None or (not dev.runs() and newest.written >= dev.written)):
                 dev = newest
             # The nodes are asked even without a new file: with fixed ports, the next cluster responds before it writes

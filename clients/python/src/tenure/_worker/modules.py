@@ -69,7 +69,7 @@ def find(
 ) -> dict[str, TaskFunction[Any, Any]]:
     """Return the tasks of these kinds. By default these are the tasks of the named modules, or all if they have none.
 
-    With ``takes_all``, the default is every marked function, including those of modules that were only imported.
+    With ``takes_all``, the default is every marked function, even in modules that were only imported.
     If two functions have the same task type, the one in a named module wins, and ``note`` gets a warning.
     """
     gc.collect()  # This drops the tasks whose names were defined again.

@@ -7,6 +7,9 @@ the queue. If the function reaches the wait after all, the wait begins again and
 
 A wait is abandoned in one of two ways. This attempt has *cancelled* it, or it is *unreceived* and this attempt has not
 reached it. An unreceived wait is one of an earlier attempt that is still open, or whose signal no code has seen.
+
+``operations.names`` has the names of the steps that this attempt has reached. ``records`` has the stored steps as the
+attempt knows them, and ``store`` sends requests about them to the cluster.
 """
 
 from __future__ import annotations

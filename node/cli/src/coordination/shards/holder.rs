@@ -33,7 +33,8 @@ use crate::coordination::rights::under::Under;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
 
-/// Joins a set, and runs the commands until a signal or an error ends the membership.
+/// Joins a set of shards, and runs the commands until a signal or an error ends the membership. `under` has the flags
+/// for the session and the command to run.
 pub(super) async fn run(
     set: &str,
     new: &NewShardMember,
@@ -86,6 +87,8 @@ impl<'a> ShardHolder<'a> {
     /// Handles events until the member leaves and its last command has ended.
     async fn hold(mut self, member: &ShardSession<'_>, joined: ShardMembership) -> Result<Exit, Diagnostic> {
         let (session, mut signals) = (self.runner.session, signals()?);
+        // `changed` returns the next state of the membership. `reported` sends the reports, and matters only if it
+        // fails. `expired` returns shortly before the session would expire.
         let mut changed = pin!(member.changed(joined.revision).fuse());
         let mut reported = pin!(member.report(self.report.subscribe()).fuse());
         let mut expired = pin!(session.must_stop(GuardPolicy::COMMAND).fuse());
@@ -149,6 +152,7 @@ impl<'a> ShardHolder<'a> {
     /// Leaves the set because of an error. The first error is reported, except that the loss of the shards replaces an
     /// earlier internal error, because it explains that error.
     fn fail(&mut self, error: Diagnostic, order: RunnerCommand) {
+        // The stricter order wins: `Run` < `Stop` < `Kill`.
         self.order = self.order.max(order);
         if self.result.as_ref().err().is_none_or(|first| (first.code, error.code) == (Code::Internal, Code::Lost)) {
             self.result = Err(error);

@@ -1,6 +1,9 @@
 //! The command of one shard: its start under a guardian, its restarts and its end. A *guardian* is the helper process
 //! that supervises one command, and kills it before the session expires.
 //!
+//! `tenure shards` (see `holder.rs`) calls `ShardRunner::run` for each shard that it is granted, and steers it with
+//! *orders* of the type `RunnerCommand`. A *command* here is always the user's program.
+//!
 //! # Invariants
 //!
 //! * A command starts again only after all processes of its last run have ended.

@@ -65,6 +65,7 @@ pub(super) fn note_removal(removed: &Schedule, output: &Output) {
 }
 
 fn details(schedule: &Schedule, output: &Output) -> Vec<(&'static str, String)> {
+    // `options_in_words` takes the tenant from a task, so it gets a placeholder with only that field.
     let task = Task { tenant: schedule.tenant.clone(), ..Task::default() };
     let files = |names: &[String]| (!names.is_empty()).then(|| listed(names));
     let all = [

@@ -56,7 +56,8 @@ pub(crate) struct LogPart {
 impl LogReader {
     /// Creates a reader that follows the logs, prints no notes and has no time limit.
     pub(crate) fn quiet(cluster: Cluster, task: TaskId) -> Self {
-        let output = Output::new(Format::Table, Color::Never, false, true);
+        let (ascii, quiet) = (false, true);
+        let output = Output::new(Format::Table, Color::Never, ascii, quiet);
         Self { cluster: cluster.patient(), output, task, is_following: true, timeout: None }
     }
 
@@ -108,6 +109,8 @@ impl LogCursor<'_> {
     pub(super) async fn end(mut self) -> Result<u64, Diagnostic> {
         let too_old = Diagnostic::new(Code::Invalid, "--tail needs cluster version 9")
             .hint("upgrade all nodes, or pipe the log into `tail`");
+        // A request for the last zero bytes gets an empty part at the end. An older node refuses that parameter, or
+        // ignores it and sends bytes.
         self.query.tail_bytes = Some(0);
         match self.next().await {
             Err(error) if error.code == Code::Usage => Err(too_old.cause(error.message)),
@@ -151,6 +154,7 @@ impl LogCursor<'_> {
             }
             // The attempt may have ended while this process had no contact, so one more try follows.
             let known = self.reader.task(Duration::ZERO).await?;
+            // It has ended if the task has finished, has begun a later attempt, or currently has no attempt.
             has_ended =
                 known.is_final || Some(known.attempts) > self.query.attempt || standing::summary(&known).is_some();
             tokio::time::sleep(PAUSE).await;

@@ -2,7 +2,7 @@
 //! mailbox in the replicated log, and passes replies back.
 //!
 //! As in ractor, a *cast* is a message without a reply, and a *call* carries a *port* through which its reply returns.
-//! The nodes that offer a singleton are the members of a *set* in the replicated state.
+//! The nodes that can host a singleton are the members of a *set* in the replicated state.
 //!
 //! # Invariants
 //!

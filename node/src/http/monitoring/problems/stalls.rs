@@ -1,5 +1,9 @@
 //! The check for work that has stopped although its processes are alive: deadlocks, paused tasks, stuck shards and
 //! actors.
+//!
+//! This is one of the checks that list the problems of a cluster for operators. `all` reads the stalls from the state,
+//! and each other function words one kind of problem. It also reports tasks that have finished with signals that they
+//! never received. These signals are *stranded* if the task is dead and its replay would still receive them.
 
 use std::time::Duration;
 

@@ -2,6 +2,9 @@
 //!
 //! A client calls `open`, then `add` for each part of the tasks, and finally `close`. `configure` changes the settings
 //! of an existing job. This module is unrelated to the uploads of files for commands.
+//!
+//! `NamedJob` is the handle through which a request changes its job. A task's *line* is the line of input from which
+//! `tenure map` has made it, and `first` is the number that the first task of a part has within the job.
 
 use std::time::Duration;
 

@@ -35,8 +35,8 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
     if !has_commands {
         // Without commands, only the requested resources and exceeded limits can be found. The tasks of a job are
         // usually alike, so the first ones show if any request resources.
-        let (mut first, mut range) =
-            (UsageSample::default(), MemberRange::new(1, PART_SAMPLE as u32, MemberFilter::All));
+        let mut first = UsageSample::default();
+        let mut range = MemberRange::new(1, PART_SAMPLE as u32, MemberFilter::All);
         range.with_outputs = false;
         first.read(&job, range).await?;
         let tasks = Vec::from_iter(first.tasks);
@@ -70,6 +70,7 @@ pub(super) async fn show(state: HttpState, headers: HeaderMap, name: Name, (): (
 /// are usually the first ones.
 fn sampled_ranges(counts: &JobCounts) -> Vec<MemberRange> {
     let begun = counts.done + counts.dead() + counts.running;
+    // Members are numbered from 1. `last` is the last number that the ranges cover.
     let last = begun.max(PARTS * PART_SAMPLE).min(counts.total());
     let step = last.div_ceil(PARTS).max(PART_SAMPLE);
     (1..=last)

@@ -10,6 +10,10 @@
 //! steps have other idempotency keys than the previous task's steps, and the mail service does not mistake the second
 //! digest for a repetition of the first.
 //!
+//! `inbox` holds the signal queues of all tasks. An `Allowance` has the limits that new data must fit into: the
+//! cluster's quota, and the quotas of prefixes (`ceilings`). A `Step` is the context of the command that is being
+//! applied, and is unrelated to the steps of a task.
+//!
 //! # Invariants
 //!
 //! * A request starts a task only if the newest task of its key has finished.
@@ -129,6 +133,7 @@ impl Tasks {
         let (workflows, starter) = (&self.workflows, self.workflows.starters.get(&done).cloned());
         let needs_next_task = |starter: &Starter| {
             let has_rival = self.rival_of(done).is_some();
+            // The second condition says that a signal has arrived or was taken since the task was started.
             workflows.inbox.queued(done) > 0 && workflows.inbox.next_number(done) > starter.first_number && !has_rival
         };
         if let Some(starter) = starter.filter(|starter| needs_next_task(starter) && !is_on(Bug::EndDropsSignals)) {
@@ -216,6 +221,7 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         let TaskDefinition { spec, plan, options } = &*starter.next;
+        // The new task is its own origin. The origin has the key, so the task can be found by it without holding it.
         let origin = Resumed { task: self.records.last_id().next(), once_key: spec.once_key.clone() };
         let options = Options { origin: Some(Box::new(origin)), ..options.clone() };
         let id = self.create(&starter.spec_without_key(), Some(plan), options.into(), step);

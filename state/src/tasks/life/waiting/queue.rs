@@ -2,6 +2,9 @@
 //!
 //! Whenever the master assigns tasks to workers, it compares the first tasks of many queues. A search in a long queue
 //! misses the CPU cache several times, so a queue stores its first tasks separately.
+//!
+//! The master also needs the time limits of the tasks. They are stored only where they change: if five tasks have the
+//! limits 1, 1, 1, 5 and 5 minutes, only the first and the fourth task have an entry.
 
 use std::cmp::Reverse;
 use std::ops::{Bound, Deref};
