@@ -10,8 +10,9 @@
 //! * Messages of peers are decoded here, with a size limit. A message that cannot be decoded is dropped and counted.
 //! * A message is delivered only if its sender may send it ([`permission`]).
 //! * The events and messages of one link stay in order.
-//! * A message keeps its flow-control credit until a state machine has handled it. So a peer's windows limit its
-//!   messages in all mailboxes, even if a state machine is slow.
+//! * A peer may send only a limited number of unhandled bytes, its *window*. A message keeps its part of the window,
+//!   its `credit`, until a state machine has handled it. This limits the peer's messages in all mailboxes, even if a
+//!   state machine is slow.
 
 use std::net::SocketAddr;
 

@@ -1,4 +1,5 @@
-//! The router: it carries the frames of sharded actors between endpoints, over the application class of the links.
+//! The router carries the requests and responses of sharded actors, called *frames*, between processes. It sends them
+//! over the links as `MessageClass::Application`, apart from the cluster's own messages.
 //!
 //! Nodes without the log have links only to the nodes that hold it, and a client only to the nodes that it was given.
 //! So a frame for a node without a link is relayed by a peer. A response returns along the path of its request.
@@ -9,6 +10,10 @@
 //!
 //! Each link has a *window*, a limit on the bytes that the receiver has not consumed yet. A `Credit` is the part of the
 //! window that one frame uses. It travels with the frame to its endpoint, and dropping it lets the peer send more.
+//!
+//! `Port::send` and `Router::receive` both lead to `Tables::route`, which delivers, forwards or bounces a packet.
+//! `forward` tries the direct link, then the known relay, and then the other peers. A process that is about to close
+//! its links announces that it is *leaving*, and then gets no further batches (see `shutdown`).
 //!
 //! # Invariants
 //!

@@ -5,7 +5,7 @@
 //!
 //! A `Step` carries the time, the revision counter and the list of changes of the command that is being applied.
 //! `Step::grant` takes the next revision. A variable called `room` holds the bytes that may still be added under the
-//! quota, and `run` is one process (incarnation) of a node.
+//! quota, and `run` is one process (incarnation) of a node. `self.rights` holds the coordination primitives.
 //!
 //! The limits on memory have these names. A `share` is the part of the quota that one sort of data may take, such as
 //! tasks, or `marks`, the idempotency keys of counters. `ceilings` are the quotas of prefixes. An `allowance` bundles
@@ -13,6 +13,9 @@
 //!
 //! There are three levels of dispatch: `apply` for commands, `execute` for the operations of clients, and `decide` for
 //! the decisions of the master.
+//!
+//! A client numbers its requests with `seq`. The state stores each reply, so that a repeated request is not executed
+//! twice. The client has received all replies before `first_incomplete`, so those can be dropped.
 
 use std::time::Duration;
 
@@ -97,7 +100,7 @@ impl State {
         // give it the permits of its limits. An entry has many commands, so each command admits only about as many
         // tasks as it has affected, and `Expire` does the rest.
         let base_admissions =
-            if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY };
+            if matches!(command, Command::Expire { .. }) { ADMITTED_BY_EXPIRE } else { ADMITTED_BY_ANY_COMMAND };
         let admissions =
             base_admissions + 2 * changes[first_change..].iter().filter(|change| change.earns_admissions()).count();
         self.tasks.admit(admissions, &mut Step { time: self.time, revision: &mut self.revision, changes });
@@ -116,6 +119,8 @@ impl State {
                 Operation::Cancel { task, .. } | Operation::Step { task, .. } | Operation::Remedy { task, .. },
                 Refused::NotFound,
             ) if self.tasks.is_archived(*task) => Refused::Ended,
+            // `named_in` puts this cluster's quota into the message. The `blame_…` methods name a stalled archive or a
+            // full prefix if that is the cause, and `storable` cuts a message that is too long to store.
             (_, why) if operation.submission().is_some() => {
                 storable(self.tasks.blame_archive(self.quota.named_in(why), self.pressure()))
             }
@@ -222,6 +227,7 @@ impl State {
         let used_bytes = self.bytes();
         let (room, now) = (self.room_for_operation(operation, self.quota.left(used_bytes)).bytes, self.now());
         let (share, pressure) = (self.share_of_tasks(), self.pressure());
+        // The bytes that each prefix uses for everything except tasks.
         let others = self.usage_beside(&self.tasks);
         let ceilings = others.ceilings();
         let allowance = Allowance { ceilings, ..Allowance::new(self.quota, used_bytes, share, &self.pauses) };
@@ -260,6 +266,7 @@ impl State {
             Operation::SignalWithStart(request) => self.signal_with_start(request, changes),
             Operation::Limit(operation) => self.tasks.change_limit(operation, room).map(|()| Answer::Ok),
             Operation::Cancel { task, reason } => {
+                // A cancellation is never refused for lack of space, so `fit` truncates its reason instead.
                 let reason = self.room_for_task(*task, Growth::Accepted, u64::MAX).fit(reason);
                 self.tasks.cancel(*task, reason, &mut Step { time: self.time, revision: &mut self.revision, changes })
             }
@@ -465,7 +472,8 @@ impl State {
         self.tasks.follow_waits(time, step);
         self.tasks.maintain_jobs(time, pressure, step);
         self.tasks.unpin();
-        // Old records are removed first. A task that ends with its session below is therefore visible after this step.
+        // Old records are removed first. A task that ends with its session below is therefore visible after this
+        // command.
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
         // Move finished tasks to the archive, first for one prefix with a quota and then for the whole cluster.
@@ -499,8 +507,8 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.keys.expire_one(time, step)).for_each(drop);
         (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.actors.expire_one(time, step)).for_each(drop);
-        // The next expiry is reported even if it has not changed. One step ends a limited number, so more may be due
-        // already.
+        // The next expiry is reported even if it has not changed. One `Expire` does a limited amount of work, so more
+        // may be due already.
         self.announce(changes);
         Ok(Answer::Ok)
     }
@@ -514,6 +522,7 @@ impl State {
                 let run = NodeRun { node: *node, incarnation: *incarnation, offer: (**offer).clone(), outside: None };
                 return self.open_node(run, *ttl, changes).inspect_err(|why| not_opened(*node, why, changes));
             }
+            // The session of an external worker. The number of its moves between nodes serves as its incarnation.
             MasterCommand::OpenOutside { worker, moves, offer, ttl, outside } => {
                 let (offer, outside) = ((**offer).clone(), Some((**outside).clone()));
                 let run = NodeRun { node: *worker, incarnation: *moves, offer, outside };
@@ -533,10 +542,12 @@ impl State {
             MasterCommand::Release { task, fence, cause } => {
                 (Some(*task), self.tasks.release(*task, *fence, *cause, step).map(|()| Answer::Ok))
             }
+            // No worker has capacity for the task, so it leaves its permits to other tasks.
             MasterCommand::PassOver { task } => {
                 self.tasks.put_on_standby(*task);
                 return Ok(Answer::Ok);
             }
+            // The worker of a lost attempt had only lost contact, so its death no longer counts against the task.
             MasterCommand::Excuse { task, fence } => {
                 self.tasks.excuse(*task, *fence, step);
                 return Ok(Answer::Ok);
@@ -551,6 +562,7 @@ impl State {
         };
         if result.is_err() {
             let released = if let MasterCommand::Release { fence, .. } = command { Some(*fence) } else { None };
+            // `Void` tells the master that its decision has changed nothing.
             changes.push(ClusterChange::Void { task, released });
         }
         result
@@ -564,7 +576,8 @@ impl State {
         tasks.finish((task, fence), &outcome, &mut Metadata { is_overdrawn, ..metadata }, &mut step)
     }
 
-    /// Divides the state into the parts that a result or a step changes together.
+    /// Divides the state into the parts that a task's result or a workflow step changes together. `Metadata` has the
+    /// keys and counters that its effects may write.
     pub(super) fn for_effects<'a>(
         &'a mut self,
         changes: &'a mut Vec<ClusterChange>,
@@ -593,6 +606,7 @@ impl State {
             Some(&Submitted { task, .. }) => self.assign(Attempt { task, number: 1 }, session, GpuSet::NONE, changes),
             None => Err(Refused::NotFound),
         };
+        // Tells the master that its decision about this ticket was applied, with or without success.
         changes.push(ClusterChange::Redeemed { ticket });
         result
     }
@@ -702,9 +716,9 @@ impl State {
         self.tasks.end_session(session, cause, step);
     }
 
-    /// Completes a step: takes a revision if the content changed without one, and reports a changed next expiry to the
-    /// master. The hash of the content leaves out the roster. That is enough, because a command that changes the roster
-    /// also stores a reply, which changes this hash.
+    /// Completes a command: takes a revision if the content changed without one, and reports a changed next expiry to
+    /// the master. The hash of the content leaves out the roster. That is enough, because a command that changes the
+    /// roster also stores a reply, which changes this hash.
     fn settle(&mut self, (revision, content): (Revision, u64), changes: &mut Vec<ClusterChange>) {
         if self.revision == revision && self.content_without_roster() != content {
             self.revision = revision.next();
@@ -752,7 +766,7 @@ fn not_opened(node: NodeId, why: &Refused, changes: &mut Vec<ClusterChange>) {
 }
 
 /// The number of tasks waiting for permits that any command may handle, in addition to the tasks that it has affected.
-const ADMITTED_BY_ANY: usize = 2;
+const ADMITTED_BY_ANY_COMMAND: usize = 2;
 
 /// The same number for `Expire`. It can be larger, because the master has only one `Expire` in flight. Handling this
 /// many tasks takes a few milliseconds.

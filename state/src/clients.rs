@@ -7,6 +7,10 @@
 //! Replies from that number on are stored here, and a repeated request gets the stored reply. Refusals are stored too.
 //! Otherwise a late duplicate could execute a request that the client believes to be refused.
 //!
+//! `admit` decides whether a request is executed, and `keep` then stores its reply. A session is *hosted* if it lives
+//! in the process of a node. `digest` is a sum of the hashes of all parts, by which replicas compare their states, so
+//! every change subtracts the old hash and adds the new one.
+//!
 //! # Invariants
 //!
 //! * Stored replies have numbers in `first_incomplete .. first_incomplete + WINDOW`. They are never removed to free

@@ -1,4 +1,5 @@
-//! The users of SASL, from the file that ZooKeeper's servers read (JAAS):
+//! Parses the users and passwords with which ZooKeeper clients log in through SASL. They come from a JAAS file, Java's
+//! login configuration, which ZooKeeper's own servers read, too:
 //!
 //! ```text
 //! Server {
@@ -60,6 +61,7 @@ impl FromStr for Users {
         if users.0.values().any(|password| names_property(password)) || section.windows(2).any(is_unquoted_property) {
             return Err("it has `${...}`, for which Java puts in a system property; write the password itself");
         }
+        // The first two tokens are `Server` and its opening brace.
         if section[2..].contains(&JaasToken::Mark('{')) {
             return Err("its section `Server` has no end before the next `{`");
         }

@@ -78,8 +78,8 @@ impl LinkTable {
         (Arc::new(Self { identity, common, peers_cluster, state, unflushed }), inbox)
     }
 
-    /// Makes a new link the current one of its node. Returns `None` if the existing link is kept. `generation` must
-    /// come from [`next_generation`].
+    /// Makes a new link the current one of its node. Returns `None` if the existing link is kept. `wire` is the
+    /// connection, and `dialler` is the node that has opened it. `generation` must come from [`next_generation`].
     pub(super) fn admit(
         &self,
         newcomer: NewPeer,
@@ -91,10 +91,11 @@ impl LinkTable {
         let peer = Peer { node, incarnation, role, generation, addr };
         let link = Link::new(peer, (name, peers_name), dialler, self.common.clone(), wire);
         let mut state = self.state.write();
-        if state.is_shut || state.current.get(&node).is_some_and(|old| self.is_preferred(old, &link)) {
+        if state.is_shut || state.current.get(&node).is_some_and(|old| self.keeps_old_link(old, &link)) {
             return None;
         }
         if let Some(old) = state.current.insert(node, link.clone()) {
+            // `supersede` makes the inbox drop the messages of this link.
             old.supersede();
             old.close(Closed::Replaced);
         }
@@ -158,7 +159,7 @@ impl LinkTable {
             return self.common.counters.count(Dropped::Malformed);
         };
         let link = match self.link(envelope.from) {
-            Some(link) if self.is_for(&link, &envelope) => link,
+            Some(link) if self.belongs_to_link(&link, &envelope) => link,
             // Late frames of a link that was replaced end here as well.
             _ => return self.common.counters.count(Dropped::Foreign),
         };
@@ -252,7 +253,7 @@ impl LinkTable {
     /// A node dials only if it has no working link. So an old link between the same two processes is replaced.
     /// The exception is when both nodes may have dialled at the same time: then the link that the greater node dialled
     /// stays.
-    fn is_preferred(&self, old: &Link, new: &Link) -> bool {
+    fn keeps_old_link(&self, old: &Link, new: &Link) -> bool {
         let (ours, theirs) = (self.identity.node, new.peer.node);
         match old.peer.incarnation.cmp(&new.peer.incarnation) {
             Ordering::Greater => true,
@@ -265,7 +266,7 @@ impl LinkTable {
     }
 
     /// Returns true if the envelope was sent over this link, by its peer, to this process.
-    fn is_for(&self, link: &Link, envelope: &Envelope) -> bool {
+    fn belongs_to_link(&self, link: &Link, envelope: &Envelope) -> bool {
         envelope.version == VERSION
             && envelope.link == link.name
             && envelope.from_incarnation == link.peer.incarnation

@@ -1,4 +1,8 @@
 //! Starts the store, the links and the actors of a node on the thread of the actors, and stops them there.
+//!
+//! The *store* holds the log and the node's identity, and `Durable` is what it has read at the start. Each actor runs
+//! one state machine inside a `MachineDriver`, and all drivers send through one shared `Outbound`. `Fatal` records the
+//! reason why the node must stop. The *connector* is the actor that opens links to other nodes.
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -102,7 +106,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
     };
     // The start fails if the other nodes know of another process with this identity, as on a copied data directory.
-    let known = known(&settings).await;
+    let known = known(&settings).await; // The addresses from the join list and from before the restart.
     refuse_copy(&settings, &identity, tls.as_ref(), &known).await?;
     // The notes, small files beside the log, cannot be written earlier: until the store was open, the directory could
     // belong to another process.
@@ -156,6 +160,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let expects_existing_cluster = had_others && (join.len() <= 1 || is_join_recalled);
     // True if the directory contains a damaged log that was set aside.
     let has_damaged_log = matches!(&settings.storage, Storage::Folder(folder) if store::has_given_up(folder));
+    // `genesis` is missing if the store belongs to no cluster yet.
     let has_lost_its_log = durable.genesis.is_none() && (expects_existing_cluster || has_damaged_log);
     let mut replica = Replica::new(
         replica::Config {
@@ -190,11 +195,13 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     if has_lost_its_log || token_worker.is_some() {
         replica.step(now, replica::Input::ClusterExists, &mut Effects::new());
     }
+    // The channels and handles through which the actor of the replica publishes what it learns.
     let views =
         Views { mastership: mastership.clone(), links: Arc::clone(&links), fatal: fatal.clone(), workers, violations };
     let master = master::Mastership::new(node, profile);
     let worker = worker::Workers::new(worker::Config { node, incarnation, offer, gpu_ids, profile }, now);
-    let client = client::Client::new(client_config(node, true, profile, now));
+    let has_local_replica = true;
+    let client = client::Client::new(client_config(node, has_local_replica, profile, now));
 
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();

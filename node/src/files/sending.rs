@@ -5,6 +5,10 @@
 //!
 //! This part of `Files` carries out the state machine's requests `Have`, `Probe`, `Put` and `Upload`. Here, *upload*
 //! means to put any file into the output store.
+//!
+//! `Files` is the service that copies the files of tasks between nodes, and its state machine decides what to copy.
+//! `self.step(Input::Progressed)` tells that state machine that a transfer is still making progress. `verify` checks
+//! the local copy of a file against its hash.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};

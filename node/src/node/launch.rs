@@ -4,6 +4,10 @@
 //! parts and connects them. The *service thread* runs the node's background tasks and its HTTP server, apart from both
 //! the actors' thread and the application's runtime. The *file service* copies and fetches the files of tasks, on a
 //! second such thread.
+//!
+//! `fatal` records the reason why the node must stop. `mastership` is a channel with what this node knows about its
+//! cluster and the master. A `…_feed` passes inputs to the actors, and the *tags* are what this node tells others about
+//! itself through gossip.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -146,6 +150,7 @@ impl Node {
         };
         let name_file = directory.map(NameFile::new);
         name_file.as_ref().map_or(Ok(()), |file| file.check(&plan.cluster)).map_err(StartError::new)?;
+        // A node without the cluster's secret may be a worker that joins with a token.
         let credentials = match plan.keyring {
             Some(_) => None,
             None => joining::open(&plan.cluster, directory, plan.join_token.take(), &plan.offer.label)

@@ -15,6 +15,10 @@
 //! A worker with a session can move to another node and keep its attempts. Its time at one node is called a *stay*. An
 //! attempt that it has *brought* is one that it began at an earlier node.
 //!
+//! In this file, `id` is the secret id by which a program names itself in its requests, and an `Address` identifies one
+//! stay of a worker. An attempt's `owner` is the worker to which it is granted, and its `holder` is the worker that has
+//! fetched it. They differ for shares, whose attempts are granted to the node.
+//!
 //! # Invariants
 //!
 //! * An attempt belongs to one worker at a time. After the worker has lost it, its result is refused.
@@ -193,6 +197,7 @@ impl HttpWorkers {
             if stopping.contains(&relayed.fence()) {
                 relayed.timing.still_runs.notify_one();
             } else if relayed.handout.has_begun() && !held.contains(&relayed.fence()) {
+                // Cancelling this token is the signal that the worker knows of the stop.
                 relayed.timing.is_told.cancel();
             }
         }
@@ -221,6 +226,7 @@ impl HttpWorkers {
         let owner = table.workers.get(id).and_then(HttpWorkerRecord::address);
         let own = table.attempts.of_owner_mut(owner).filter(|relayed| relayed.is_running_at(id));
         let mut matching = own.filter(|own| fence.is_none_or(|fence| fence == own.fence()));
+        // This holds only if exactly one attempt matches.
         if let (Some(relayed), None) = (matching.next(), matching.next()) {
             self.step(relayed, HandoutInput::Refused(why));
         }
@@ -325,6 +331,7 @@ impl HttpWorkers {
         if relayed.attempt.cx.is_cancelled() {
             relayed.handout.step(HandoutInput::Stop);
         }
+        // `Unreported` describes an attempt that ends without a result from its worker.
         let Some(Unreported { hand_back, message, retry, .. }) = relayed.handout.step(input) else { return };
         if let Some(hand_back) = hand_back {
             self.tell(hand_back);

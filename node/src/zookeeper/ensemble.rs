@@ -23,6 +23,7 @@ pub(super) async fn report(node: Arc<dyn NodeAccess>, profile: Profile, server: 
     let (failover, mut master_seen_at, mut has_served) = (profile.election_timeout * 4, Instant::now(), false);
     loop {
         if let Some(status) = node.status().await {
+            // `master_fresh` means that this node has heard from a master recently.
             if status.master_fresh {
                 master_seen_at = Instant::now();
             }

@@ -195,6 +195,7 @@ impl RegisterState {
     /// Returns true if the key may differ from the expectation.
     fn may_differ(self, expect: Expect) -> bool {
         match (expect, self.since) {
+            // The exact revision of the value is unknown, so it may be any other than the expected one.
             (Expect::Revision(_), KnownRevision::After(_)) if self.value.is_some() => true,
             _ => self.as_expected(expect).is_none(),
         }
@@ -220,6 +221,7 @@ impl RegisterState {
 }
 
 impl KnownRevision {
+    /// Returns true if this revision may be lower than `revision`.
     fn may_precede(self, revision: Revision) -> bool {
         let (Self::At(last) | Self::After(last)) = self;
         last < revision

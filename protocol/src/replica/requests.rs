@@ -10,6 +10,9 @@
 //! node that gets the response. `is_outside` means that this node does not hold the log, and `state.is_worker` that a
 //! node has joined with a token.
 //!
+//! `Denied` is a failure of one try, such as "not the master", which the client handles. `Refused` is the cluster's
+//! answer to the request. A branch with `is_on(Bug::…)` is a deliberate bug that only tests switch on.
+//!
 //! # Invariants
 //!
 //! * Waiting requests are bounded in number and time. A client that still waits sends its request again.
@@ -131,7 +134,10 @@ impl Replica {
                 if let Err(why) = check_parts(&operation) {
                     return self.respond(waiter, Ok(Answer::Refused(why)), effects);
                 }
-                if waiter.origin.turn > 1 && operation.size() > LARGE_WRITE && self.rejoin(waiter, (session, seq)) {
+                if waiter.origin.turn > 1
+                    && operation.size() > LARGE_WRITE
+                    && self.attach_to_earlier_try(waiter, (session, seq))
+                {
                     return;
                 }
                 // The backlog of tasks has no space for this operation. The state would refuse it, too, but only after
@@ -139,6 +145,7 @@ impl Replica {
                 if self.state.is_crowded(&operation) && !self.state.has_answered(session, seq) {
                     return self.respond(waiter, Err(Denied::Busy), effects);
                 }
+                // If this node acts as the master, it may grant the submitted tasks in the same entry.
                 if let (Some(submission), Some(_)) = (operation.submission(), self.mastering) {
                     self.early_grants.note(session, seq, submission);
                 }
@@ -147,6 +154,7 @@ impl Replica {
             RequestBody::Read { query, .. } => return self.read(now, waiter, query, effects),
             RequestBody::HandOver { to, epoch } => return self.on_hand_over(now, waiter, to, epoch, effects),
         };
+        // `since` is the first cluster version that has this command.
         let (version, needed) = (self.state.version(), command.since());
         if version < needed {
             let why = format!("the cluster has version {version}, and this needs {needed}: upgrade all nodes first");
@@ -169,7 +177,7 @@ impl Replica {
 
     /// Attaches a repeated request to its earlier copy, if that copy has not been applied yet. A second copy in the log
     /// would only delay the first one on a slow link or disk (R11). Returns false if there is no earlier copy.
-    fn rejoin(&mut self, waiter: WaitingRequest, write: (SessionId, Seq)) -> bool {
+    fn attach_to_earlier_try(&mut self, waiter: WaitingRequest, write: (SessionId, Seq)) -> bool {
         let placed = self.placed.values_mut().flat_map(|(_, waiters)| waiters);
         let appended = placed.filter(|placed| placed.write == Some(write)).map(|placed| &mut placed.waiter);
         let mut copies = self.batch.waiters_of(write).chain(appended);
@@ -190,6 +198,7 @@ impl Replica {
 
     /// Reads from the local state, as soon as consensus confirms that it is recent enough for a linearizable read.
     pub(super) fn read(&mut self, now: Nanos, waiter: WaitingRequest, query: Query, effects: &mut Effects) {
+        // A new number, by which the confirmation from consensus is matched with this read.
         let context = self.context();
         self.reads.insert(context, UnconfirmedRead { waiter, query });
         self.step_consensus(now, consensus::Input::Read { context, mode: ReadMode::Lease }, effects);
@@ -259,10 +268,13 @@ impl Replica {
         match query {
             Query::Watch(watch) => return self.answer_watch(waiter, watch, effects),
             Query::Events(events) => return self.answer_events(waiter, events, effects),
+            // A host of durable actors fetches messages. It will soon ask again, so until then this node wants
+            // to hear of commits immediately.
             Query::Actors(ActorQuery::Mail(_)) => self.hosting_until = self.now + BETWEEN_FETCHES,
             Query::TaskHistory(search) => return self.ask_history(waiter, search, effects),
             Query::Waits(tasks) if self.mastering.is_some() => return self.ask_master(waiter, tasks, effects),
             Query::Tokens { with } => return self.respond(waiter, Ok(self.tokens(with.as_ref())), effects),
+            // A frozen state is a copy of the whole state, which a client reads in chunks.
             Query::Freeze { number } => return self.frozen_states.ask(waiter, *number),
             Query::FrozenChunk { of, place } => {
                 let chunk = self.frozen_states.read(self.now, *of, *place);

@@ -2,6 +2,10 @@
 
 Outside a worker, :func:`current` returns a placeholder attempt, which the code recognises by its fencing token of 0.
 An attempt that waits for another task *lends* its slot, so that the worker can run other tasks meanwhile.
+
+An :class:`Attempt` keeps its private data in ``_state``. There, ``host`` is the code that runs the attempt and carries
+out its requests, such as a worker or a test. ``assignment`` holds what is known about the task, and ``ending.error`` is
+the exception with which a step has ended the attempt, such as a suspension.
 """
 
 from __future__ import annotations
@@ -104,6 +108,7 @@ class Attempt(StepMethods):
         self._checkpoint = checkpoint
         self._writing = PerProcess(threading.Lock)
         self._written = 0
+        # The chain of `is` tests whether all three callbacks are `None`.
         self._state = State(NO_HOST if save is undo is write is None else Callbacks(save, undo, write))
 
     @property
@@ -166,6 +171,7 @@ class Attempt(StepMethods):
     def is_final(self, error: BaseException) -> bool:
         """Return true if this error fails the task permanently: it allows no retry, or :attr:`is_last` is true."""
         function = self._state.assignment.function
+        # The first item of the verdict is true if the error allows a retry.
         return not verdict(error, function.retry_on if function else None)[0] or self.is_last
 
     @property
@@ -266,7 +272,8 @@ class Attempt(StepMethods):
     def _require_task(self, loss: str, *, is_harmful: bool = True) -> None:
         """Raise or warn if this is the placeholder attempt, although the caller probably works for a real attempt.
 
-        ``loss`` says what is lost in that case, for example "this effect is lost".
+        ``loss`` says what is lost in that case, for example "this effect is lost". It raises only if the loss
+        ``is_harmful`` and a runner of task functions has this process to itself (see ``RUNNERS``).
         """
         if self.fence or not _may_work_for_task():
             return
@@ -323,6 +330,8 @@ class Settling:
             workflow.accept_failure(error)
             ending = state.ending.error
         if workflow:
+            # If the code of a step was cancelled, a pause waits for an operator, so that this code does not run again
+            # every minute.
             workflow.operations.hold_if_cut_off(ending)
         if ending is None or isinstance(ending, self._absorbs):
             return ending is not None

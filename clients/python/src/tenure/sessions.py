@@ -7,6 +7,10 @@ cluster ends the session and grants the lock to another program.
 The *lease* is the time for which the session is certain to last. This process counts it with its own clock, from the
 moment at which it sent the last successful renewal. A guard either *owns* its session and closes it at the release, or
 shares a session with other guards. A *block* is the ``with`` block of a guard.
+
+A ``Session`` runs ``_renew`` in a thread, which also starts the calls that ``_later`` has queued. Three flags describe
+a guard's end: ``_is_released`` means that it was given up, ``_ended`` that its claim is over for any reason, and
+``_knows_of_loss`` that the program has already been told of a loss.
 """
 
 from __future__ import annotations
@@ -246,6 +250,7 @@ class Guard:
         self._right: str = claim["right"]
         kind, _, name = self._right.partition(" ")
         self._title = printable(f"the {kind} `{name}`")
+        #: The lock around the ``with`` block. A forked child process gets a new one.
         self._block = PerProcess(_Block)
         #: Repeats the claim when a released guard is entered again. It takes a timeout and optional ``fields``.
         self._claim_again: Callable[..., Guard] | None = None
@@ -270,9 +275,10 @@ class Guard:
         begin = time.monotonic()
         self._begin_block(may_wait=self._is_exclusive)
         try:
-            if claim := self._next_claim():
+            if claim_again := self._next_claim():
                 # The time spent waiting for other threads counts against the timeout. ``None`` and zero stay the same.
-                self._take_over(claim(self._wait and max(0.0, self._wait - (time.monotonic() - begin))))
+                timeout = self._wait and max(0.0, self._wait - (time.monotonic() - begin))
+                self._take_over(claim_again(timeout))
         except BaseException:
             self._end_block()
             raise
@@ -291,15 +297,16 @@ class Guard:
             self._end_block()
 
     def _begin_block(self, *, may_wait: bool) -> None:
-        block, own = self._block.get(), threading.current_thread()
+        block, this_thread = self._block.get(), threading.current_thread()
         if not block.lock.acquire(blocking=False):
-            if not may_wait or block.thread is own:
+            if not may_wait or block.thread is this_thread:
                 raise RuntimeError(f"this guard of {self._title} is already in use; request one for each block")
             self._wait_for_turn(block)
-        block.thread = own
+        block.thread = this_thread
 
     def _wait_for_turn(self, block: _Block) -> None:
         """Wait until the other thread has left the block, unless the timeout expires or the client is closed."""
+        # A `Hangup` lets another thread end a wait, here the thread that closes the client. `end` is the deadline.
         end, closing = end_of(self._wait), Hangup()
         self._http.hang_up_on_close(closing)
         is_acquired = False
@@ -429,7 +436,7 @@ class Guard:
             self.release()
 
     def _write(self, method: str, path: str, body: bytes, identity: WriteIdentity | None) -> None:
-        """Change the claim. Without ``identity``, the request must be safe to repeat."""
+        """Change the claim. Without ``identity``, an idempotency key, the request must be safe to repeat."""
         if self._is_released or not self.session._is_own():
             raise Lost(f"this process does not hold {self._title}", code="lost")
         headers = {"Content-Type": "application/octet-stream"}

@@ -10,6 +10,10 @@
 //! * `ask_with_key` sends a write with the idempotency key that this client has chosen for it.
 //! * `ask_briefly` limits the first try of a long poll, so that time is left for the other nodes.
 //! * `ask_patiently` gives a write all the remaining time, after an earlier try was not committed in time.
+//!
+//! A try fails with a `NodeFailure`: `Final` if a retry is useless or unsafe, `Later` if a retry may succeed, and
+//! `Unreached` if the node did not respond. In the last case, `sent` says that the request may have arrived, `is_late`
+//! that the time ran out, and `remedy` holds advice if only the user can help, for example with a certificate.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -37,6 +41,7 @@ impl Cluster {
     /// Sends a write that has an idempotency key. If a later try is rejected, the error still reports that an earlier
     /// try may have succeeded.
     pub(super) async fn send_once<A>(&self, request: Request<A>) -> Result<Reply<A>, Diagnostic> {
+        // `send_raw` sets this if any try may have been executed.
         let mut maybe_applied = false;
         let sent = self.send_raw(request.repeatable().answering(), &mut maybe_applied).await;
         sent.map(Reply::answering).map_err(|error| error.maybe_applied(maybe_applied))
@@ -68,7 +73,7 @@ impl Cluster {
         // A write that is safe to repeat, and does not ask the node to wait for anything.
         let is_repeatable_write = request.is_repeatable && !request.method.is_safe() && request.wait.is_zero();
         // True once a node has said that a try was not committed in time.
-        let mut is_slow = false;
+        let mut has_slow_commit = false;
         for round in 0u32.. {
             let mut unreached = Vec::with_capacity(self.nodes.len());
             let first = self.preferred.load(Ordering::Relaxed);
@@ -84,7 +89,7 @@ impl Cluster {
                     None if round == 0 && step == 0 && self.nodes.len() > 1 && is_long_poll(&request) => {
                         self.ask_briefly(node, &request, left).await
                     }
-                    None if is_repeatable_write && is_slow => self.ask_patiently(node, &request, left).await,
+                    None if is_repeatable_write && has_slow_commit => self.ask_patiently(node, &request, left).await,
                     None => self.ask_if_up(index, &request, left).await,
                 };
                 *maybe_applied |= answer.as_ref().is_err_and(NodeFailure::maybe_applied);
@@ -98,13 +103,14 @@ impl Cluster {
                     Err(NodeFailure::Final(diagnostic)) => return Err(diagnostic),
                     // Another node may be on the side of a network partition that has a quorum.
                     Err(NodeFailure::Later(diagnostic)) => {
-                        is_slow |= diagnostic.code == Code::NoQuorum;
+                        has_slow_commit |= diagnostic.code == Code::NoQuorum;
                         last_node_error = Some(diagnostic);
                     }
                     Err(NodeFailure::Unreached(why)) => {
                         // The time in which the transfer made progress, or in which this process was stopped, does not
                         // count against the timeout, so the start time moves forward. This applies only in the first
                         // round, so that a connection that breaks again and again ends the request.
+                        // That time is `gained`. A strict client never extends its timeout.
                         if round == 0 && !self.is_strict {
                             begin += why.gained;
                         }
@@ -128,6 +134,7 @@ impl Cluster {
                     }
                 }
                 let silent = failing_since.get_or_insert_with(Instant::now).elapsed();
+                // `Silence` tells the user when no node has responded for a while.
                 if let Some(silence) = &self.silence {
                     let why = last_node_error.as_ref().map(|why| why.message.clone());
                     let why = why.unwrap_or_else(|| self.unreachable(&unreached).message);
@@ -138,6 +145,7 @@ impl Cluster {
             // another round is worthwhile even if all nodes have failed.
             let gets_longer_connect_timeout =
                 unreached.iter().any(|(_, why)| why.is_far) && !self.is_far.swap(true, Ordering::Relaxed);
+            // `gives_up_at` is true for a failure that this client considers not worth a retry.
             let is_hopeless = !gets_longer_connect_timeout
                 && unreached.iter().filter(|(_, why)| (self.gives_up_at)(why)).count() == self.nodes.len();
             let pause = backoff(round);
@@ -150,7 +158,7 @@ impl Cluster {
                 let Some(mut why) = last_node_error else { return Err(self.unreachable(&unreached)) };
                 // The last error may be from the read with which `ask_patiently` checks a node. That error does not say
                 // that an earlier try of the write may have been executed.
-                why.maybe_applied |= is_repeatable_write && is_slow && *maybe_applied;
+                why.maybe_applied |= is_repeatable_write && has_slow_commit && *maybe_applied;
                 return Err(with_total_wait(why, begin.elapsed()));
             }
         }
@@ -184,6 +192,7 @@ impl Cluster {
     /// Sends the first try of a long poll, which is given up soon after its wait. Later tries get the usual time, so
     /// that a slow cluster still responds.
     async fn ask_briefly(&self, node: &str, request: &Request, left: Duration) -> Result<Reply, NodeFailure> {
+        // `share_max` is the time for which one node may search for the master.
         let brief = Self { share_max: LONG_POLL_SHARE, ..self.clone() };
         brief.ask(node, request, left).await
     }

@@ -76,7 +76,9 @@ pub(crate) async fn list(
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let (mut query, only_task) = filter.query(origin, &cluster).await?;
     (query.dead, query.held) = (selection == TaskSelection::Dead, selection == TaskSelection::Held);
-    let (filter_flags, has_keys) = (filter.words(&query), query.dead);
+    // The user's flags as text, for the commands that the notes below the table suggest.
+    let filter_flags = filter.words(&query);
+    let has_key_column = query.dead;
     let is_wide = output.format() == Format::Wide;
     let is_table = is_wide || output.format() == Format::Table;
     // With `--key`, `only_task` is the one task to list, and the query starts at it. A higher limit would fetch further
@@ -88,7 +90,7 @@ pub(crate) async fn list(
     let further_columns = [
         Some(if is_wide { "INPUT" } else { "COMMAND" }),
         Some("FROM"),
-        has_keys.then_some("KEY"),
+        has_key_column.then_some("KEY"),
         has_submitters.then_some("SUBMITTER"),
     ];
     let columns = Vec::from_iter(COLUMNS.into_iter().chain(further_columns.into_iter().flatten()));
@@ -104,7 +106,7 @@ pub(crate) async fn list(
             let mut cells = row(task, now, output);
             let input = inputs.get(&task.id).cloned().unwrap_or_else(|| command_cell(task.summary.as_deref(), output));
             cells.extend([input, or_dash(origin_of(task))]);
-            cells.extend(has_keys.then(|| or_dash(task.key.as_ref())));
+            cells.extend(has_key_column.then(|| or_dash(task.key.as_ref())));
             cells.extend(has_submitters.then(|| or_dash(task.submitter.as_ref())));
             cells
         };
@@ -156,6 +158,7 @@ async fn inputs(cluster: &Cluster, tasks: &[Document<Task>]) -> Result<BTreeMap<
     Ok(inputs)
 }
 
+/// Returns the cells of a task for `COLUMNS`.
 fn row(task: &Task, now: CurrentTime, output: &Output) -> Vec<String> {
     // `label` is the name of the node that runs the task.
     let progress = task.progress.as_ref().map(|progress| match &task.label {

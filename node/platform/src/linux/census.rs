@@ -12,6 +12,10 @@
 //!
 //! A session that this process has just started needs no census: its leader is the oldest of its processes, so a search
 //! tests the ids from the leader's on.
+//!
+//! `members` searches one session, and `with_inner` also follows the sessions that its processes have begun. A search
+//! first collects *candidates*, the ids that may match, from `Starts` or the census. It then asks the kernel about each
+//! candidate.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::fs::File;

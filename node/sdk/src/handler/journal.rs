@@ -9,6 +9,10 @@
 //! failed child. A wait for a signal is **withdrawn** when the handler has dropped it or does not reach it, so that it
 //! does not keep the signal from other waits.
 //!
+//! A **race** is a `select!` or the like, in which the handler drops some steps because another has returned first (see
+//! `races`). A step is **open** while the handler awaits it. Its `end_order` is its position in the order in which the
+//! steps ended, and its `StepTicket` is its position in the order in which the steps of this attempt began.
+//!
 //! # Invariants
 //!
 //! * The first halt is the end of the attempt, whatever the handler returns. No step begins after it.
@@ -252,6 +256,7 @@ impl StepJournal {
             // sign of that is a stored step that began after the wait ended, and that this attempt has not reached.
             // Such a wait is not withdrawn, or its signal would be used twice. With a checkpoint, unreached steps are
             // normal, and prove nothing.
+            // `attempt` is zero unless an attempt of this task has changed the step.
             let has_later_step = |end: &ClusterTime| stored.values().any(|it| it.attempt > 0 && it.began >= Some(*end));
             cancelled.retain(|name| has_checkpoint || !received.get(name).is_some_and(has_later_step));
             let unreached = unreceived.drain(..).filter(|name| !used.contains(name)).map(|name| (name, false));
@@ -384,6 +389,7 @@ impl StepJournal {
     pub(crate) fn failed_with(&self, name: &str) -> BTreeSet<String> {
         let facts = self.facts.lock();
         let Some(failed) = facts.failures.iter().rfind(|failure| failure.name == name) else { return BTreeSet::new() };
+        // Two steps were open at the same time if each began before the other ended.
         let concurrent =
             facts.failures.iter().filter(|other| other.began <= failed.ended && failed.began <= other.ended);
         concurrent.map(|failure| failure.name.clone()).collect()

@@ -15,6 +15,9 @@
 //!
 //! The **end number** of a step is its position in the order in which the steps ended. A step is **open** while the
 //! handler awaits it. A race is called open if a loser has a handle, through which the handler can await it again.
+//!
+//! For each outcome, the caller first calls `note_return`, then `note_loser` for each step that the handler drops, and
+//! then `decide`. It collects the wins that must be stored with `take_unstored`.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -104,6 +107,7 @@ impl Races {
             for loser in &step.losers {
                 self.by_loser.entry(loser.clone()).or_default().push(index);
             }
+            // The steps that began at or after the end of the winner.
             let later = &begun[begun.partition_point(|other| other.began < step.ended)..];
             self.stored.push(StoredRace {
                 win: Win { winner: step.name.clone(), losers: step.losers.clone(), is_open: step.is_open_race },

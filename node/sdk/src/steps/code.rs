@@ -3,6 +3,10 @@
 //! The first half of this file is the public builder. `Step::outcome` is where an awaited step begins: it returns the
 //! stored outcome, or calls `try_once`. A **try** is one execution of the step's code. An attempt makes at most one try
 //! of each step.
+//!
+//! An `ActiveStep` is the step while the handler awaits it. Its `send` stores a change in the cluster, and `park` waits
+//! until the stored record is ready, which may suspend the attempt. Its `halt` ends the attempt with an error and never
+//! returns, because the handler's future is dropped. The *journal* holds what the attempt knows about the task's steps.
 
 use std::future::IntoFuture;
 use std::panic::AssertUnwindSafe;
@@ -55,6 +59,7 @@ pub struct Step<'a, T> {
     name: String,
     code: StepCode<'a, T>,
     undo: Option<Result<TaskDefinition, Error>>,
+    /// The step's own options for retries and its timeout. Without them, a retryable error ends the attempt.
     tries: Option<Tries>,
     /// True if the step stores the answer of [`TaskCx::patched`].
     is_patch: bool,
@@ -153,6 +158,7 @@ impl TaskCx {
     ///
     /// Fails only if it is awaited in a spawned task instead of the handler.
     pub fn patched(&self, name: impl Into<String>) -> BoxFuture<'_, Result<bool, TaskError>> {
+        // `is_behind` means that an earlier attempt has reached a step that this one has not, so it came past here.
         Step { is_patch: true, ..self.step(name, |_| async { Ok(!self.journal().is_behind()) }) }.into_future()
     }
 
@@ -240,6 +246,8 @@ impl<T> Step<'_, T> {
 impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
     /// Returns the stored outcome. Runs the code if there is none.
     async fn outcome(self, active: &ActiveStep<'_>) -> Result<T, TaskError> {
+        // Both calls reserve the step's name and return its stored record, if any. `patched` skips a check that may
+        // pause the task, because it is the remedy for that pause.
         let claimed = if self.is_patch { active.claim_unchecked().await } else { active.claim_record().await };
         let known = match claimed {
             // An earlier try has failed, and the delay before the next one has not passed yet.
@@ -275,6 +283,7 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
             let by = Box::new(active.value_or_halt(undo).await);
             active.send(StepAction::Undo { fence, by }).await;
         } else if failed_tries.is_none() {
+            // If the handler has caught the failure of an earlier step, this tells the cluster that it has continued.
             announce(cx, &active.name).await;
         }
         await_lease(active).await;

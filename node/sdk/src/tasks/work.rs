@@ -52,6 +52,7 @@ impl Client {
 /// Searches for the newest task with a key. `before` is the `next` of an unfinished search. Stops early when `timeout`
 /// has expired.
 pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Duration) -> Result<Newest, Error> {
+    // A cluster of an older version does not build replays itself, so it is asked only for the task that has the key.
     if !compat::replays::are_known(client).await? {
         return Ok(in_records(client, Query::TaskWithKey(key.to_owned())).await?.0);
     }
@@ -64,6 +65,7 @@ pub async fn find(client: &Client, key: &str, before: Option<u64>, timeout: Dura
     {
         return Ok(recorded);
     }
+    // Search the history for one task with the key, starting at the submission of the recorded task.
     let mut search = HistorySearch::new(1);
     (search.key, search.before) = (Some(key.to_owned()), before);
     if let Some(view) = &view

@@ -1,4 +1,6 @@
-//! An output store in a directory that several machines have mounted.
+//! An output store in a directory that several machines have mounted, for example over NFS. The output store keeps a
+//! second copy of the files of tasks outside the nodes. The *root* is the mounted directory, and the *key* of a file is
+//! its path below the root.
 //!
 //! # Invariants
 //!

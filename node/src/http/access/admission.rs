@@ -7,6 +7,9 @@
 //! For actions that do not go through that `Client`, a handler checks the token itself, with the `allow` functions.
 //! "The current request" is always the HTTP request whose token is in the task-local variable.
 //!
+//! A `TokenHolder` is a client with a valid token, and its `access` says what it may do. `access::judge` decides about
+//! one action. `newcomers` tracks the connections whose clients have not shown a valid token yet.
+//!
 //! # Invariants
 //!
 //! * A handler uses no unrestricted client, except for parts of the node's own status, and for the progress of tasks

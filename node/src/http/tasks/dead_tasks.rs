@@ -1,4 +1,7 @@
 //! `POST /v1/tasks:replay` and `POST /v1/tasks:drop`: submits dead tasks again, or removes their records.
+//!
+//! A request either names its tasks or gives conditions, and `select_tasks` handles both. A search returns a limited
+//! number of tasks, so the client repeats the request from the position `next` in the response.
 
 use std::time::Duration;
 
@@ -96,6 +99,7 @@ async fn replay(
     Ok(ReplayedTasks { next, before: before.map(|task| task.to_string()), ..answer })
 }
 
+/// Returns the warning for a replay that runs without the result of a task on which the dead task depended.
 fn warning(dead: TaskId, result: Replayed) -> Option<String> {
     let Replayed::Without(Submitted { task: replay, .. }, need) = result else { return None };
     Some(format!(
@@ -128,6 +132,7 @@ async fn drop(
         let named = tasks.iter().map(TaskId::to_string).collect();
         audit::record(&audit::AuditEvent::TasksDropped { named, count: dropped, by: admission::client_name() });
     }
+    // Some tasks are not dropped. The response counts those that belong to a job and those that are still closing.
     let remaining = state.answer(client.describe(&tasks)).await.map_err(|why| why.maybe_applied(true))?;
     let in_jobs = remaining.iter().flatten().filter(|task| task.definition.options.job.is_some()).count() as u64;
     let closing = remaining.iter().flatten().filter(|task| task.is_closing).count() as u64;
@@ -189,10 +194,10 @@ fn uses_forbidden_names(TaskDefinition { spec, plan, options, .. }: &TaskDefinit
     let mut parts = TaskDefinition::from(TaskSpec::new(&spec.kind, ""));
     (parts.plan.limits, parts.options.on_failure) = (plan.limits.clone(), options.on_failure.clone());
     let mut owners = options.hook_for.iter().flat_map(|notice| notice.schedule.iter().chain(&notice.job));
-    let is_own =
+    let may_use_names =
         owners.all(|name| admission::covers(name)) && admission::allow_write(&Operation::submit(vec![parts])).is_ok();
     // A client that may not use the task type at all is not skipped here, so its replay is refused.
-    !is_own && admission::allow_running(&spec.kind).is_ok()
+    !may_use_names && admission::allow_running(&spec.kind).is_ok()
 }
 
 /// Maximum number of tasks that one request finds by conditions. Their inputs are read and written again.

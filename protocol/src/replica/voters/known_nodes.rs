@@ -13,6 +13,11 @@
 //! looks at, and *probation* records how well nodes keep up. The roster's `preferred` nodes are those to which an
 //! operator has promised a vote. A *run* is one incarnation of a node.
 //!
+//! `next_change` works in this order: `facts` sorts the nodes into sets, `lost` finds those to give up, `inherited`
+//! passes promised votes on to successors, `policy::next` chooses a change, and `is_confirmed` delays it until both
+//! majorities have answered. A *successor* is a new node that has appeared under the address or the name of a node
+//! without a link.
+//!
 //! # Invariants
 //!
 //! * The voters change only after a majority of the old and of the new ones has answered a message that was sent after
@@ -75,7 +80,7 @@ pub(in crate::replica) struct KnownNodes {
     /// The time of the next check.
     check_at: Nanos,
     /// True if this leader has already tried to transfer its leadership because it is to lose its vote.
-    has_offered: bool,
+    has_tried_transfer: bool,
     /// The condition that the next step waits for, in words.
     waits_for: Option<String>,
 }
@@ -136,7 +141,7 @@ impl KnownNodes {
             silent: BTreeMap::new(),
             decided: None,
             check_at: Nanos(0),
-            has_offered: false,
+            has_tried_transfer: false,
             waits_for: None,
         }
     }
@@ -220,7 +225,7 @@ impl KnownNodes {
         self.silent.clear();
         self.probation = Probation::default();
         self.decided = None;
-        self.has_offered = false;
+        self.has_tried_transfer = false;
         self.check_soon();
     }
 
@@ -319,7 +324,7 @@ impl KnownNodes {
         consensus: &Consensus,
         voters: &BTreeSet<NodeId>,
     ) -> Option<NodeId> {
-        if std::mem::replace(&mut self.has_offered, true) {
+        if std::mem::replace(&mut self.has_tried_transfer, true) {
             return None;
         }
         let present = &consensus.conf()?.voters;
@@ -372,7 +377,7 @@ impl KnownNodes {
             if follower.is_heard {
                 facts.answering.insert(follower.node);
             }
-            // A node that fetches an image accepts no entries in the meantime.
+            // A node that fetches a snapshot accepts no entries in the meantime.
             if follower.keeps_up || (follower.is_heard && snapshot_sender.serves(now, follower.node)) {
                 facts.heard.insert(follower.node);
             }
@@ -385,21 +390,23 @@ impl KnownNodes {
         let is_new = |node: &NodeId| !facts.voters.contains(node) && !facts.learners.contains(node);
         let is_alive = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_alive);
         // The session of an earlier process does not tell which build runs there now.
-        let is_same = |node: &NodeId| state.session_run(*node) == self.linked_run(*node);
-        let may_read =
-            |node: &NodeId| (state.does_speak(*node, version) && is_same(node)) || is_on(Bug::AdmitsOldBuilds);
-        let may_hold = |node: &NodeId| is_new(node) && may_read(node) && !state.is_worker(*node);
+        let has_current_session = |node: &NodeId| state.session_run(*node) == self.linked_run(*node);
+        let speaks_version = |node: &NodeId| {
+            (state.does_speak(*node, version) && has_current_session(node)) || is_on(Bug::AdmitsOldBuilds)
+        };
+        let may_hold_log = |node: &NodeId| is_new(node) && speaks_version(node) && !state.is_worker(*node);
         let preferred = self.inherited(state.roster()).preferred;
+        // These nodes are considered even if they are not on the shortlist.
         let named = preferred.iter().chain(&self.observing).chain(state.former_voters().values().flatten());
         let nodes = self.shortlist.nodes(&self.links).chain(named.copied());
         facts.candidates =
-            nodes.filter(|node| self.links.contains_key(node) && is_alive(node) && may_hold(node)).collect();
+            nodes.filter(|node| self.links.contains_key(node) && is_alive(node) && may_hold_log(node)).collect();
         facts.unfit = self.unfit(&facts);
         self.read_offers(state, &mut facts);
         facts
     }
 
-    /// Adds the zones and the barred nodes.
+    /// Adds the zones and the nodes that must not vote. Both come from the offer that is stored with a node's session.
     fn read_offers<'a>(&self, state: &'a State, facts: &mut CheckedNodes<'a>) {
         for &node in facts.voters.iter().chain(&facts.learners).chain(&facts.candidates) {
             let is_current = self.linked_run(node).is_none_or(|run| state.session_run(node) == Some(run));
@@ -407,8 +414,8 @@ impl KnownNodes {
             facts.zones.extend(offer.map(|offer| (node, offer.zone())));
             // A learner that is ready for a vote but has no session is barred, too: it may have restarted with
             // `--never-vote`.
-            let is_due = facts.learners.contains(&node) && facts.caught_up.contains(&node);
-            if offer.map_or(is_due && facts.heard.contains(&node), |offer| offer.never_votes) {
+            let is_ready_to_vote = facts.learners.contains(&node) && facts.caught_up.contains(&node);
+            if offer.map_or(is_ready_to_vote && facts.heard.contains(&node), |offer| offer.never_votes) {
                 facts.barred.insert(node);
             }
         }
@@ -441,9 +448,9 @@ impl KnownNodes {
             let since = *self.silent.entry(node).or_insert(now);
             // A learner that is dropped too early can become one again. A voter gets more time, and so does a node with
             // a slow disk. But a silent voter gets the short timeout if a replacement for it has appeared.
-            let is_worth_more = facts.voters.contains(&node) || facts.answering.contains(&node);
+            let deserves_long_timeout = facts.voters.contains(&node) || facts.answering.contains(&node);
             let is_silent = !facts.answering.contains(&node);
-            let is_short = !is_worth_more || is_silent && self.has_newcomer(node, since, facts, roster);
+            let is_short = !deserves_long_timeout || is_silent && self.has_newcomer(node, since, facts, roster);
             let timeout = if is_short { self.replace_after.min(self.profile.session * 2) } else { self.replace_after };
             if now >= since + timeout || self.is_displaced(node, &facts.voters) {
                 lost.insert(node);
@@ -491,6 +498,7 @@ impl KnownNodes {
         };
         let at_address = self.by_address.range((known.address, least)..=(known.address, most)).map(|(_, other)| *other);
         let disconnected_at = self.disconnected_at.get(&node).copied().unwrap_or(Nanos::NEVER);
+        // The members with the same name that were first met after the link to this node broke.
         let namesakes = self.by_name.range((known.name, disconnected_at, most)..=(known.name, Nanos::NEVER, most));
         at_address
             .filter(is_new)

@@ -10,6 +10,11 @@
 //! A bundle gets its *number* when it is opened, and its *serial number* when it is sealed. The two orders can differ,
 //! because several bundles are open at a time. In each ordered set of the `Catalog`, the second element is the number.
 //!
+//! A bundle is *open* while it accepts tasks, *sealed* once it accepts no more, and *stored* once a quorum has its
+//! file. `admit`, `seal` and `release` lead through these phases. An `Entrant` is a task that is about to be archived,
+//! and the *index* maps each task id to its bundle. In names, `retained` means a bundle that is kept beyond its
+//! guarantee. `put` and `take` update the sums and the ordered sets together with the table.
+//!
 //! # Invariants
 //!
 //! * Every bundle has a task, and has frames exactly until it is stored.
@@ -255,6 +260,7 @@ impl Catalog {
         }
     }
 
+    /// Computes the sums of the teams again, for this set of prefixes.
     pub(super) fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
         (self.disk_by_prefix, self.memory_by_prefix) = (prefixes.zeroed(), prefixes.zeroed());
         self.bundles.clone().values().for_each(|bundle| self.charge(bundle, u64::strict_add));

@@ -3,6 +3,9 @@
 //! A client announces an upload, transfers it to a node, and then submits tasks that name its hash. The announcement
 //! starts a **lease**, which keeps the upload until those tasks are recorded.
 //!
+//! A task record that names an upload **holds** it. An upload's `owner` only decides which prefix pays for it. The
+//! *archive* of an upload is a tar file, and is unrelated to the archive of finished tasks.
+//!
 //! # Invariants
 //!
 //! * One content has one upload, however many clients announce it.
@@ -113,7 +116,7 @@ impl Announcement {
 
 impl Tasks {
     /// Records the uploads that are new, and renews the lease of the others; all or none. `room` is the number of bytes
-    /// that may be added to the state.
+    /// that may be added to the state, and `ceilings` are the quotas of prefixes.
     pub(crate) fn announce(
         &mut self,
         Announcement { owner, uploads }: &Announcement,

@@ -78,6 +78,7 @@ impl Tasks {
                 self.queues.enter(record);
                 self.permits.on_start(id, grant.since);
             } else if stage.is_final() {
+                // A finished task needs no operator's decision after a restore or a recovery.
                 self.in_doubt.clear_task_marks(id, &record.spec().kind);
             }
             (record.end(), record.is_replayable(self.version))

@@ -4,6 +4,9 @@
 //! record each task. Recording has three cases: a duplicate returns the existing task with its idempotency key, a
 //! replay takes over from a dead task (`record_replay`), and any other task is new work (`record_first`). The lowest
 //! layer is `create`, which only assigns an id and adds the records.
+//!
+//! The parameter `step` is the context of the current command: its time, its revision and its changes. `step.grant()`
+//! takes the next revision. A task's `spec` has its type and input, and its `plan` has what it waits for.
 
 use std::collections::BTreeMap;
 
@@ -184,6 +187,8 @@ impl Tasks {
         if let Some(old) = superseded {
             self.link(old, id);
         }
+        // After a restore or a recovery, work that may have run before is *in doubt*. A new task inherits this mark
+        // from its parent, or from the task that it replays.
         if let Some(mark) = mark {
             self.mark_in_doubt(id, mark);
         }

@@ -9,6 +9,10 @@ the sender lacks get their defaults.
 
 A *form* is an object with two keys: ``TAG``, which names the type, and ``value``. A *shape* is a parsed annotation.
 *Claims* are the sender's statements about its own annotations and classes: see :mod:`.claims`.
+
+``_Decoder.value`` walks through the JSON, and passes each form that names a class to the method in ``_OF_CLASSES``. The
+sender and this process may have different versions of such a class. ``_fields`` reconciles them, and collects *remarks*
+about the differences, which are logged at the end.
 """
 
 from __future__ import annotations
@@ -36,6 +40,7 @@ def from_json(
     ``shape`` only supplies the classes that have moved. Only the input of a task has ``claims``, and only an input is
     refused for having an unknown field.
     """
+    # Without the tag, the data contains no form, so it needs no decoding.
     if _TAG not in text:
         return data
     decoder = _Decoder(is_input, claims)
@@ -95,7 +100,7 @@ class _Decoder:
         if hasattr(cls, "__pydantic_fields__"):
             own = models.field_names(cls, [*sent])
             sent = {own[attribute]: item for attribute, item in sent.items()}
-        attributes = self._fields(cls, sent, sent, {})
+        attributes = self._fields(cls, sent, given=sent, parsed={})
         for field in dataclasses.fields(cls):
             if field.name in attributes:
                 continue
@@ -148,7 +153,8 @@ class _Decoder:
         texts, given = {own[name]: it for name, it in texts.items()}, {own.get(name, name) for name in state["set"]}
         sent = {**{own[name]: it for name, it in data.items()}, **dict.fromkeys(texts)}
         fields = self._fields(cls, sent, given, models.parsed_fields(cls, texts))
-        return models.restored(cls, fields, given - (sent.keys() - fields), self.value(state["private"], ANY))
+        dropped = sent.keys() - fields
+        return models.restored(cls, fields, given - dropped, self.value(state["private"], ANY))
 
     def _fields(self, cls: type, sent: dict[str, Any], given: Container[str], parsed: dict[str, Any]) -> dict[str, Any]:
         """Return the attributes of an instance. A dropped attribute is not decoded, since its class may be gone.

@@ -1,7 +1,9 @@
 """The form of a ``DataFrame`` or a ``Series`` of pandas: its axes, and each column as numpy arrays with its dtype.
 
-A column or an index is a list of the name of its kind and its parts. Each has all its values in the text, except for a
-range, which can only be an axis. So decoding allocates a bounded multiple of the text. Only decoding imports pandas.
+A column or an index is encoded as a list that begins with its kind, such as ``["category", codes, categories,
+is_ordered]``. The JSON contains every value, so a short message cannot make the decoder allocate much memory. The
+exception is a range, which is allowed only as an *axis*, the labels of the rows or of the columns. Only decoding
+imports pandas.
 
 A *form* is the encoding of a value. Each function that ends in ``_form`` encodes one part of a table, and most have a
 decoder of the same name without that ending. ``cell`` wraps the scalars in a name or an attribute, so that they keep
@@ -78,6 +80,7 @@ def _values(form: list[Any]) -> Any:
     kind, first, *parts = _checked_list(form)
     if kind == "numpy":
         # Before version 2, pandas has only nanoseconds, and converts other units only for a series.
+        # numpy's letters for dtypes: `m` is a duration, `M` a date, `i` an integer, `b` a boolean and `f` a float.
         needs_nanoseconds = _checked_1d(first).dtype.kind == "m" and not hasattr(pandas.Timedelta, "as_unit")
         return pandas.Series(first).to_numpy() if needs_nanoseconds else first
     if kind == "category":
@@ -280,4 +283,5 @@ DECODERS: dict[str, Callable[[Any], Any]] = {
     "tenure:frame-item": _scalar,
 }
 
+# This lets `cell`, which knows only numpy, encode the scalars of pandas.
 CELL_FORMS.append(_scalar_form)

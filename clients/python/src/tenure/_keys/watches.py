@@ -10,6 +10,10 @@ then do its entries add up to a state that has existed.
 
 The *markers* are the events :class:`SnapshotEnd` and :class:`Resync`. A watch yields them only if its caller asks for
 them.
+
+``KeyWatcher._follow`` runs the three phases: ``_pages`` lists the keys, ``_catch_up`` completes the snapshot, and
+``_changes`` polls for the rest. These generators yield a ``Batch`` of events, a marker, or ``PENDING``, which only
+hands control back to the caller between two requests.
 """
 
 from __future__ import annotations

@@ -108,6 +108,7 @@ def _is_running_with_mark(pid: int, marks: Collection[int]) -> bool:
             with open(f"/proc/{pid}/status", "rb") as file:
                 status = file.read()
             # A zombie keeps its devices until its last thread has ended.
+            # So only a zombie (state Z) with a single thread counts as ended.
             return b"\nState:\tZ" not in status or b"\nThreads:\t1\n" not in status
     return False
 

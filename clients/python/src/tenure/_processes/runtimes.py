@@ -1,6 +1,9 @@
 """The settings that make Java, Go, ``sort`` and the libraries for GPUs keep to the resources of an attempt.
 
 Commands get the same ones. The reasons for the values are in ``node/sdk/src/handler/exec/runtimes.rs``.
+
+A *child* is a process in which the worker runs attempts. Programs that it starts would otherwise size themselves by the
+whole machine. ``env`` has the variables that describe the resources of its attempts, such as ``TENURE_TASK_MEMORY``.
 """
 
 from __future__ import annotations

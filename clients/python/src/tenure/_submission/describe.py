@@ -42,7 +42,8 @@ def describe(
     gets an idempotency key, so that the request can be retried. The cluster distinguishes the tasks of schedules and
     jobs by a time or a number. If the call wraps the user's call, submit hooks get the arguments of ``shown``.
     """
-    (new, from_decorator), explicit = resolve(call, nodes, way), given(options)
+    new, from_decorator = resolve(call, nodes, way)
+    explicit = given(options)
     headers = {**from_decorator.get("headers", {}), **explicit.get("headers", {})}
     shown = shown or call
     for hook in SUBMIT_HOOKS:
@@ -81,6 +82,7 @@ def describe_hook(hook: Any, nodes: tuple[str, ...]) -> NewHook:
     call = hook._task if isinstance(hook._task, Call) else call_of(hook._task, [Placeholder()], {})
     new = NewHook(describe(call, nodes, hook._options, "on_failure"))
     new.call = Call(adapted.function, call.args, call.kwargs) if (adapted := adapt(call.kind)) else call
+    # This is true if the call was built above, with the placeholder as its argument.
     if call is not hook._task:
         del new["payload_text"]  # The node gives the failure to a hook without an input.
     return new

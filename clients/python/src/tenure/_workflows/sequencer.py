@@ -4,9 +4,10 @@ Suppose that a function takes the faster of the steps ``north`` and ``south``, a
 both outcomes are stored and available immediately, but ``south`` must win again. So the cluster numbers the steps in
 the order in which they end, and the sequencer passes the outcomes to the function in that order.
 
-Each operation waits for its *turn* before it returns, and at a *gate* before it begins work that has no stored outcome.
-Whenever the function is at rest, meaning that none of its code is ready to run, the sequencer takes one of these
-actions:
+An *operation* is one call of a step, a sleep or another wait, and its *number* is the position of its step in that
+order. Each operation waits for its *turn* before it returns, and at a *gate* before it begins work that has no stored
+outcome. Whenever the function is at rest, meaning that none of its code is ready to run, the sequencer takes one of
+these actions:
 
 * It gives the turn to the open operation with the lowest number. If a lower number is unknown, it reads that first.
 * If no open operation has an outcome, it opens the gates. So the loser of a race does not run in a later attempt. Waits
@@ -28,7 +29,13 @@ Further terms:
 * The *reaction* to an outcome is what the function does after it has received that outcome, for example cancelling
   the losers of a race.
 * To *waive* a stored race is to stop requiring that this attempt repeats it.
+* The *ending* is the exception that will end the attempt, such as a suspension. ``Operations.abort`` sets it, and
+  ``Operations.release`` lets an operation continue.
 * The *logical time* is the counter ``Operations.changes``, which grows whenever an operation changes its state.
+
+``_run`` alternates between ``_until_rest`` and ``_take_action``. The latter leaves out the held operations, picks the
+candidate with the lowest ``_rank``, and then waits or calls ``_give_turn`` or ``_open_gates``. The methods
+``_awaits_…`` only test for a reason to wait, whereas the coroutines ``_await_…`` do the waiting.
 """
 
 from __future__ import annotations
@@ -172,6 +179,7 @@ class Sequencer:
             await self._until_change(CHECK_INTERVAL)
         elif gated:
             await self._open_gates(gated)
+        # The attempt knows the steps of all numbers up to `complete_through`.
         elif self._records.complete_through < order and any(self._rank(it)[0] == inf for it in self._open):
             # An operation without a known outcome may have ended earlier, and would then have to return first.
             await self._read_missing_end_numbers()
@@ -224,6 +232,7 @@ class Sequencer:
         """Return the new waits that accept the same signal as an earlier one which the cluster does not have yet."""
         queued: set[Operation] = set()
         claimed: set[str] = set()
+        # `sources` are the names of the signals that a wait accepts.
         unsent = (it for it in self._open if it.sources and self._records.get(it.name) is None)
         for wait in sorted(unsent, key=lambda it: it.began):
             if not claimed.isdisjoint(wait.sources):
@@ -244,6 +253,7 @@ class Sequencer:
 
     async def _idle(self) -> None:
         """Wait for a change, and notice a timeout of the function that expires meanwhile."""
+        # This tests whether the only open operation is in the function's own asyncio task.
         if [operation.task for operation in self._open] == [self._operations.state.steps.root]:
             await self._until_change()  # A timeout can only cancel that operation, which has its own check.
             return
@@ -272,8 +282,8 @@ class Sequencer:
 
     def _rank(self, operation: Operation) -> tuple[float, str, int]:
         """Return the sort key that decides the operation's turn. Operations without an outcome come last."""
-        # Operations that return handles are sorted by name, because `as_completed` starts its coroutines in a random
-        # order.
+        # An operation has no `step` if it returns a handle. Such operations are sorted by name, because `as_completed`
+        # starts its coroutines in a random order. `orders` has the number of each step that has ended.
         if operation.step is None:
             return -1, operation.name, operation.began
         return self._records.orders.get(operation.step, inf), "", operation.began

@@ -28,7 +28,8 @@ struct ListedZnode {
     acl: Rc<Vec<Acl>>,
 }
 
-/// Copies the subtree at a key. Without a cluster, it only reads.
+/// Copies the subtree at the key `top`. `kinds` tells which znodes are containers or have a TTL. Without a cluster,
+/// this is a dry run that only reads.
 pub(super) async fn run(
     source: &mut ZooKeeper,
     top: &str,
@@ -53,6 +54,7 @@ pub(super) async fn run(
                 Err(code) => return Err(refused("read", &znode.key, code)),
             };
             let len = data.as_ref().map_or(0, |data| data.len());
+            // An estimate of the space that this znode takes in the request.
             let size = KEY_BYTES
                 + 2 * znode.key.len()
                 + len

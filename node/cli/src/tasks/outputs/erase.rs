@@ -3,6 +3,10 @@
 //!
 //! Erasure removes a task's data before its retention period ends, for example because its input was confidential. A
 //! task that cannot be erased yet is *kept*, and the command reports it as an error.
+//!
+//! `tasks` and `job` are the two commands. Both send their requests through an `EraseCommand`, which adds up the
+//! responses, and end with its `finish`. The *members* of a job are its tasks, and the *runs* of an idempotency key are
+//! the tasks that have had this key.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -53,6 +57,7 @@ pub(crate) async fn job(name: &str, is_forced: bool, frame: &CommandFrame) -> Re
         members => (true, members?),
     };
     erasure.erase_when_free(&members).await?;
+    // The tasks that the history lists under this job name, without the members that were just handled.
     let others = &past_tasks::of_job(&erasure.cluster, name, &frame.output).await? - &members;
     if !is_present && others.is_empty() {
         return Err(Diagnostic::new(Code::NotFound, format!("no job {name} exists, and the history has none either"))
@@ -77,6 +82,7 @@ struct EraseCommand<'a> {
     kept: BTreeSet<TaskId>,
     /// The number of related tasks that were erased.
     related: u64,
+    /// The related tasks that cannot be erased.
     kept_related: BTreeSet<TaskId>,
     /// The replays of erased tasks. They have the same input but are not erased, so the user is warned.
     replays: BTreeSet<TaskId>,
@@ -191,7 +197,7 @@ impl<'a> EraseCommand<'a> {
         let kept = [(&erased.kept, "task", hint), (&erased.kept_related, "related task", KEPT_RELATED_HINT)];
         let mut errors = Vec::new();
         for (tasks, noun, hint) in kept.into_iter().filter(|(tasks, ..)| !tasks.is_empty()) {
-            let why = format!("{} cannot be erased: {}", counted(tasks.len(), noun), first_of(tasks));
+            let why = format!("{} cannot be erased: {}", counted(tasks.len(), noun), abbreviated_ids(tasks));
             errors.push(Diagnostic::new(Code::Conflict, why).hint(hint));
         }
         if self.unknown > 0 {
@@ -212,7 +218,7 @@ fn id_strings<'a>(tasks: impl IntoIterator<Item = &'a TaskId>) -> Vec<String> {
 }
 
 /// Returns the first ids of a list, for a message.
-fn first_of(tasks: &[String]) -> String {
+fn abbreviated_ids(tasks: &[String]) -> String {
     let more = if tasks.len() > NAMED_MAX { " ..." } else { "" };
     format!("{}{more}", tasks[..tasks.len().min(NAMED_MAX)].join(" "))
 }
@@ -233,7 +239,7 @@ fn print(erased: &ErasedTasks, output: &Output) {
         erased.remains.iter().for_each(|place| output.note(format!("  {place}")));
     }
     if !erased.replays.is_empty() {
-        let replays = first_of(&erased.replays);
+        let replays = abbreviated_ids(&erased.replays);
         output.warning(&format!("replays have the same input, and are not erased: {replays}; erase them, too"));
     }
     for gap in &erased.gaps {

@@ -119,6 +119,7 @@ fn job(
     if rest.starts_with(b"@reboot") {
         return Err("`@reboot` cannot become a schedule; run this command from the service that starts the node".into());
     }
+    // A shortcut such as `@daily` takes the place of the five time fields.
     let count = if rest.starts_with(b"@") { 1 } else { 5 };
     let fields: Option<Vec<String>> = (0..count).map(|_| take_word(&mut rest)).collect();
     let cron = fields.ok_or("there is no command after the five time fields")?.join(" ");

@@ -1,4 +1,7 @@
 //! `tenure schedule`: tasks that the cluster submits repeatedly, like cron jobs.
+//!
+//! This file defines the subcommands and dispatches them. A *run* of a schedule is the task that it submits for one
+//! scheduled time, and its *hook* is the task that is submitted if a run fails.
 
 mod changes;
 mod crontab;
@@ -215,6 +218,8 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
 }
 
 impl AddScheduleArgs {
+    /// Returns the name and the request for the new schedule. `files` are the uploads of its command, and `known` says
+    /// which optional fields of a command all workers accept.
     fn schedule(self, files: CommandFiles, known: KnownFields) -> Result<(String, NewSchedule), Diagnostic> {
         let Self { name, cron, tz, every, choices, kind, payload, command_options, command } = self;
         let mut settings = choices.options.task()?;

@@ -141,6 +141,7 @@ fn detail(step: &Step, text_max: usize) -> String {
     let has_timed_out = step.kind == StepKind::Signal && step.state == StepState::Elapsed;
     let failure = if step.has_failed_undo { " has failed or was cancelled" } else { "" };
     let undo = step.undone_by.as_ref().map(|task| format!("undo task {task}{failure}"));
+    // A wait for the first of several signals or steps lists them in `of`, and names the `winner` once it has one.
     let sources = (!step.of.is_empty()).then(|| format!("first of {}", truncated(&listed(&step.of), text_max)));
     let taker = step.taken_by.as_ref().map(|wait| format!("taken by `{wait}`"));
     let last_error = step.last_error.as_deref().filter(|_| step.state == StepState::Pending);

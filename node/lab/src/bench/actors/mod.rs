@@ -59,6 +59,7 @@ async fn start() -> Result<Rig, Diagnostic> {
 
 async fn loads(rig: &Rig, length: Duration) -> Result<Vec<Figure>, Diagnostic> {
     let mut figures = transactions(rig, length).await?;
+    // `width` is the number of concurrent callers.
     for (name, width, actors) in LOADS {
         let call_random_actor = |_| call(&rig.client, rand::random_range(0..actors));
         figures.extend(Load { name, width, length }.run(rig, call_random_actor).await?);

@@ -124,6 +124,7 @@ async fn joins_and_faults(args: &FleetArgs, secret: &Path, output: &Output) -> R
             continue;
         }
         let mut fleet = Fleet::start(secret).await?;
+        // Records the state before the workers join, and the deaths that are reported from then on, for `faults`.
         let baseline = PhaseBaseline::watch(&fleet).await?;
         joins.push(join::measure(&mut fleet, size, output).await?);
         if has_faults {
@@ -140,6 +141,7 @@ async fn killed_masters(secret: &Path, kills: usize, output: &Output) -> Result<
     let mut rig = Rig::with(SLOTS_FEW, Some(secret), None).await?;
     let mut failover_times = Vec::new();
     for round in 1..=kills {
+        // A `Rig` is the cluster under test. `mend` restarts the node that the previous round has killed.
         rig.mend().await?;
         let failover_time = failover::kill_master(&mut rig).await?;
         output.note(format!("fleet.failover {round}/{kills}: {:.0} ms", ms(failover_time)));

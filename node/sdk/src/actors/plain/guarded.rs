@@ -3,6 +3,9 @@
 //! Suppose that a node is frozen until its session has expired, and the actor has started on another node. Killing the
 //! old instance is not enough: when its process wakes up, it could run before the kill signal is sent. So the wrapper
 //! checks the session before every poll of a callback.
+//!
+//! The *host* is the node that runs the actor. `life` is the state that this instance shares with its host, such as
+//! whether it has started or failed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
@@ -56,7 +59,8 @@ impl<A> GuardedActor<A> {
     ) -> GuardedOutcome<T> {
         // The actor's children are killed if the callback fails or is dropped. Success disarms the guard.
         let mut children = KillDescendantsOnDrop(Some(myself));
-        self.run_guarded(false, callback).await.inspect(|_| children.0 = None)
+        let is_post_stop = false;
+        self.run_guarded(is_post_stop, callback).await.inspect(|_| children.0 = None)
     }
 
     /// Runs a callback while the session is valid.
@@ -84,6 +88,7 @@ impl<A> GuardedActor<A> {
             if is_exempt() { std::future::pending().await } else { why }
         };
         let callback = CURRENT.scope(self.life.clone(), AssertUnwindSafe(callback).catch_unwind());
+        // `run_under` calls `check` before each poll of the callback, and gives up if that fails or `lost` resolves.
         let caught = run_under(session.pauses(), check, lost, callback).await.inspect_err(|_| self.life.close(true))?;
         let outcome =
             caught.unwrap_or_else(|panic| Err(format!("it panicked: {}", actors::panic_message(&*panic)).into()));

@@ -80,6 +80,7 @@ impl ShardedKind {
         client: &Client,
         key: Arc<str>,
     ) -> Result<ActorRef<M>, Error> {
+        // `earlier` resolves when the previous reference for this key has forwarded its present messages.
         let (number, earlier) = {
             let mut table = self.references.0.lock();
             if let Some(shared) = table.shared::<M>(&key) {
@@ -120,6 +121,7 @@ impl ReferenceTable {
     fn shared<M: Message>(&mut self, key: &str) -> Option<ActorCell> {
         let known = self.keys.get(key).filter(|it| !it.has_seen_stop && self.count >= self.keys.len() + SPARE_MAX)?;
         let newest = &known.mailboxes.last()?.actor;
+        // The statuses are ordered, and those before `Draining` still accept messages.
         let is_usable = newest.get_status() < ActorStatus::Draining && newest.is_message_type_of::<M>() == Some(true);
         if is_usable && !std::mem::replace(&mut self.has_warned, true) {
             tracing::warn!(

@@ -83,6 +83,7 @@ impl OutputSpool {
     /// Appends the last bytes, and waits until the file is durable.
     pub(crate) async fn finish(mut self, rest: Vec<u8>) -> Result<OutputFile, TaskError> {
         self.settle().await;
+        // `true` marks the last write, which also syncs the file.
         let PartialFile { node, attempt, bytes, hash, .. } = *match self.start_write(rest, true) {
             Self::Idle(partial) => partial,
             Self::Writing(write) => write.await??,

@@ -1,4 +1,5 @@
-//! Unpacking on a client: the returned files are written into a hidden directory, and then moved to their places.
+//! Unpacks the files that a remote command has returned to a client. `Staging::fill` writes the tar archive into a
+//! hidden *staging directory*, and `Staging::commit` then moves the files to their places.
 //!
 //! A file in the hidden directory is a *draft*. An entry's *note* is metadata from the node, such as its modification
 //! time there, and whether the command has written it.
@@ -199,6 +200,7 @@ impl Staging {
             create_inside(&self.root, name, mode).map_err(with_path(name))?;
         }
         for file in files {
+            // A file that the command has not written keeps the time in its note.
             if let Some(note) = file.note {
                 // Some shared file systems refuse this. The content matters more.
                 let _ = set_modified(&file.draft, new_times.local_time(note).unwrap_or(note.modified_ns));

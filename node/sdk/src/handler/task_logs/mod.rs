@@ -9,6 +9,10 @@
 //! collection of all stored logs of the node (see `table`). A `WritingAttempt` is the state that the handle, the thread
 //! and the readers of one running attempt share. Output is *lost* if it was dropped because it could not be stored.
 //!
+//! Output takes this path: `AttemptLog::write` reserves buffer space, `WritingAttempt::send` queues the request, and
+//! `TaskLogStore::serve` passes it to `TaskLogStore::write`. A variable called `source` is the `WritingAttempt` from
+//! which output comes.
+//!
 //! # Invariants
 //!
 //! * A slow or full disk fails no attempt and delays none for longer than `TIMEOUT` at a time. The output that could
@@ -250,6 +254,7 @@ impl TaskLogStore {
         let why = "the disk or the connection was too slow, or the disk is full";
         let note = || format!("\n[tenure: {lost} bytes of output are missing here: {why}]\n");
         let len = bytes.len() as u64;
+        // After a loss, the note comes first. If even the note cannot be stored, the new bytes are lost, too.
         if lost > 0 && !self.append(&source, lost, note().as_bytes()) {
             source.lost.fetch_add(lost + len, Ordering::Relaxed);
         } else if !self.append(&source, 0, &bytes) {

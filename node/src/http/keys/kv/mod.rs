@@ -118,6 +118,7 @@ async fn write(
         return Err(Diagnostic::new(Code::Usage, "`?seq` always creates a new key, so it has no precondition")
             .hint("send it without `If-Match` and `If-None-Match`"));
     }
+    // With `sequence`, the cluster creates a new key whose name depends on the revision of the write.
     let put = Put { expect, owner, ttl, sequence: query.seq, ..Put::new(&key, checked_value(bytes?)?) };
     let client = state.client(&headers);
     let idempotency_key = IdempotencyKey::from_request(&state, &client, &headers).await?;
@@ -172,6 +173,8 @@ impl HttpState {
         if let Some(is_absent) = local_read.await {
             return Some(is_absent);
         }
+        // The node's own state gave no answer, so ask through its client. If the key exists, it is the first key that
+        // has itself as a prefix.
         let listing =
             self.node.client().timeout(EXISTENCE_TIMEOUT).kv().list(key).limit(1).keys_only().stale().into_future();
         Some(listing.await.ok()?.entries.first().is_none_or(|(first, _)| first != key))
@@ -186,7 +189,7 @@ fn checked_value(value: Bytes) -> Result<Bytes, Diagnostic> {
     Ok(value)
 }
 
-/// Returns a key as it appears in lists and events.
+/// Returns a key as it appears in lists and events. The value is left out unless `has_value` is true.
 pub(super) fn document(key: &str, value: &Value, has_value: bool) -> Key {
     let (text, encoding) = if has_value { encoded(&value.value) } else { (None, None) };
     Key {
@@ -205,6 +208,7 @@ fn number(text: &str) -> Result<u64, Diagnostic> {
     text.parse().map_err(|_| Diagnostic::new(Code::Usage, format!("`{}` is not a number", text.escape_debug())))
 }
 
+/// Returns the response to a write or a deletion. Its status is 201 if the key `is_new`, and otherwise 200.
 fn written_response(key: &str, revision: Revision, is_new: bool) -> CustomResponse<WrittenKey> {
     let status = if is_new { StatusCode::CREATED } else { StatusCode::OK };
     let answer = WrittenKey { schema: Schema, key: key.to_owned(), revision: revision.0 };
@@ -258,6 +262,7 @@ fn precondition(headers: &HeaderMap) -> Result<Expect, Diagnostic> {
     }
 }
 
+/// Adds the name of the key to an error of the cluster, which does not name it.
 fn with_key_name(key: &str, diagnostic: Diagnostic) -> Diagnostic {
     match diagnostic.code {
         Code::NotFound => missing(key),
@@ -279,5 +284,5 @@ const CREATED_REVISION: HeaderName = HeaderName::from_static("x-created-revision
 /// Time limit for the check of whether the key exists.
 const EXISTENCE_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Number of attempts with a precondition.
+/// The number of tries with a precondition that `put_unconditionally` makes.
 const CONDITIONAL_TRIES: usize = 3;

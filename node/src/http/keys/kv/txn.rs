@@ -49,6 +49,7 @@ pub(super) async fn run(
     let response = idempotency::execute(&client, key, IdempotentWrite::Transact(transaction)).await?;
     let done: Transacted = state.answer(std::future::ready(response)).await?.try_into().map_err(Error::from)?;
     let results: Vec<_> = done.results.into_iter().map(result).collect();
+    // Here, `held` is true if all conditions were met. In a condition, it names a lock or another primitive.
     let answer = TransactionAnswer { schema: Schema, held: done.held, revision: done.revision.0, results };
     Ok(CustomResponse::new(answer).headers(revision_headers(done.revision)))
 }

@@ -7,7 +7,11 @@
 //! and the revision for the next request.
 //!
 //! Both name the cluster in a header. If a client continues from a revision of another cluster, or from a revision that
-//! this cluster has not reached, the cluster was restored or rebuilt. That is reported like any other gap.
+//! this cluster has not reached, the cluster was restored or rebuilt. That is reported as a *gap*, which means that the
+//! client may have missed changes and must list the keys again.
+//!
+//! `WatchParameters::respond` chooses between the two forms. `WatchEventEncoder` produces the stream, which may begin
+//! with a *snapshot*, a list of the existing keys. `long_poll` produces the single response.
 
 use std::pin::pin;
 use std::time::Duration;
@@ -82,6 +86,7 @@ impl WatchParameters {
                     watching = watching.with_snapshot();
                 }
                 let mut encoder = WatchEventEncoder { is_in_snapshot: false };
+                // `told` adds to each event whether it is the last of its revision, and whether a snapshot continues.
                 let events = state.answer(watching).await?.told().flat_map(move |it| stream::iter(encoder.events(it)));
                 permit.respond(until_outage(events, state.outage(headers), |why| named("problem", &why.to_problem())))
             }

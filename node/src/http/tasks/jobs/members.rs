@@ -1,4 +1,7 @@
 //! The routes that list the tasks of a job, and group its failures.
+//!
+//! A *member* is a numbered position in a job, with its current task. `NamedJob` is the job that a request names, and
+//! its `calls` are the requests about that job.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -82,6 +85,7 @@ pub(super) async fn failures(state: HttpState, headers: HeaderMap, name: Name, (
         range.from = next;
     }
     let groups = groups.largest();
+    // The dead members that are in none of the returned groups.
     let others = dead.saturating_sub(groups.iter().map(|group| group.count).sum());
     Ok(JobFailures { schema: Schema, groups, others })
 }

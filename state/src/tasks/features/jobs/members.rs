@@ -4,6 +4,9 @@
 //! a retry replaces by a new one. The member's *phase* is the state of that task, except that a finished task counts as
 //! stopping while its last attempt may still run or while it is closing. When the phase changes, the job's counts
 //! change with it.
+//!
+//! A `MemberKey` is the id of the job and the number of the member. `Tasks::settle` moves a task to the queue in which
+//! it belongs, for example so that its record can expire.
 
 use std::borrow::Cow;
 

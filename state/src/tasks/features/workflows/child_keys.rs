@@ -19,6 +19,9 @@
 //! was undone. This key may come from an earlier line, whose rounds will be removed. So the new children of such a
 //! child get their places in the line of the current root.
 //!
+//! The children of a step are the members of a job, and the parent task is that job's `owner`. In the options of a
+//! replay, `resumes` names the first task of its line.
+//!
 //! # Invariants
 //!
 //! * The hash of a place never changes between releases, because other systems remember the keys.
@@ -204,6 +207,7 @@ fn key_of_parent(record: &Record) -> ChildKey {
     record.options.child_key().unwrap_or_else(|| {
         // A root derives its key from the first task of its line: from that task's idempotency key, or else from its
         // id.
+        // The id and the idempotency key of this task, which apply unless it is a replay.
         let own = (record.id(), &record.spec().once_key);
         let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
         let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));

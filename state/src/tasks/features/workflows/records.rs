@@ -4,9 +4,13 @@
 //! in responses. In `numbered!`, a line such as `13, V9 =>` gives the number of a field in the encoding, and the
 //! cluster version that has introduced it.
 //!
-//! A *race* is a step that waits for the first of several signals or steps, which are its *sources*. An attempt
-//! *reaches* a step when its code asks for it. A client can send a signal before that, so a step can have an outcome
-//! although no attempt has reached it.
+//! A *race* is a step that waits for the first of several signals or steps, which are its *sources*. The fields
+//! `losers`, `is_open_race` and `won_after` are about another kind of race: the handler awaits several steps, as in
+//! `select!`, and drops the others when one returns. An attempt *reaches* a step when its code asks for it. A client
+//! can send a signal before that, so a step can have an outcome although no attempt has reached it.
+//!
+//! A wait for a signal is *withdrawn* if the handler has dropped it or does not reach it, so that it does not keep the
+//! signal from other waits.
 
 use std::sync::Arc;
 
@@ -307,7 +311,7 @@ impl StepRecord {
     /// later than its number suggests.
     #[doc(hidden)]
     pub fn position(&self) -> StepPosition {
-        self.reached_after.map_or((self.number, None), |(all, turn)| (all, Some(turn)))
+        self.reached_after.map_or((self.number, None), |(step_count, rank)| (step_count, Some(rank)))
     }
 
     pub(super) fn end(&mut self, outcome: StepOutcome, now: ClusterTime) {

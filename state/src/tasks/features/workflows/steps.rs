@@ -7,6 +7,11 @@
 //!
 //! In this file, the parameter `step` is the context of the current command (its time, its revision and its changes).
 //! The step of the workflow is `target` or `stored`.
+//!
+//! `State::change_step` dispatches each action. The actions in this file work on a copy of the step: `reach_step`
+//! returns the copy, `admit_step` checks the limits and the quota, and `Workflows::put` stores it. A step is *reached*
+//! once an attempt has come to it, which sets `began`. It can exist earlier, because a client may send a signal ahead
+//! of the wait. A branch with `is_on(Bug::…)` is a deliberate bug that only tests switch on.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -78,6 +83,7 @@ impl State {
         // The action may replace a queued signal that the handler could not read (see `unread`). Such a signal has no
         // step of its own, so the response then has the wait that took it.
         let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
+        // `metadata` has the keys and counters that the effects of a step may write.
         let (tasks, mut metadata, mut step) = self.for_effects(changes);
         let step = &mut step;
         match action {
@@ -198,6 +204,7 @@ impl Tasks {
         }
         metadata.perform(effects, step)?;
         self.workflows.put(target.task, stored);
+        // Numbers the step in the order in which the steps end, so that later attempts see the same order.
         self.assign_end_order(target.task, target.name);
         self.note_step_change(target.task, true);
         Ok(())

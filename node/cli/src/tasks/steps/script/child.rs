@@ -1,7 +1,8 @@
 //! The command of a step: its process, the signals for it, and its stdout.
 //!
 //! In `tenure step build -- make`, the command is `make`. Its stdout is both printed and captured, because it becomes
-//! the value of the step. In this file, a *signal* is a Unix signal.
+//! the value of the step. In this file, a *signal* is a Unix signal. An *interrupt* is a signal that tells this process
+//! to stop, and it is represented by the `Exit` code that belongs to it.
 //!
 //! The command inherits stdin and stderr. Its stdout is a pipe, which is read to its end, as a shell does for `$(…)`.
 

@@ -1,10 +1,11 @@
 //! Standby: an admitted task that finds no worker leaves its permits to other tasks (M15 in `docs/internals/rules.md`).
 //!
 //! Suppose that a GPU task has the only permit of the limit `api`, but all GPUs are busy. A CPU task behind it could
-//! start immediately, and should get the permit meanwhile.
+//! start immediately, and should get the permit meanwhile. The GPU task is *admitted*: it has its permits and waits for
+//! a worker. The CPU task is in the limit's *line*, the queue of the tasks that wait for its permits.
 //!
 //! 1. A limit is **contested** if it has no spare permit, and its admitted and waiting tasks do not all need the same
-//!    workers (see `lanes`).
+//!    workers. Waiting tasks with the same limits and the same workers form a *lane* (see `lanes`).
 //! 2. If the master has no worker for an admitted task of such a limit, it *passes over* the task. The task is then on
 //!    **standby**: it keeps its `one_per` key, its position in the master's queue and its reserved resources, but no
 //!    permit.
@@ -14,9 +15,8 @@
 //!    its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over again.
 //!    The master reserves the resources for it, so that it can use its next permits immediately.
 //!
-//! An *admitted* task has its permits and waits for a worker. The *line* of a limit is the queue of the tasks that wait
-//! for its permits. To *recall* an admitted task is to take its permits back, and a *collector* is a task that gathers
-//! the permits of several limits.
+//! The `names` of a task are the names of its limits, and its `need` says which workers can run it. To *recall* an
+//! admitted task is to take its permits back, and a *collector* is a task that gathers the permits of several limits.
 //!
 //! # Invariants
 //!
