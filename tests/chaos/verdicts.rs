@@ -84,6 +84,19 @@ fn a_victim_that_exits_is_restarted_unless_it_has_crashed() {
 }
 
 #[test]
+fn an_exit_is_excused_on_the_side_without_a_majority_of_the_voters() {
+    let _turn = Turn::take();
+    runtime().block_on(async {
+        let mut cluster = script("trap 'exit 75' USR1").env("TENURE_VOTERS", "1").start().await.unwrap();
+        let voter = cluster.master().await;
+        let others = [(voter + 1) % 3, (voter + 2) % 3];
+        cluster.partition([&[voter][..], &others[..]]);
+        end_by(&cluster, others[0], Signal::SIGUSR1);
+        cluster.recover().await.unwrap();
+    });
+}
+
+#[test]
 fn a_crash_that_no_call_has_reported_fails_the_test_at_its_end() {
     let _turn = Turn::take();
     let cluster = runtime().block_on(script("").nodes(1).start()).unwrap();

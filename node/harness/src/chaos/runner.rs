@@ -46,6 +46,9 @@ pub trait Target {
     /// Returns the nodes that are neither stopped nor paused.
     fn running(&self) -> Vec<usize>;
 
+    /// Returns the nodes that vote, including the stopped ones. The list is empty if they are not known.
+    async fn voters(&self) -> Vec<usize>;
+
     /// Returns the holders of the cluster's locks, leaderships and shards.
     async fn holders(&self) -> Result<Vec<Holder>, Error>;
 
@@ -203,6 +206,9 @@ fn roles(holders: &[Holder]) -> BTreeSet<Fence> {
 
 /// Injects the fault of a round, undoes it, and waits until the cluster has recovered.
 async fn inject_fault(target: &mut impl Target, round: &Round) -> Result<(), Diagnostic> {
+    let mut fitted = round.clone();
+    fitted.fit_to(&target.voters().await);
+    let round = &fitted;
     let (victims, mut random) = (&round.victims[..], Random(round.seed));
     target.timeline().begin_fault(round);
     match round.fault {

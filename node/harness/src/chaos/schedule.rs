@@ -12,7 +12,7 @@
 //! # Invariants
 //!
 //! * The rounds depend only on the seed, the settings and the nodes. The runner may then [aim](Round::aim_at) a round
-//!   at another node.
+//!   at another node, and [fit](Round::fit_to) it to the voters.
 //! * A schedule does not end before its first deck of faults is used up.
 
 use std::fmt;
@@ -61,6 +61,8 @@ pub struct Round {
     pub duration: Duration,
     /// The way in which the runner may replace the drawn victims.
     pub(super) aim: Aim,
+    /// The node at which the runner has aimed.
+    aimed_at: Option<usize>,
     /// The seed for the choices within the round.
     pub(super) seed: u64,
 }
@@ -163,7 +165,8 @@ impl Iterator for Schedule {
             (false, true) => Aim::OneHolder,
             (false, false) => Aim::None,
         };
-        Some(Round { calm, fault, victims, others, duration, aim, seed: split_mix::next(&mut self.random.0) })
+        let seed = split_mix::next(&mut self.random.0);
+        Some(Round { calm, fault, victims, others, duration, aim, aimed_at: None, seed })
     }
 }
 
@@ -171,6 +174,7 @@ impl Round {
     /// Makes this node a victim. If a majority crashes, the node survives instead, because it must then notice without
     /// help that it has lost its locks.
     pub(super) fn aim_at(&mut self, node: usize) {
+        self.aimed_at = Some(node);
         let (from, to) = match self.fault {
             Fault::KillMajority => (&mut self.victims, &mut self.others),
             _ => (&mut self.others, &mut self.victims),
@@ -180,6 +184,24 @@ impl Round {
             from.sort_unstable();
             to.sort_unstable();
         }
+    }
+
+    /// Swaps voters with other nodes, until the survivors of a killed majority have no quorum, or until a partition
+    /// cuts off only a minority of the voters. The node at which the round aims is the last one to change sides.
+    pub(super) fn fit_to(&mut self, voters: &[usize]) {
+        let (from, to, voters_max) = match self.fault {
+            Fault::KillMajority => (&mut self.others, &mut self.victims, voters.len() / 2),
+            Fault::Partition => (&mut self.victims, &mut self.others, (voters.len().saturating_sub(1) / 2).max(1)),
+            _ => return,
+        };
+        let mut own_voters = Vec::from_iter(from.iter_mut().filter(|node| voters.contains(&**node)));
+        own_voters.sort_by_key(|node| Some(**node) != self.aimed_at);
+        let replacements = to.iter_mut().filter(|node| !voters.contains(&**node));
+        for (voter, replacement) in own_voters.into_iter().skip(voters_max).zip(replacements) {
+            std::mem::swap(voter, replacement);
+        }
+        from.sort_unstable();
+        to.sort_unstable();
     }
 
     /// Returns true if the node takes part in the schedule.
@@ -282,6 +304,26 @@ mod tests {
                 match round.fault {
                     Fault::Partition => assert!(nodes == 2 || round.others.len() > nodes / 2, "{round:?}"),
                     Fault::KillMajority => assert!(round.victims.len() > nodes / 2, "{round:?}"),
+                    _ => {}
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn majorities_and_minorities_are_counted_among_the_voters() {
+        for (seed, (nodes, voter_count)) in (0..200).zip([(9, 7), (20, 7), (5, 3), (3, 3)].into_iter().cycle()) {
+            let voters = Vec::from_iter(0..voter_count);
+            for mut round in rounds(seed, nodes, Profile::LAN) {
+                round.aim_at(1);
+                let drawn = round.clone();
+                round.fit_to(&voters);
+                assert!(nodes > voter_count || round == drawn, "{round:?}");
+                assert_eq!(round.others.contains(&1), round.fault == Fault::KillMajority, "{round:?}");
+                let has_quorum = round.others.iter().filter(|node| **node < voter_count).count() > voter_count / 2;
+                match round.fault {
+                    Fault::Partition => assert!(has_quorum, "{round:?}"),
+                    Fault::KillMajority => assert!(!has_quorum, "{round:?}"),
                     _ => {}
                 }
             }

@@ -52,6 +52,10 @@ pub struct Testbed {
     client: Option<Client>,
     /// The state that `supervise` keeps for each node.
     supervised: Vec<Supervision>,
+    /// The nodes that were voters when the cluster was last seen ready.
+    voters: Vec<usize>,
+    /// The index of each node that has reported its id.
+    index_by_node_id: BTreeMap<String, usize>,
     /// The time at which a program was last started after a fault.
     last_start: Option<Instant>,
     /// The first panic that must fail the test, until it is reported.
@@ -74,12 +78,23 @@ pub struct Rules {
 impl Testbed {
     /// Takes over nodes that are ready. To aim its faults at the holders of locks, a schedule needs a client that
     /// reaches all nodes.
-    #[must_use]
-    pub fn new(processes: Processes, client: Option<Client>, rules: Rules, timeline: Timeline) -> Self {
+    pub async fn new(processes: Processes, client: Option<Client>, rules: Rules, timeline: Timeline) -> Self {
         let (sidecars, supervised, client) = (Vec::new(), Vec::new(), client.map(|it| it.timeout(QUERY_TIMEOUT)));
-        let mut testbed =
-            Self { sidecars, processes, rules, timeline, client, supervised, last_start: None, panic: None };
+        let (voters, index_by_node_id) = (Vec::from_iter(0..processes.settings.nodes), BTreeMap::new());
+        let mut testbed = Self {
+            sidecars,
+            processes,
+            rules,
+            timeline,
+            client,
+            supervised,
+            voters,
+            index_by_node_id,
+            last_start: None,
+            panic: None,
+        };
         testbed.supervise_new_nodes();
+        testbed.learn_voters().await;
         testbed
     }
 
@@ -210,11 +225,35 @@ impl Testbed {
         let began = Instant::now();
         loop {
             self.supervise()?;
-            let Some(index) = self.first_unready().await else { return self.supervise() };
+            let Some(index) = self.first_unready().await else {
+                self.learn_voters().await;
+                return self.supervise();
+            };
             if began.elapsed() > self.rules.timeout {
                 return Err(self.not_ready(index).await);
             }
             tokio::time::sleep(POLL).await;
+        }
+    }
+
+    /// Asks the nodes for their ids and for the voters, which change when the cluster replaces a lost one.
+    async fn learn_voters(&mut self) {
+        let mut voter_ids = None;
+        for index in self.running() {
+            if self.has_quorum(index)
+                && let Some(status) = self.processes.status(index).await
+            {
+                if status.master_is_fresh && status.voters.contains(&status.node) {
+                    voter_ids = Some(status.voters);
+                }
+                self.index_by_node_id.insert(status.node, index);
+            }
+        }
+        let indexes = |ids: Vec<String>| -> Option<Vec<usize>> {
+            ids.iter().map(|id| self.index_by_node_id.get(id).copied()).collect()
+        };
+        if let Some(voters) = voter_ids.and_then(indexes) {
+            self.voters = voters;
         }
     }
 
@@ -271,9 +310,9 @@ impl Testbed {
 
     /// Returns the holder of a granted lock with the index of its node. Returns `None` if the holder is not the user's
     /// program, but the test or another client.
-    fn holder_of(&self, grant: &Grant, index_by_node_id: &BTreeMap<String, usize>) -> Option<Holder> {
+    fn holder_of(&self, grant: &Grant) -> Option<Holder> {
         let node = match grant.host {
-            Some(host) => Some(*index_by_node_id.get(&host.to_string())?),
+            Some(host) => Some(*self.index_by_node_id.get(&host.to_string())?),
             None if self.sidecars.is_empty() => return None,
             None => grant.pid.and_then(|pid| self.sidecars.iter().position(|sidecar| sidecar.includes(pid))),
         };
@@ -308,14 +347,14 @@ impl Target for Testbed {
             .collect()
     }
 
+    async fn voters(&self) -> Vec<usize> {
+        self.voters.clone()
+    }
+
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let Some(client) = &self.client else { return Ok(Vec::new()) };
-        let mut index_by_node_id = BTreeMap::new();
-        for index in self.running() {
-            index_by_node_id.extend(self.processes.status(index).await.map(|status| (status.node, index)));
-        }
         let grants = chaos::grants(client).await?;
-        Ok(grants.iter().filter_map(|grant| self.holder_of(grant, &index_by_node_id)).collect())
+        Ok(grants.iter().filter_map(|grant| self.holder_of(grant)).collect())
     }
 
     fn kill(&mut self, nodes: &[usize]) {

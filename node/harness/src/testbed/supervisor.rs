@@ -179,13 +179,13 @@ impl Testbed {
         (supervised.is_exit_reported, supervised.is_exit_noted) = (false, false);
     }
 
-    /// Returns true if a node, once it runs, reaches a majority of the original nodes.
+    /// Returns true if a node, once it runs, reaches a majority of the voters.
     pub(super) fn has_quorum(&self, index: usize) -> bool {
-        let (running, original) = (self.running(), self.processes.settings.nodes);
+        let running = self.running();
         let is_reached = |other: &usize| {
             *other == index || (running.contains(other) && !self.processes.nodes[index].unreachable.contains(other))
         };
-        (0..original).filter(is_reached).count() > original / 2
+        self.voters.iter().copied().filter(is_reached).count() > self.voters.len() / 2
     }
 
     /// Returns true if the program of a node has exited, and is about to be restarted.

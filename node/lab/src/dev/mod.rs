@@ -193,7 +193,7 @@ async fn testbed(
     let client = client.transpose().map_err(|error| Diagnostic::new(Code::Fatal, error.to_string()))?;
     let timeout = frame.timeout.unwrap_or(RECOVERY_TIMEOUT);
     let rules = Rules { profile, timeout, fails_on_panic: false, restarts_nodes: !args.no_restart };
-    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), is_followed.clone())))
+    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), is_followed.clone())).await)
 }
 
 fn save_context(cluster: &str, processes: &Processes, output: &Output) -> Context {

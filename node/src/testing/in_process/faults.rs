@@ -227,6 +227,19 @@ impl Target for Scheduled {
         (0..self.0.nodes()).filter(|index| self.0.members[*index].running().is_some()).collect()
     }
 
+    async fn voters(&self) -> Vec<usize> {
+        let members = &self.0.members;
+        for member in members {
+            if let Some(node) = member.running()
+                && let Some(status) = node.status().await
+                && (status.master_fresh && status.voters.contains(&member.node))
+            {
+                return (0..members.len()).filter(|index| status.voters.contains(&members[*index].node)).collect();
+            }
+        }
+        Vec::new()
+    }
+
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let (members, mut found) = (&self.0.members, Ok(Vec::new()));
         // The test may have cut some nodes off, so each node is asked until one answers.

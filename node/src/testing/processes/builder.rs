@@ -147,7 +147,7 @@ impl ProcessBuilder {
         let client = super::connect(&processes.links(), profile, secret_file.as_deref()).await?;
         let rules = Rules { profile, timeout, fails_on_panic, restarts_nodes: false };
         let timeline = Timeline::of_test();
-        let testbed = Supervised::new(Testbed::new(processes, Some(client.clone()), rules, timeline.clone()));
+        let testbed = Supervised::new(Testbed::new(processes, Some(client.clone()), rules, timeline.clone()).await);
         Ok(ProcessCluster { testbed, timeline, client, secret_file })
     }
 }

@@ -10,6 +10,7 @@ struct Model {
     /// The node and the fencing token of each leader.
     leaders: Vec<(usize, u64)>,
     knows_nodes: bool,
+    voters: Vec<usize>,
     /// The node that becomes the leader when the first pause ends.
     late_leader: Option<usize>,
 }
@@ -18,7 +19,7 @@ impl Model {
     fn led_by(nodes: &[usize]) -> Self {
         let (stopped, cuts) = Default::default();
         let (timeline, leaders) = (Timeline::new(|_, _, _| {}), nodes.iter().copied().zip(1..).collect());
-        Self { timeline, stopped, cuts, leaders, knows_nodes: true, late_leader: None }
+        Self { timeline, stopped, cuts, leaders, knows_nodes: true, voters: vec![0, 1, 2], late_leader: None }
     }
 
     /// Runs a schedule, and returns the victims of each fault.
@@ -39,6 +40,10 @@ impl Target for Model {
 
     fn running(&self) -> Vec<usize> {
         (0..3).filter(|node| !self.stopped.contains(node)).collect()
+    }
+
+    async fn voters(&self) -> Vec<usize> {
+        self.voters.clone()
     }
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
@@ -130,4 +135,12 @@ async fn a_schedule_without_a_possible_fault_is_an_error() {
     let chaos = Chaos::seeded(Duration::MAX, 0).faults([Fault::ProxyStall]);
     let error = run(&mut Model::led_by(&[]), &chaos, Duration::ZERO).await.unwrap_err();
     assert!(error.message.contains("none of its faults"), "{error:?}");
+}
+
+#[tokio::test]
+async fn the_crash_of_a_majority_includes_the_only_voter() {
+    for seed in 0..20 {
+        let victims = Model { voters: vec![1], ..Model::led_by(&[]) }.victims(&[Fault::KillMajority], seed).await;
+        assert!(victims[0].contains(&1), "{victims:?}");
+    }
 }
