@@ -75,6 +75,9 @@ fn copies_of_a_command_share_the_faults_of_their_nodes_and_decide_the_exit_code(
     let stale_lock = run("kill-all", "mkdir $TENURE_COPY.lock || { sleep 1; exit 1; }; exec sleep 600");
     assert!(err(&stale_lock).contains("has exited by itself"), "{}", err(&stale_lock));
 
+    let late_exit = run("kill-all", "mkdir $TENURE_COPY.pid || { sleep 4; exit 1; }; exec sleep 600");
+    assert!(err(&late_exit).contains("has exited by itself"), "{}", err(&late_exit));
+
     let failed = run("kill", "echo no database; exit 3");
     let notes = err(&failed);
     assert!(failed.status.code() == Some(1) && notes.contains("no database"), "{notes}");

@@ -86,9 +86,9 @@ pub trait Target {
     /// Waits until the running nodes work, as far as the remaining faults allow.
     async fn settle(&mut self) -> Result<(), Diagnostic>;
 
-    /// Waits until the restarted processes have stayed up for a while. A process that a crash has broken may exit only
-    /// some time after its start.
-    async fn await_stability(&mut self) -> Result<(), Diagnostic> {
+    /// Watches the processes after the last round, until a fault can excuse none of their exits. A process that a crash
+    /// has broken may exit only some time after its start.
+    async fn await_probation(&mut self) -> Result<(), Diagnostic> {
         Ok(())
     }
 }
@@ -130,7 +130,7 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     }
     // The last victim may exit a moment after its fault has ended.
     calm_down(target, AFTERMATH).await?;
-    target.await_stability().await
+    target.await_probation().await
 }
 
 /// Runs a round against a holder, or against each leader in turn. Returns false if there was no holder.

@@ -136,6 +136,21 @@ impl Testbed {
         self.await_ready().await
     }
 
+    /// Waits until the restarted programs have stayed up for a while.
+    ///
+    /// # Errors
+    ///
+    /// If a process exits without a reason, or does not become ready.
+    pub async fn await_stability(&mut self) -> Result<(), Diagnostic> {
+        while self.has_program()
+            && let Some(left) = self.last_start.and_then(|start| STABLE_AFTER.checked_sub(start.elapsed()))
+        {
+            self.wait(left).await?;
+            self.await_ready().await?;
+        }
+        Ok(())
+    }
+
     /// Interrupts the network between these groups of nodes, in addition to earlier partitions.
     ///
     /// # Errors
@@ -379,8 +394,8 @@ impl Target for Testbed {
         self.changing(|testbed| nodes.iter().try_for_each(|&index| testbed.processes.restart(index)))?;
         for &index in nodes {
             self.await_answer(index).await?;
+            self.note_start(index);
         }
-        self.last_start = Some(Instant::now());
         Ok(())
     }
 
@@ -419,14 +434,11 @@ impl Target for Testbed {
         Ok(())
     }
 
-    async fn await_stability(&mut self) -> Result<(), Diagnostic> {
-        while self.has_program()
-            && let Some(left) = self.last_start.and_then(|start| STABLE_AFTER.checked_sub(start.elapsed()))
-        {
-            self.wait(left).await?;
-            self.await_ready().await?;
+    async fn await_probation(&mut self) -> Result<(), Diagnostic> {
+        while (0..self.supervised.len()).any(|index| self.is_on_probation(index)) {
+            self.wait(SUPERVISE_EVERY).await?;
         }
-        Ok(())
+        self.settle().await
     }
 
     async fn settle(&mut self) -> Result<(), Diagnostic> {
@@ -444,7 +456,7 @@ impl Target for Testbed {
 /// The longest wait for the first response of a node, after which the fault or the test continues.
 const FIRST_RESPONSE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The time for which each program must have run when a schedule ends.
+/// The time for which each program must have run when a deployment counts as successful.
 const STABLE_AFTER: Duration = Duration::from_secs(3);
 
 const SUPERVISE_EVERY: Duration = Duration::from_millis(50);

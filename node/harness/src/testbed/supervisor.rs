@@ -39,6 +39,8 @@ pub(super) struct Supervision {
     excused_until: Option<Instant>,
     /// The time at which the program is restarted after an excused exit.
     restart_at: Option<Instant>,
+    /// The time at which the program was last started again.
+    restarted: Option<Instant>,
     /// True if the test has ordered the exit of the program, or has got an error about it.
     is_exit_reported: bool,
     /// True if the exit has been written to the timeline, the test's log of events.
@@ -193,6 +195,22 @@ impl Testbed {
         self.supervised[index].restart_at.is_some()
     }
 
+    /// Notes that the program of a node has been started again.
+    pub(super) fn note_start(&mut self, index: usize) {
+        self.last_start = Some(Instant::now());
+        self.supervised[index].restarted = self.last_start;
+    }
+
+    /// Returns true if a program is still excused, or has run for a shorter time than an excuse lasts. So a program that
+    /// always exits soon after its start is watched until it does so without an excuse.
+    ///
+    /// A program that a fault still affects is left out, because its excuse does not end.
+    pub(super) fn is_on_probation(&mut self, index: usize) -> bool {
+        let Supervision { excused_until, restarted, .. } = self.supervised[index];
+        let is_young = restarted.is_some_and(|at| at.elapsed() < self.rules.profile.application_session());
+        (excused_until.is_some() || is_young) && self.program(index).is_some() && !self.is_affected(index)
+    }
+
     /// Returns true if a plain node has ended, and is not restarted.
     pub(super) fn is_left_down(&self, index: usize) -> bool {
         !self.rules.restarts_nodes && self.supervised[index].node_restart_at.is_some()
@@ -244,7 +262,7 @@ impl Testbed {
                 Some(sidecar) => sidecar.start()?,
                 None => self.processes.restart(index)?,
             }
-            self.last_start = Some(now);
+            self.note_start(index);
             self.timeline.record(Event::Recovery, &format!("{name} started again"));
         }
         Ok(())
