@@ -7,6 +7,8 @@
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
@@ -38,6 +40,7 @@ pub(crate) struct Proxy {
     /// the proxy.
     pub(crate) location: String,
     listener: AbortHandle,
+    is_used: Arc<AtomicBool>,
 }
 
 impl Proxy {
@@ -50,8 +53,14 @@ impl Proxy {
         let mut location = target.to_owned();
         location.replace_range(authority.clone(), &listener.local_addr()?.to_string());
         let _runtime_guard = crate::runtime().enter();
-        let accepting = accept(TcpListener::from_std(listener)?, target[authority].to_owned(), state);
-        Ok(Self { location, listener: tokio::spawn(accepting).abort_handle() })
+        let is_used = Arc::new(AtomicBool::new(false));
+        let accepting = accept(TcpListener::from_std(listener)?, target[authority].to_owned(), state, is_used.clone());
+        Ok(Self { location, listener: tokio::spawn(accepting).abort_handle(), is_used })
+    }
+
+    /// Returns true if the proxy has ever accepted a connection.
+    pub(crate) fn is_used(&self) -> bool {
+        self.is_used.load(Ordering::Relaxed)
     }
 }
 
@@ -70,11 +79,14 @@ fn host_and_port(target: &str) -> Option<Range<usize>> {
     (!host.is_empty() && !host.contains(',') && port.parse::<u16>().is_ok()).then_some(start..end)
 }
 
-async fn accept(listener: TcpListener, target: String, state: watch::Receiver<ProxyState>) {
+async fn accept(listener: TcpListener, target: String, state: watch::Receiver<ProxyState>, is_used: Arc<AtomicBool>) {
     let mut connections = JoinSet::new();
     loop {
         match listener.accept().await {
-            Ok((client, _)) => drop(connections.spawn(relay(client, target.clone(), state.clone()))),
+            Ok((client, _)) => {
+                is_used.store(true, Ordering::Relaxed);
+                connections.spawn(relay(client, target.clone(), state.clone()));
+            }
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
         while connections.try_join_next().is_some() {}
@@ -162,7 +174,8 @@ mod tests {
 
     #[tokio::test]
     async fn a_stalled_request_arrives_after_its_client_has_given_up() {
-        let (_proxy, state, mut client, mut server) = connected(ProxyState::Stalled).await;
+        let (proxy, state, mut client, mut server) = connected(ProxyState::Stalled).await;
+        assert!(proxy.is_used());
         client.write_all(b"late").await.unwrap();
         drop(client);
         assert!(tokio::time::timeout(Duration::from_millis(100), server.read_u8()).await.is_err());

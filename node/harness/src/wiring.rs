@@ -54,6 +54,12 @@ impl Wiring {
         !self.proxies.is_empty()
     }
 
+    /// Returns the environment variables of the proxies that have never had a connection.
+    pub(crate) fn unused_proxies(&self) -> Vec<&str> {
+        let proxies = self.application.proxies.iter().zip(&self.proxies);
+        proxies.filter(|(_, proxy)| !proxy.is_used()).map(|((variable, _), _)| variable.as_str()).collect()
+    }
+
     /// Returns a port at which the program does not accept connections.
     pub(crate) async fn closed_port(&self) -> Option<SocketAddr> {
         for port in &self.ports {

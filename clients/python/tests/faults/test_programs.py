@@ -98,6 +98,18 @@ class Programs(unittest.TestCase):
         with testing.cluster() as cluster, self.assertRaisesRegex(tenure.TenureError, "none of its faults"):
             cluster.faults.run(lambda _: time.sleep(0.01), faults=["partition"])
 
+    def test_a_workload_that_returns_a_coroutine_is_an_error(self) -> None:
+        async def place(_: int) -> None:
+            pass
+
+        with testing.cluster() as cluster, self.assertRaisesRegex(TypeError, "would never run"):
+            cluster.faults.run(lambda number: place(number + 1), duration=0, faults=["kill"])
+
+    def test_the_faults_of_an_unused_proxy_are_an_error(self) -> None:
+        fails = self.assertRaisesRegex(tenure.TenureError, "no copy has connected to the proxy in UNUSED")
+        with testing.cluster(program=["sleep", "600"], proxies={"UNUSED": "127.0.0.1:1"}) as cluster, fails:
+            cluster.faults.run(lambda _: time.sleep(0.01), duration=0, faults=["proxy-reset"])
+
     def test_the_first_pause_hits_the_leader_of_the_example(self) -> None:
         with tempfile.TemporaryDirectory() as directory:
             database = Path(directory, "db")

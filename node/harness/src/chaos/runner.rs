@@ -75,6 +75,11 @@ pub trait Target {
         false
     }
 
+    /// Returns the environment variable of a proxy to which no node has ever connected.
+    fn unused_proxy(&self) -> Option<String> {
+        None
+    }
+
     /// Sets the state of a node's proxies, and returns their previous state.
     fn set_proxies(&mut self, _node: usize, _state: ProxyState) -> ProxyState {
         ProxyState::Open
@@ -98,7 +103,8 @@ pub trait Target {
 ///
 /// # Errors
 ///
-/// If no fault is possible, if a process exits without a reason, or if the cluster does not recover.
+/// If no fault is possible, if a process exits without a reason, if the cluster does not recover, or if the faults of a
+/// proxy have met no connection.
 pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) -> Result<(), Diagnostic> {
     let mut schedule = chaos.schedule(target.running(), target.profile(), target.has_proxies());
     schedule.extra_calm = extra_calm;
@@ -130,7 +136,20 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     }
     // The last victim may exit a moment after its fault has ended.
     calm_down(target, AFTERMATH).await?;
-    target.await_probation().await
+    target.await_probation().await?;
+    check_proxies(target, chaos)
+}
+
+/// Fails if the schedule has disturbed a proxy that the program does not use.
+fn check_proxies(target: &impl Target, chaos: &Chaos) -> Result<(), Diagnostic> {
+    let needs_proxy = |fault: &Fault| matches!(fault, Fault::ProxyStall | Fault::ProxyDelay | Fault::ProxyReset);
+    match target.unused_proxy() {
+        Some(variable) if chaos.faults.iter().any(needs_proxy) => {
+            let why = format!("no copy has connected to the proxy in {variable}, so its faults have tested nothing");
+            Err(Diagnostic::new(Code::Usage, why).hint("check that the program reads this environment variable"))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Runs a round against a holder, or against each leader in turn. Returns false if there was no holder.

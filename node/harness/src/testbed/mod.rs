@@ -421,6 +421,15 @@ impl Target for Testbed {
         self.wiring(0).has_proxies()
     }
 
+    fn unused_proxy(&self) -> Option<String> {
+        let mut unused = self.wiring(0).unused_proxies();
+        for index in 1..self.processes.len() {
+            let also_unused = self.wiring(index).unused_proxies();
+            unused.retain(|variable| also_unused.contains(variable));
+        }
+        unused.first().map(|variable| (*variable).to_owned())
+    }
+
     fn set_proxies(&mut self, node: usize, state: ProxyState) -> ProxyState {
         self.changing(|testbed| testbed.wiring(node).proxy_state.send_replace(state))
     }

@@ -9,6 +9,7 @@ interrupts the last call if it hangs. The ``Timeline`` is the log of events that
 from __future__ import annotations
 
 import bisect
+import inspect
 import itertools
 import os
 import random
@@ -82,7 +83,7 @@ def run(
         try:
             for number in itertools.takewhile(lambda _: not schedule.done(), itertools.count()):
                 call_starts.append(time.time())
-                workload(number)
+                _check_has_run(workload(number))
         except BaseException:
             # The schedule would continue for a minute, and the test has failed already.
             dev.interrupt()
@@ -93,6 +94,15 @@ def run(
     if has_hung.is_set():
         raise TenureError(_HUNG)
     return [_injected(fault, call_starts) for fault in schedule.result()["faults"]]
+
+
+def _check_has_run(result: object) -> None:
+    """Raise :class:`TypeError` if a call of the workload has only created a coroutine or a generator."""
+    if inspect.iscoroutine(result):
+        result.close()
+        raise TypeError("the workload has returned a coroutine, which would never run; pass it to asyncio.run()")
+    if inspect.isgenerator(result) or inspect.isasyncgen(result):
+        raise TypeError("the workload has returned a generator, which would never run; use an ordinary function")
 
 
 def _seed_from_environment() -> int:
