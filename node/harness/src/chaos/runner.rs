@@ -29,7 +29,7 @@ use protocol::{Fence, Profile};
 use sdk::error::Error;
 
 use super::schedule::{Aim, Random, Round};
-use super::{Chaos, Fault, Holder, InjectedFault, Timeline, pairs_across};
+use super::{Chaos, Fault, Holder, InjectedFault, Timeline, names, pairs_across};
 use crate::ProxyState;
 
 /// A test cluster. Each operation does the same as the test cluster's public method of that name, but adds no note to
@@ -134,6 +134,11 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
             inject_aimed_fault(target, missed_round).await?;
         }
     }
+    if missed.is_some() {
+        target
+            .timeline()
+            .note("no holder of a lock or a leadership was seen, so the first pause has hit a random node");
+    }
     // The last victim may exit a moment after its fault has ended.
     calm_down(target, AFTERMATH).await?;
     target.await_probation().await?;
@@ -169,6 +174,10 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
         holders.retain(is_leader);
     }
     // All nodes of the round that the fault has not hit yet, beginning with those that the schedule has drawn.
+    let is_opening = round.aim == Aim::EveryLeader;
+    if is_opening && leaders.is_empty() && pause_brief_holder(target, round.clone()).await? {
+        return Ok(true);
+    }
     let mut untried = [&round.victims[..], &round.others].concat();
     while let Some(&drawn) = untried.first() {
         let is_holder = |node: &usize| holders.iter().any(|holder| holder.node == Some(*node));
@@ -191,7 +200,51 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
             break;
         }
     }
+    if is_opening && !leaders.is_empty() {
+        pause_brief_holder(target, round).await?;
+    }
     Ok(has_holder)
+}
+
+/// Pauses a node that takes brief locks, such as one for each request, while it holds one. Returns false if no such
+/// node was seen.
+///
+/// The lock may be released before a pause begins. So the holders are read while the node is frozen, and after a miss,
+/// the node continues for a moment and is frozen again. All tries are one fault in the timeline.
+async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Result<bool, Diagnostic> {
+    let (mut random, mut seen, mut latest) = (Random(round.seed), Vec::new(), Vec::new());
+    for _ in 0..SAMPLES {
+        seen.append(&mut latest);
+        target.wait(random.within(&BETWEEN_TRIES)).await?;
+        let Ok(sample) = target.holders().await else { return Ok(false) };
+        latest = sample;
+    }
+    let lasting = roles(&latest);
+    let brief_holder = |holder: &Holder| holder.node.filter(|_| holder.role.is_some_and(|it| !lasting.contains(&it)));
+    let Some(victim) = seen.iter().rev().filter_map(brief_holder).find(|node| round.includes(*node)) else {
+        return Ok(false);
+    };
+    round.aim_at(victim);
+    target.timeline().begin_fault(&round);
+    let mut tries = 0;
+    let outcome = loop {
+        tries += 1;
+        target.pause(victim);
+        match target.holders().await {
+            Ok(found) if found.iter().any(|holder| brief_holder(holder) == Some(victim)) => break "holds a lock",
+            Ok(_) if tries < PAUSE_TRIES => target.resume(victim),
+            Ok(_) => break "holds none of its brief locks, so this pause does not test them",
+            Err(_) => break "may hold no lock; the cluster has not answered",
+        }
+        target.wait(random.within(&BETWEEN_TRIES)).await?;
+    };
+    target.timeline().note(format_args!("the frozen {} {outcome}", names(&[victim])));
+    let waited = target.wait(round.duration).await;
+    target.resume(victim);
+    waited?;
+    target.settle().await?;
+    target.timeline().end_fault();
+    Ok(true)
 }
 
 /// Waits until the locks of the processes that an earlier round has killed have expired. Such a holder is recognised by
@@ -316,6 +369,15 @@ const AFTERMATH: Duration = Duration::from_millis(500);
 /// sessions.
 const EXPIRY_MARGIN: Duration = Duration::from_secs(4);
 const SUCCESSOR_POLL: Duration = Duration::from_millis(200);
+
+/// The number of times that the holders are read to find brief locks.
+const SAMPLES: u32 = 20;
+
+/// The number of times that a node is frozen to catch it with a brief lock.
+const PAUSE_TRIES: u32 = 50;
+
+/// The time between two samples or tries. It varies, so that they do not keep step with a periodic workload.
+const BETWEEN_TRIES: RangeInclusive<Duration> = Duration::from_millis(10)..=Duration::from_millis(60);
 
 /// A slow node alternates between being frozen and running for a short burst. Linux throttles a container in the same
 /// way.

@@ -11,6 +11,12 @@ struct Model {
     leaders: Vec<(usize, u64)>,
     knows_nodes: bool,
     voters: Vec<usize>,
+    /// The node that holds a new lock after every seventh wait.
+    brief_holder: Option<usize>,
+    waits: u64,
+    paused: Option<usize>,
+    /// True if that node was paused with its lock until the session had expired.
+    has_lost_brief_lock: bool,
     /// The node that becomes the leader when the first pause ends.
     late_leader: Option<usize>,
 }
@@ -19,7 +25,23 @@ impl Model {
     fn led_by(nodes: &[usize]) -> Self {
         let (stopped, cuts) = Default::default();
         let (timeline, leaders) = (Timeline::new(|_, _, _| {}), nodes.iter().copied().zip(1..).collect());
-        Self { timeline, stopped, cuts, leaders, knows_nodes: true, voters: vec![0, 1, 2], late_leader: None }
+        Self {
+            timeline,
+            stopped,
+            cuts,
+            leaders,
+            knows_nodes: true,
+            voters: vec![0, 1, 2],
+            late_leader: None,
+            brief_holder: None,
+            waits: 0,
+            paused: None,
+            has_lost_brief_lock: false,
+        }
+    }
+
+    fn brief_lock(&self) -> Option<(usize, u64)> {
+        self.brief_holder.filter(|_| self.waits % 7 == 3).map(|node| (node, 1_000 + self.waits))
     }
 
     /// Runs a schedule, and returns the victims of each fault.
@@ -48,7 +70,8 @@ impl Target for Model {
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
         let holder = |&(node, fence)| Holder { node: self.knows_nodes.then_some(node), role: Some(Fence(fence)) };
-        Ok(self.leaders.iter().map(holder).collect())
+        let brief_lock = self.brief_lock();
+        Ok(self.leaders.iter().chain(&brief_lock).map(holder).collect())
     }
 
     fn kill(&mut self, nodes: &[usize]) {
@@ -66,12 +89,14 @@ impl Target for Model {
     }
 
     fn pause(&mut self, node: usize) {
+        self.paused = Some(node);
         for leader in self.leaders.iter_mut().filter(|leader| leader.0 == node) {
             *leader = ((node + 1) % 3, leader.1 + 100);
         }
     }
 
     fn resume(&mut self, _: usize) {
+        self.paused = None;
         self.leaders.extend(self.late_leader.take().zip(Some(1)));
     }
 
@@ -80,7 +105,10 @@ impl Target for Model {
         Ok(if is_cut { !self.cuts.insert(pair) } else { self.cuts.remove(&pair) })
     }
 
-    async fn wait(&mut self, _: Duration) -> Result<(), Diagnostic> {
+    async fn wait(&mut self, duration: Duration) -> Result<(), Diagnostic> {
+        let is_frozen_with_lock = self.brief_lock().is_some() && self.paused == self.brief_holder;
+        self.has_lost_brief_lock |= is_frozen_with_lock && duration > Profile::LAN.application_session();
+        self.waits += 1;
         Ok(())
     }
 
@@ -142,5 +170,16 @@ async fn the_crash_of_a_majority_includes_the_only_voter() {
     for seed in 0..20 {
         let victims = Model { voters: vec![1], ..Model::led_by(&[]) }.victims(&[Fault::KillMajority], seed).await;
         assert!(victims[0].contains(&1), "{victims:?}");
+    }
+}
+
+#[tokio::test]
+async fn the_first_pause_catches_a_brief_lock_with_or_without_a_leader() {
+    for seed in 0..20 {
+        for leaders in [vec![], vec![0]] {
+            let mut model = Model { brief_holder: Some(2), waits: seed, ..Model::led_by(&leaders) };
+            let victims = model.victims(&[Fault::Pause], seed).await;
+            assert!(model.has_lost_brief_lock && victims.len() == leaders.len() + 1, "{victims:?}");
+        }
     }
 }
