@@ -94,9 +94,9 @@ class Programs(unittest.TestCase):
                 cluster.faults.run(workload, duration=0, faults=["slow"])
         assert "in greeting" in output.getvalue()
 
-    def test_a_schedule_without_a_possible_fault_is_an_error(self) -> None:
-        with testing.cluster() as cluster, self.assertRaisesRegex(tenure.TenureError, "none of its faults"):
-            cluster.faults.run(lambda _: time.sleep(0.01), faults=["partition"])
+    def test_a_named_fault_that_is_impossible_is_an_error(self) -> None:
+        with testing.cluster() as cluster, self.assertRaisesRegex(tenure.TenureError, "cannot inject .Partition"):
+            cluster.faults.run(lambda _: time.sleep(0.01), faults=["kill", "partition"])
 
     def test_a_workload_that_returns_a_coroutine_is_an_error(self) -> None:
         async def place(_: int) -> None:

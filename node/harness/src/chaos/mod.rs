@@ -76,6 +76,16 @@ impl Fault {
     pub fn is_crash(self) -> bool {
         matches!(self, Self::Kill | Self::KillAll | Self::KillMajority | Self::PartitionedRestart)
     }
+
+    /// Returns true if a cluster with this number of running nodes can have the fault.
+    fn is_possible(self, nodes: usize, has_proxies: bool) -> bool {
+        match self {
+            Self::Kill | Self::KillAll | Self::Shutdown | Self::Pause | Self::Slow => nodes >= 1,
+            Self::Partition | Self::PartitionedRestart => nodes >= 2,
+            Self::KillMajority => nodes >= 3,
+            Self::ProxyStall | Self::ProxyDelay | Self::ProxyReset => has_proxies && nodes >= 1,
+        }
+    }
 }
 
 /// A random schedule of faults, for the `run` method of a test cluster.
@@ -118,7 +128,8 @@ impl Chaos {
         Self { duration, faults: Fault::ALL.into(), fault_duration: None, seed }
     }
 
-    /// Injects only these faults.
+    /// Injects only these faults. If the cluster cannot have one of them, such as a partition of a single node, the
+    /// schedule leaves it out, and prints a warning.
     pub fn faults(mut self, faults: impl IntoIterator<Item = Fault>) -> Self {
         self.faults = faults.into_iter().collect();
         self
@@ -138,6 +149,15 @@ impl Chaos {
         self.seed = seed;
         self
     }
+
+    /// Returns a message about the faults that this cluster cannot have, if there are any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn explain_impossible(&self, target: &impl Target) -> Option<String> {
+        let (nodes, has_proxies) = (target.running().len(), target.has_proxies());
+        let impossible = Vec::from_iter(self.faults.iter().filter(|fault| !fault.is_possible(nodes, has_proxies)));
+        (!impossible.is_empty()).then(|| format!("the schedule cannot inject {impossible:?}: {REQUIREMENTS}"))
+    }
 }
 
 /// Returns the names of these nodes, such as `n1 n3`.
@@ -154,3 +174,6 @@ pub fn pairs_across(groups: &[&[usize]]) -> impl Iterator<Item = (usize, usize)>
     });
     pairs.filter(|(one, other)| one != other)
 }
+
+const REQUIREMENTS: &str =
+    "a partition needs two running nodes, a majority needs three, and the faults of a proxy need a proxy";

@@ -29,7 +29,7 @@ use protocol::{Fence, Profile};
 use sdk::error::Error;
 
 use super::schedule::{Aim, Random, Round};
-use super::{Chaos, Fault, Holder, InjectedFault, Timeline, names, pairs_across};
+use super::{Chaos, Event, Fault, Holder, InjectedFault, REQUIREMENTS, Timeline, names, pairs_across};
 use crate::ProxyState;
 
 /// A test cluster. Each operation does the same as the test cluster's public method of that name, but adds no note to
@@ -110,11 +110,14 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     schedule.extra_calm = extra_calm;
     if schedule.is_empty() {
         let why = format!("the schedule can inject none of its faults: {:?}", chaos.faults);
-        return Err(Diagnostic::new(Code::Usage, why).hint(
-            "a partition needs two running nodes, a majority needs three, and the faults of a proxy need a proxy",
-        ));
+        return Err(Diagnostic::new(Code::Usage, why).hint(REQUIREMENTS));
     }
     target.timeline().begin_schedule(schedule.seed);
+    if let Some(message) = chaos.explain_impossible(&*target) {
+        // The list of all faults means those that are possible.
+        let event = if chaos.faults == Fault::ALL { Event::Note } else { Event::Warning };
+        target.timeline().record(event, &message);
+    }
     target.settle().await?;
     target.wait(WARM_UP).await?;
     // The first round pauses every leader. A program that starts slowly has no leader yet at that time, so the round is
@@ -175,7 +178,7 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
     }
     // All nodes of the round that the fault has not hit yet, beginning with those that the schedule has drawn.
     let is_opening = round.aim == Aim::EveryLeader;
-    if is_opening && leaders.is_empty() && pause_brief_holder(target, round.clone()).await? {
+    if is_opening && leader_roles.is_empty() && pause_brief_holder(target, round.clone()).await? {
         return Ok(true);
     }
     let mut untried = [&round.victims[..], &round.others].concat();
@@ -200,7 +203,7 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
             break;
         }
     }
-    if is_opening && !leaders.is_empty() {
+    if is_opening && !leader_roles.is_empty() {
         pause_brief_holder(target, round).await?;
     }
     Ok(has_holder)

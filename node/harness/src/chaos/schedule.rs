@@ -83,12 +83,7 @@ impl Chaos {
     #[doc(hidden)]
     #[must_use]
     pub fn schedule(&self, nodes: Vec<usize>, profile: Profile, has_proxies: bool) -> Schedule {
-        let is_possible = |fault: &Fault| match fault {
-            Fault::Kill | Fault::KillAll | Fault::Shutdown | Fault::Pause | Fault::Slow => !nodes.is_empty(),
-            Fault::Partition | Fault::PartitionedRestart => nodes.len() >= 2,
-            Fault::KillMajority => nodes.len() >= 3,
-            Fault::ProxyStall | Fault::ProxyDelay | Fault::ProxyReset => has_proxies && !nodes.is_empty(),
-        };
+        let is_possible = |fault: &Fault| fault.is_possible(nodes.len(), has_proxies);
         let cards_of = |fault| {
             let ranges = self.fault_duration.clone().map_or_else(|| default_durations(fault, profile), |own| vec![own]);
             ranges.into_iter().map(move |range| (fault, range))
@@ -194,9 +189,9 @@ impl Round {
             Fault::Partition => (&mut self.victims, &mut self.others, (voters.len().saturating_sub(1) / 2).max(1)),
             _ => return,
         };
-        let mut own_voters = Vec::from_iter(from.iter_mut().filter(|node| voters.contains(&**node)));
+        let mut own_voters = Vec::from_iter(from.iter_mut().filter(|node| voters.contains(node)));
         own_voters.sort_by_key(|node| Some(**node) != self.aimed_at);
-        let replacements = to.iter_mut().filter(|node| !voters.contains(&**node));
+        let replacements = to.iter_mut().filter(|node| !voters.contains(node));
         for (voter, replacement) in own_voters.into_iter().skip(voters_max).zip(replacements) {
             std::mem::swap(voter, replacement);
         }

@@ -41,6 +41,8 @@ pub struct InjectedFault {
 pub enum Event {
     /// An action that the test has taken by hand, or other information.
     Note,
+    /// The schedule does less than the test has asked for.
+    Warning,
     /// A fault of a schedule begins, or a process has ended.
     Failure,
     /// A fault of a schedule has ended, or a process was restarted.
@@ -81,10 +83,14 @@ impl Timeline {
         Self(Arc::new(SharedTimeline { began: Instant::now(), print: Box::new(print), state: Mutex::default() }))
     }
 
-    /// Creates the timeline of a Rust test, whose output Cargo shows only if the test fails.
+    /// Creates the timeline of a Rust test, whose output Cargo shows only if the test fails. Warnings always show.
     #[must_use]
     pub fn of_test() -> Self {
-        Self::new(|time, _, text| eprintln!("{:>8.2} s  {text}", time.as_secs_f64()))
+        Self::new(|time, event, text| match event {
+            // Cargo captures only the output of the printing macros.
+            Event::Warning => drop(std::io::stderr().write_all(format!("warning: {text}\n").as_bytes())),
+            _ => eprintln!("{:>8.2} s  {text}", time.as_secs_f64()),
+        })
     }
 
     /// Records an action of the test.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use api::diagnostic::Diagnostic;
+use api::diagnostic::{Code, Diagnostic};
 use harness::Testbed;
 use harness::chaos::{self, Chaos, Fault};
 
@@ -46,12 +46,21 @@ pub(super) struct ChaosSettings {
 impl ChaosSettings {
     /// Injects the faults, and returns when the cluster has recovered from the last one.
     pub(super) async fn run(&self, testbed: &mut Testbed) -> Result<(), Diagnostic> {
-        let mut chaos = Chaos::seeded(self.duration, self.seed);
-        if !self.faults.is_empty() {
-            chaos = chaos.faults(self.faults.iter().map(|name| name.fault()));
-        }
         let extra_calm = if testbed.has_program() { Duration::ZERO } else { CALM };
-        chaos::run(testbed, &chaos, extra_calm).await
+        chaos::run(testbed, &self.chaos(), extra_calm).await
+    }
+
+    /// Fails if the cluster cannot have one of the faults that were named.
+    pub(super) fn check_faults(&self, testbed: &Testbed) -> Result<(), Diagnostic> {
+        match self.chaos().explain_impossible(testbed) {
+            Some(why) if !self.faults.is_empty() => Err(Diagnostic::new(Code::Usage, why)),
+            _ => Ok(()),
+        }
+    }
+
+    fn chaos(&self) -> Chaos {
+        let all = Chaos::seeded(self.duration, self.seed);
+        if self.faults.is_empty() { all } else { all.faults(self.faults.iter().map(|name| name.fault())) }
     }
 }
 

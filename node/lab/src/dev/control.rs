@@ -139,7 +139,10 @@ impl ControlCommand {
             Self::Heal => testbed.heal()?,
             Self::Recover => testbed.recover().await?,
             Self::End => testbed.shut_down_copies().await?,
-            Self::Chaos(chaos) => chaos.run(testbed).await?,
+            Self::Chaos(chaos) => {
+                chaos.check_faults(testbed)?;
+                chaos.run(testbed).await?;
+            }
         }
         Ok(())
     }

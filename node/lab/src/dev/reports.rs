@@ -19,11 +19,12 @@ use super::LOOK_EVERY;
 pub(super) fn timeline(output: Output, is_followed: Arc<AtomicBool>) -> Timeline {
     Timeline::new(move |_, event, text| {
         let symbol = |paint, symbol| output.paint_err(paint, output.symbol(symbol));
-        output.note(match event {
-            Event::Note => text.to_owned(),
-            Event::Failure => format!("{} {text}", symbol(Paint::Bad, "✕")),
-            Event::Recovery => format!("{} {text}", symbol(Paint::Good, "↻")),
-        });
+        match event {
+            Event::Note => output.note(text),
+            Event::Warning => output.warning(text),
+            Event::Failure => output.note(format!("{} {text}", symbol(Paint::Bad, "✕"))),
+            Event::Recovery => output.note(format!("{} {text}", symbol(Paint::Good, "↻"))),
+        }
         if is_followed.load(Ordering::Relaxed) {
             output.json_line(json!({ "event": text }));
         }

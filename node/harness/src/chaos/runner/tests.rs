@@ -183,3 +183,17 @@ async fn the_first_pause_catches_a_brief_lock_with_or_without_a_leader() {
         }
     }
 }
+
+#[tokio::test]
+async fn a_named_fault_that_is_impossible_gives_a_warning() {
+    for (faults, expected) in [(&[Fault::Kill, Fault::ProxyReset][..], Event::Warning), (Fault::ALL, Event::Note)] {
+        let (sender, events) = std::sync::mpsc::channel();
+        let timeline = Timeline::new(move |_, event, text| {
+            if text.contains("ProxyReset") {
+                sender.send(event).unwrap();
+            }
+        });
+        Model { timeline, ..Model::led_by(&[]) }.victims(faults, 0).await;
+        assert_eq!(Vec::from_iter(events.try_iter()), [expected]);
+    }
+}
