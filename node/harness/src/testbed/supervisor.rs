@@ -201,8 +201,8 @@ impl Testbed {
         self.supervised[index].restarted = self.last_start;
     }
 
-    /// Returns true if a program is still excused, or has run for a shorter time than an excuse lasts. So a program that
-    /// always exits soon after its start is watched until it does so without an excuse.
+    /// Returns true if a program is still excused, or has run for a shorter time than an excuse lasts. So a program
+    /// that always exits soon after its start is watched until it does so without an excuse.
     ///
     /// A program that a fault still affects is left out, because its excuse does not end.
     pub(super) fn is_on_probation(&mut self, index: usize) -> bool {
