@@ -114,6 +114,7 @@ impl ractor::Message for Message {}
 pub(crate) struct Connector;
 
 pub(crate) struct ConnectorState {
+    /// The way to the links and to the state machines of this node.
     outbound: Outbound,
     node: NodeId,
     fatal: Fatal,
@@ -218,7 +219,8 @@ impl ConnectorState {
                     // The member's name is not known. Its node id stands in for the hash of the name, and is unlikely
                     // to collide with the hash of another name.
                     let member = LiveMember { link, part: None, is_ephemeral: false, is_observer: false, name: node.0 };
-                    self.tell_member(node, member, false);
+                    let is_alive = false;
+                    self.tell_member(node, member, is_alive);
                 }
             }
             MemberUpdate::Suspected(node) => {
@@ -243,15 +245,18 @@ impl ConnectorState {
         if node == self.node || self.members.insert(node, member) == Some(member) {
             return;
         }
+        // Another member had this address before, so that member has ended.
         if let Some(replaced) = self.plan.note_member(node, member.link, member.part) {
             self.on_gone(replaced);
         }
-        self.tell_member(node, member, true);
+        let is_alive = true;
+        self.tell_member(node, member, is_alive);
     }
 
     fn on_gone(&mut self, node: NodeId) {
         if let Some(member) = self.members.remove(&node) {
-            self.tell_member(node, member, false);
+            let is_alive = false;
+            self.tell_member(node, member, is_alive);
         }
         self.plan.remove_member(node);
     }

@@ -3,6 +3,11 @@
 //! These share one actor because a vote depends on the end of the log, and the response to an append renews the lease.
 //!
 //! The actor serves requests for the [`Status`] and publishes the [`KnownMaster`].
+//!
+//! `MachineDriver` owns the replica (`driver.machine`), and carries out its effects. `step` passes one input to it, and
+//! hands the resulting events to `Views::publish`. `end_batch` runs after a series of messages. A *feed* passes the
+//! replica's changes to another thread: to the ZooKeeper gateway or to the task history. An *errand* is a long
+//! computation, such as applying a heavy entry, that runs on another thread.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, mpsc};

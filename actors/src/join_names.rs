@@ -185,14 +185,14 @@ impl JoinListEntry {
     }
 }
 
-/// Looks up a name. Calls `is_late` if there is no result within [`TIMEOUT`], but keeps waiting: the system cannot
-/// cancel a lookup, and a second one would only add load to the name server.
-pub(crate) async fn look_up(name: String, is_late: impl FnOnce()) -> Result<Vec<SocketAddr>, String> {
+/// Looks up a name. Calls `on_overdue` if there is no result within [`TIMEOUT`], but keeps waiting: the system
+/// cannot cancel a lookup, and a second one would only add load to the name server.
+pub(crate) async fn look_up(name: String, on_overdue: impl FnOnce()) -> Result<Vec<SocketAddr>, String> {
     let mut lookup = pin!(tokio::net::lookup_host(name));
     let answer = match tokio::time::timeout(TIMEOUT, lookup.as_mut()).await {
         Ok(answer) => answer,
         Err(_) => {
-            is_late();
+            on_overdue();
             lookup.await
         }
     };

@@ -9,6 +9,9 @@
 //! front of the remaining bytes. And a full packet holds about 35 identities, so every byte of an identity counts.
 //! An IPv4 member takes 30 bytes if its links and its gossip share one IP address.
 //!
+//! An `Identity` has a node's id and incarnation, its gossip address `addr`, its address for links `link`, and a
+//! counter `bump`. foca's own `incarnation` is a different, 16-bit number, with which a member refutes a suspicion.
+//!
 //! # Invariants
 //!
 //! * Arbitrary bytes never cause a panic or a large allocation.
@@ -72,6 +75,7 @@ impl foca::Codec<Identity> for Codec {
     }
 
     fn encode_member(&mut self, member: &Member<Identity>, mut buf: impl BufMut) -> Result<(), CodecError> {
+        // An identity, two bytes of foca's incarnation, and one byte of state.
         if buf.remaining_mut() < MAX_IDENTITY + 3 {
             return Err(CodecError::Full);
         }
@@ -284,6 +288,7 @@ fn tagged_state(tag: u8) -> Result<State, CodecError> {
     }
 }
 
+// The flags in the first byte of an encoded identity.
 const ADDR_V6: u8 = 1;
 const LINK_V6: u8 = 2;
 const LINK_SHARES_IP: u8 = 4;

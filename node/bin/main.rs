@@ -68,6 +68,7 @@ fn main() -> ExitCode {
         settings.complete(&mut words);
     }
     let matches = command.try_get_matches_from_mut(&words);
+    // A user who submits a task with `--timeout` and does not wait for it has probably meant `--attempt-timeout`.
     let is_timeout_mistaken = matches.as_ref().is_ok_and(|matches| timeouts::is_mistaken(&command, matches, &words));
     let parsed = matches
         .and_then(|mut matches| Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command)));
@@ -84,9 +85,11 @@ fn main() -> ExitCode {
         cli.verb,
         Verb::Node(_) | Verb::Dev(_) | Verb::Demo(_) | Verb::Bench(_) | Verb::Map(_) | Verb::Shards(_)
     ) {
+        // Raises the limit on open files.
         open_files::raise();
     }
     if matches!(cli.verb, Verb::Node(_)) {
+        // Starts a thread that returns freed memory to the operating system.
         memory::return_freed();
     }
     // After `--`, a last argument such as `-` is a plain value, and does not mean stdin.
@@ -96,12 +99,13 @@ fn main() -> ExitCode {
     if is_timeout_mistaken {
         output.warning(timeouts::WARNING);
     }
+    // The frame has the settings that all verbs share, such as the output and the nodes to contact.
     let frame = CommandFrame { output, timeout, nodes, is_stale: stale, is_last_literal, credentials };
     let settings = match settings {
         Ok(settings) => settings,
         Err(diagnostic) => return exit_code(Err(diagnostic), &frame),
     };
-    // These need no runtime.
+    // These verbs need no async runtime.
     let verb = match cli.verb {
         Verb::Config(verb) => return exit_code(config::run(verb, settings, &frame.output), &frame),
         Verb::Guardian(args) => return exit_code(guardian::run(&args), &frame),
@@ -152,6 +156,7 @@ async fn step(args: steps::script::Args, frame: &CommandFrame) -> Exit {
     })
 }
 
+/// Runs a verb on the async runtime. `sources` says where each setting of a node came from, such as a flag or a file.
 async fn run(verb: Verb, sources: &Sources, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     match verb {
         Verb::Bench(args) => args.start(frame).await,

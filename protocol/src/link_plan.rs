@@ -9,6 +9,9 @@
 //! | is in a cluster, without the log | the holders |
 //! | holds the log | the join list, the holders, and a few members that have failed to dial it |
 //!
+//! A *target* is an address that this node dials. A node's `Part` is its role in the log, which members announce in
+//! their gossip *tags*. Time is counted in *rounds* of two seconds. The connector actor drives the plan.
+//!
 //! # Invariants
 //!
 //! * The number of targets does not grow with the number of members, and no update walks over all members.
@@ -80,7 +83,7 @@ impl LinkPlan {
             self.by_address.remove(&before);
         }
         self.by_address.insert(address, node);
-        self.index(node);
+        self.classify(node);
         displaced
     }
 
@@ -88,20 +91,20 @@ impl LinkPlan {
     pub fn remove_member(&mut self, node: NodeId) {
         if let Some((address, _)) = self.members.remove(&node) {
             self.by_address.remove(&address);
-            self.index(node);
+            self.classify(node);
         }
     }
 
     /// Notes that a link to a node is up.
     pub fn link_up(&mut self, node: NodeId) {
         self.linked.insert(node);
-        self.index(node);
+        self.classify(node);
     }
 
     /// Notes that the link to a node has ended.
     pub fn link_down(&mut self, node: NodeId) {
         self.linked.remove(&node);
-        self.index(node);
+        self.classify(node);
     }
 
     /// Chooses the next members that a holder dials, among those that have had no link for a whole round. A firewall
@@ -151,7 +154,7 @@ impl LinkPlan {
     }
 
     /// Puts a node into the sets to which it belongs, and removes it from the others.
-    fn index(&mut self, node: NodeId) {
+    fn classify(&mut self, node: NodeId) {
         self.holders.remove(&node);
         self.linked_outside.remove(&node);
         let since = self.unlinked.remove(&node).unwrap_or(self.round);

@@ -4,6 +4,8 @@
 //! The *redb file* is the database that holds the log and the votes. The store makes a small commit durable here first,
 //! and later moves many commits to the redb file together. After a crash, it replays the journal.
 //!
+//! A commit consists of *batches* (`Persist`), each with writes that consensus has requested.
+//!
 //! A *round* is the series of commits between two writes of the redb file. The *head* is a record at offset zero that
 //! identifies the node.
 //!

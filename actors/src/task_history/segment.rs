@@ -6,6 +6,10 @@
 //! `series`). Each record has a checksum. A *chain* is a run of consecutive intact records, so a file with damage in
 //! the middle has several chains.
 //!
+//! The type `Segment` is the head. The module `frames` encodes the head and the records with their checksums, and a
+//! *body* is a record without that framing. The `serial` of a mark is its number in the sequence, and the `place` of a
+//! chain is its range of bytes.
+//!
 //! # Invariants
 //!
 //! * A segment has all tasks of its series between the two marks in its head.

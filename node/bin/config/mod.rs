@@ -113,14 +113,15 @@ impl EffectiveSettings {
         Ok(settings)
     }
 
+    /// Finds the value and the source of each setting. `node` defines the flags, and `given` has the parsed arguments.
     fn new(node: &Command, given: &ArgMatches, file: Option<ConfigFile>) -> Self {
         let (mut rows, mut arguments, mut sources) = (Vec::new(), Vec::new(), Sources::default());
         for flag in keys(node) {
-            let is_flag = given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
+            let is_on_command_line = given.value_source(flag.get_id().as_str()) == Some(ValueSource::CommandLine);
             let variable = flag.get_env().filter(|_| words::is_in_environment(flag));
             let entry = file.as_ref().and_then(|file| Some((file, file.entry(flag)?)));
             let (values, source) = match (variable, entry) {
-                _ if is_flag => (values(flag, given), SettingSource::Flag),
+                _ if is_on_command_line => (values(flag, given), SettingSource::Flag),
                 (Some(variable), _) => (
                     values(flag, given),
                     SettingSource::Environment { variable: variable.to_string_lossy().into_owned() },
@@ -162,8 +163,9 @@ impl EffectiveSettings {
     pub(crate) fn explain(&self, mut error: clap::Error) -> clap::Error {
         let is_about_flag_combination =
             matches!(error.kind(), ErrorKind::ArgumentConflict | ErrorKind::MissingRequiredArgument);
-        let is_of_file = |row: &&PrintedSetting| matches!(row.source, SettingSource::File { .. }) && row.value != false;
-        let flags: Vec<String> = self.rows.iter().filter(is_of_file).map(|row| format!("--{}", row.key)).collect();
+        let is_from_file =
+            |row: &&PrintedSetting| matches!(row.source, SettingSource::File { .. }) && row.value != false;
+        let flags: Vec<String> = self.rows.iter().filter(is_from_file).map(|row| format!("--{}", row.key)).collect();
         if let Some(file) = self.file.as_ref().filter(|_| is_about_flag_combination && !flags.is_empty()) {
             let tip = format!("{} sets {}", file.path.display(), flags.join(", "));
             error.insert(ContextKind::Suggested, ContextValue::StyledStrs(vec![tip.into()]));

@@ -4,6 +4,10 @@
 //! It works on files alone and asks no node. So it cannot know that the other voters are lost: it names them, and the
 //! operator decides. It also cannot know which of several directories has the newest log: it shows the last entry, and
 //! the operator compares.
+//!
+//! `run` reads the directory (`Recovery::read`), shows a `DataSummary`, asks for confirmation, and writes the new
+//! cluster (`Recovery::finish`). Work is *in doubt* if the old cluster may have done it without this directory showing
+//! that.
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -76,7 +80,7 @@ pub(crate) fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> 
         cluster: ClusterId(rand::random_range(1..=u128::MAX)),
         node: NodeId(rand::random_range(1..=u64::MAX)),
     };
-    let target = recovery.remembered.state.roster().target;
+    let voter_target = recovery.remembered.state.roster().target;
     let old_files_directory = recovery.finish(new, &found.name, actors::unix_ms()).map_err(|error| failure(&error))?;
     match output.format() {
         Format::Json | Format::Jsonl => output.json(found.report(Some(Recovered {
@@ -93,7 +97,7 @@ pub(crate) fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> 
             ));
         }
     }
-    note_next_steps(&found.name, &args.data, target, output);
+    note_next_steps(&found.name, &args.data, voter_target, output);
     Ok(Exit::OK)
 }
 

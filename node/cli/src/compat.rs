@@ -67,6 +67,7 @@ pub(crate) async fn previews_replays(cluster: &Cluster) -> Result<bool, Diagnost
 /// Returns a command without the fields that nodes before cluster version 5 refuse.
 pub(crate) fn for_older_nodes(payload: &ExecPayload) -> ExecPayload {
     let mut payload = ExecPayload { keep_background: false, crontab: None, ..payload.clone() };
+    // An old node has no field for the home directory, so it gets it as the working directory and as `HOME`.
     payload.folder = payload.home.take();
     payload.env.extend(payload.folder.clone().map(|home| ("HOME".to_owned(), home)));
     payload

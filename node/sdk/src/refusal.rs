@@ -2,6 +2,10 @@
 //!
 //! A `Refusal` has a code and a few fields whose meaning depends on the code. For example, `number` may be a task id, a
 //! count or a size, and `quota` is the quota that the request would need, in bytes.
+//!
+//! `in_words` builds the message from the code. Some refusals consist only of text, and `hint_for_full_task_share`
+//! adds advice to those about a full quota. In the names of the codes, `PLANNED` refers to a task with a start time, a
+//! deadline or dependencies, and `SURVIVOR` to a task with the option `survive_outage`.
 
 use api::parse::memory_text;
 use api::text::quoted;
@@ -201,6 +205,7 @@ fn full_prefix_message(Refusal { prefix, prefix_quota, quota, number, .. }: &Ref
     let limit = format!("the prefix `{}`, whose quota is {}", prefix.escape_debug(), memory_text(*prefix_quota));
     let raise =
         format!("ask an operator to run `tenure quota --prefix {} {}MiB`", quoted(prefix), quota.div_ceil(1 << 20));
+    // If `number` exceeds the whole quota of the prefix, removing other data cannot help.
     if number > prefix_quota {
         format!("the request is too large for {limit}; split it, or {raise}")
     } else {

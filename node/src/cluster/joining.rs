@@ -8,6 +8,10 @@
 //! in a grant are derived from the cluster's secrets, which an operator can replace. Members gossip the ids of their
 //! secrets, so a worker notices when it needs new keys.
 //!
+//! A starting node calls `open`, which reads the stored credentials or gets new ones through `exchange_token`.
+//! `keep_renewed` then runs for as long as the node does. A `Newcomer` is the worker's side of a request for
+//! credentials, which it authenticates with its token or with its earlier grant.
+//!
 //! # Invariants
 //!
 //! * The key pair is durable before the worker uses its token. If the response is lost, or the worker crashes, it
@@ -149,8 +153,8 @@ pub(crate) fn rehearse(directory: Option<&Path>, token_file: Option<&Path>) -> R
     if token_file != Path::new(STDIN) && !is_pipe {
         read_token(token_file)?;
     }
-    let other = directory.filter(|directory| stored.is_none() && actors::store::has_log(directory));
-    other.map_or(Ok(()), |directory| Err(directory_of_member_error(directory)))
+    let directory_of_member = directory.filter(|directory| stored.is_none() && actors::store::has_log(directory));
+    directory_of_member.map_or(Ok(()), |directory| Err(directory_of_member_error(directory)))
 }
 
 impl JoinCredentials {
@@ -164,17 +168,17 @@ impl JoinCredentials {
     /// because this worker hears no member. In the last case, the members may have replaced the secret while the worker
     /// was away, and then they drop the worker's gossip.
     fn need_renewal(&self, keyring: &Keyring, gossiped: &GossipedSecrets) -> bool {
-        let own = keyring.keys().ids().join(",");
-        let is_other =
-            gossiped.current.iter().any(|ids| *ids != own) || gossiped.checks_without_members >= SILENT_CHECKS;
+        let own_secret_ids = keyring.keys().ids().join(",");
+        let may_have_old_secrets = gossiped.current.iter().any(|ids| *ids != own_secret_ids)
+            || gossiped.checks_without_members >= SILENT_CHECKS;
         // A difference in the secrets causes only one renewal, until gossip shows other secrets again.
-        self.grant.is_due(unix_time()) || is_other && gossiped.accepted.as_ref() != Some(&gossiped.current)
+        self.grant.is_due(unix_time()) || may_have_old_secrets && gossiped.accepted.as_ref() != Some(&gossiped.current)
     }
 
     async fn renew(&mut self, keyring: &Keyring, members: &[SocketAddr]) -> Result<(), String> {
         let newcomer = Newcomer::with_grant(keyring.cluster(), &self.pair, &self.grant);
         let newcomer = newcomer.map_err(|error| error.to_string())?;
-        let mut last = "no member that holds the log is known".to_owned();
+        let mut last_error = "no member that holds the log is known".to_owned();
         for &member in members {
             match ask_for_credentials(&newcomer, member, &self.name, None).await {
                 Ok(grant) => {
@@ -184,10 +188,10 @@ impl JoinCredentials {
                     return stored.map_err(|why| why.message);
                 }
                 Err(CredentialsError::Refused(why)) => return Err(why),
-                Err(CredentialsError::NoAnswer(why)) => last = why,
+                Err(CredentialsError::NoAnswer(why)) => last_error = why,
             }
         }
-        Err(last)
+        Err(last_error)
     }
 }
 
@@ -225,6 +229,7 @@ pub(crate) async fn keep_renewed(
     let mut last_warning = String::new();
     loop {
         let view = membership.members();
+        // The members that hold the log. `Part::Outside` is the role of a node without it.
         let holders = || view.active().filter(|member| member_tags::part(member) != Part::Outside);
         gossiped.update(holders().filter_map(|member| member.tags.get(secrets::TAG).cloned()).collect());
         if credentials.need_renewal(&keyring, &gossiped) {
@@ -262,7 +267,7 @@ async fn exchange_token(
     let newcomer = Newcomer::with_token(cluster, pair, token)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare the request to join: {error}")))?;
     let begin = Instant::now();
-    let mut last = "the join token names no member".to_owned();
+    let mut last_error = "the join token names no member".to_owned();
     let mut pause = BACKOFF.first;
     let mut warned = begin;
     while begin.elapsed() < timeout {
@@ -270,14 +275,14 @@ async fn exchange_token(
             if newcomer.suspects_clock_skew() {
                 break;
             }
-            tracing::warn!("no node has admitted this worker yet, and it keeps trying: {last}");
+            tracing::warn!("no node has admitted this worker yet, and it keeps trying: {last_error}");
             warned = Instant::now();
         }
         for address in token.addresses() {
             let found = match tokio::net::lookup_host(address).await {
                 Ok(mut found) => found.next(),
                 Err(error) => {
-                    last = format!("{address}: {error}");
+                    last_error = format!("{address}: {error}");
                     None
                 }
             };
@@ -288,7 +293,7 @@ async fn exchange_token(
                     return Err(Diagnostic::new(Code::Config, format!("the cluster refuses this worker: {why}"))
                         .hint("run `tenure join-token new` on a node of the cluster for another token"));
                 }
-                Err(CredentialsError::NoAnswer(why)) => last = why,
+                Err(CredentialsError::NoAnswer(why)) => last_error = why,
             }
         }
         tokio::time::sleep(pause.mul_f64(rand::random_range(0.5..1.0))).await;
@@ -302,7 +307,7 @@ async fn exchange_token(
             .cause(format!("the certificate of a node is not valid by the clock of this machine, which shows {now}"))
             .hint("set this machine's clock to within an hour of the nodes' clocks; the token has not been used up"));
     }
-    Err(error.cause(last).hint(
+    Err(error.cause(last_error).hint(
         "check that this machine reaches the addresses at the end of the join token, and that the cluster has a master",
     ))
 }

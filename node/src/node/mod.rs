@@ -79,8 +79,11 @@ use crate::zookeeper;
 /// # }
 /// ```
 pub struct Node {
+    /// The hosts of the application's actors.
     hosts: ActorHosts,
+    /// The parts that the node shares with its servers, such as its identity, client, gossip and files.
     inside: Arc<NodeInternals>,
+    /// The node's own actors, which are its control plane.
     node_runtime: NodeRuntime,
     server: Option<HttpServer>,
     zookeeper: Option<zookeeper::Serving>,
@@ -270,6 +273,8 @@ impl Node {
         self.run_shutdown(drain).boxed()
     }
 
+    /// Shuts down in this order: the ZooKeeper port, the attempts and the application's actors (`drain_actors`), the
+    /// node's own actors together with its files and its HTTP server, and finally gossip.
     async fn run_shutdown(self, drain: Duration) {
         let Self { hosts, inside, node_runtime, server, zookeeper, .. } = self;
         // ZooKeeper clients move their sessions to other nodes.
@@ -329,13 +334,13 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
         #[cfg(feature = "ractor-0-16")]
         sdk::actors::sharded::finish_work(client, &hosts, tokio::time::timeout(time_left() / 2, is_cluster_stopping()))
             .await;
-        let time = time_left().max(drain.min(LAST_TURNS_TIME));
+        let actor_time = time_left().max(drain.min(LAST_TURNS_TIME));
         #[cfg(feature = "ractor-0-16")]
-        let hurry = sdk::actors::sharded::hurry_after(client, time / 2, is_cluster_stopping());
+        let hurry = sdk::actors::sharded::hurry_after(client, actor_time / 2, is_cluster_stopping());
         #[cfg(not(feature = "ractor-0-16"))]
         let hurry = std::future::pending::<std::convert::Infallible>();
         tokio::select! {
-            () = hosts.drain(time, is_cluster_stopping()) => {}
+            () = hosts.drain(actor_time, is_cluster_stopping()) => {}
             never = hurry => match never {},
         }
     }

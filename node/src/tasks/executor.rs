@@ -5,6 +5,11 @@
 //!
 //! An attempt of an external worker (the *program*) is *relayed*: its handler on this node only waits for that program.
 //!
+//! The worker actor calls `start` or `relay`, and both call `spawn`. That runs `supervise_handler`, which enforces the
+//! time limit and the *grace period*, the time that a cancelled handler has to return before it is dropped. `abort`
+//! begins that period. A `RunOrder` is the worker's order to run an attempt, and the `Fence` of its grant identifies
+//! the attempt here. The *control plane* is the thread of the node's own actors.
+//!
 //! # Invariants
 //!
 //! * Every attempt that ends without being stopped is reported exactly once. That includes a panic.
@@ -101,6 +106,7 @@ struct HandlerRun {
 /// The signals that stop an attempt.
 #[derive(Clone)]
 struct StopSignals {
+    /// Tells the handler that it must stop. The argument of its `begin` is true for the longer grace period.
     ending: StopSignal,
     /// Cancelled if another node may begin the task. The attempt then ends within [`GRACE`], even if it was given more
     /// time before.
@@ -188,13 +194,14 @@ impl Handlers {
         let stop_immediately = stop.stop_immediately.clone();
         self.running.lock().insert(fence, stop);
         // The attempt stays in `running`, and can be aborted, until this guard is dropped.
-        let entry = RemoveAttemptOnDrop { fence, running: self.running.clone() };
+        let registration = RemoveAttemptOnDrop { fence, running: self.running.clone() };
         let attachments = self.attachments.clone();
         let owner = run.options.attached_to.zip(attachments.clone());
         let (cluster, client, is_tracing) = (self.cluster.clone(), Arc::clone(&self.client), self.is_tracing);
         let log_owner = LogOwner::new(&run.grant.kind, run.options.tenant.as_deref());
         let log = self.logs.as_ref().map(|logs| logs.begin_for(run.grant.attempt, log_owner));
         let reports = Reports::new(log.unwrap_or_default());
+        // A guard that closes the attempt's log and reports when it is dropped.
         let until_end = reports.until_end();
         let (files, began, is_relayed) = (self.files(), Instant::now(), work.timing.is_some());
         let lease = self.lease.clone();
@@ -205,6 +212,7 @@ impl Handlers {
             let cancel = if is_relayed { &stop_immediately } else { ending.token() };
             // The client is missing only if the node has stopped. Then the outcome cannot be reported.
             let Some(client) = cancel.run_until_cancelled(client.wait()).await.cloned() else { return };
+            // While the handler waits for other tasks through this client, the worker may use its slot.
             let client = client.lending(work.slot.clone());
             let span = if is_tracing {
                 // An attempt that loses its grant meanwhile must not begin.
@@ -246,9 +254,10 @@ impl Handlers {
                     Box::pin(await_copies(copies, &cx, began, run.grant.timeout)).await;
                 }
             }
-            drop(entry);
+            drop(registration);
             match (end, attachments) {
                 (Some(HandlerEnd::Reported(outcome)), _) => {
+                    // `readable` removes the cause from a failure if the master may be too old to read it.
                     finish(compat::attempts::readable(cx.client(), outcome).await)
                 }
                 (Some(HandlerEnd::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), fence, output),
@@ -290,7 +299,7 @@ async fn supervise_handler(
 ) -> HandlerEnd {
     let work = slot.clone().scope(sdk::steps::run_handler(&*handler, cx, payload, timing.is_some()));
     // Resolves when the handler must be dropped: the attempt was cancelled, and its grace period has passed.
-    let deadline = async {
+    let grace_over = async {
         cx.cancelled().await;
         let forced_stop = async {
             stop_immediately.cancelled().await;
@@ -302,6 +311,7 @@ async fn supervise_handler(
                     // Dropping the handler would free the resources, but would not end the program.
                     std::future::pending::<()>().await;
                 }
+                // Waits until the program knows that it must stop, or cannot be told.
                 timing.is_told.cancelled().await;
             }
             tokio::time::sleep(cx.grace()).await;
@@ -312,12 +322,13 @@ async fn supervise_handler(
         }
     };
     // Resolves at the attempt's time limit, and cancels the attempt with a grace period.
-    let late = async {
-        let ran = match &timing {
+    let time_limit = async {
+        // A relayed attempt begins when the program has it, and may have run at another node before.
+        let already_run = match &timing {
             Some(timing) => *timing.began.wait().await,
             None => Duration::ZERO,
         };
-        tokio::time::sleep(limit.saturating_sub(ran)).await;
+        tokio::time::sleep(limit.saturating_sub(already_run)).await;
         // An attempt that was cancelled before is not late.
         let is_late = !cx.is_cancelled();
         if is_late {
@@ -326,15 +337,15 @@ async fn supervise_handler(
         is_late
     };
     let (mut has_limit, mut is_late) = (!limit.is_zero(), false);
-    let (mut work, mut deadline, mut late) = (pin!(work), pin!(deadline), pin!(late));
+    let (mut work, mut grace_over, mut time_limit) = (pin!(work), pin!(grace_over), pin!(time_limit));
     // Reports to the cluster for which other task the handler is waiting. It never resolves.
     let mut waits = pin!(waits::follow_in(cx, || slot.awaited()));
     let result = loop {
         tokio::select! {
             biased;
             result = &mut work => break Some(result),
-            () = &mut deadline => break None,
-            late = &mut late, if has_limit => (has_limit, is_late) = (false, late),
+            () = &mut grace_over => break None,
+            late = &mut time_limit, if has_limit => (has_limit, is_late) = (false, late),
             never = &mut waits => match never {},
         }
     };

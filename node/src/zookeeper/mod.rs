@@ -217,6 +217,7 @@ impl ZooKeeperPort {
             Diagnostic::new(code, format!("cannot serve ZooKeeper's clients at {address}: {error}"))
                 .hint("check if ZooKeeper or another node runs there, or choose another address with --zookeeper")
         })?;
+        // Each connection takes a file descriptor, so the port's share of them limits the connections.
         let files = usize::try_from(open_files::for_zookeeper()).unwrap_or(usize::MAX);
         let config = Config { address, max_connections: config.max_connections.min(files), ..config };
         Ok(Bound {
@@ -295,6 +296,8 @@ impl Bound {
         let _entered = thread.handle().enter();
         let listener = tokio::net::TcpListener::from_std(listener)?;
         let server = ZooKeeperServer::start(config, runtime.probe().follow_tree(), runtime.client());
+        // Three async tasks run on the thread. They tell the server about the cluster (ZooKeeper's *ensemble*), reload
+        // the file of users, and accept connections.
         server::spawn(ensemble::report(node, profile, server.clone()));
         users.into_iter().for_each(|users| server::spawn(users.follow(server.clone())));
         server::spawn(server.accept(listener, Arc::new(door)));

@@ -9,6 +9,10 @@
 //! staged, the follower writes the installation to disk as one *batch* of writes (`on_staged`). When that batch is
 //! durable, the snapshot replaces the state (`note_installed`).
 //!
+//! Among the fields of `Consensus`, `confs` has the configurations of voters, each with the index at which it begins.
+//! `hard` is the persisted epoch and vote, and `pending` has the batches that are not durable yet. A message with
+//! `after` is sent only when that batch is durable. Each `is_on(Bug::…)` is a deliberate bug that only tests switch on.
+//!
 //! # Invariants
 //!
 //! * `base <= snapshot.last <= applied`: entries are removed only if a durable snapshot covers them (F16).
@@ -74,16 +78,16 @@ impl Consensus {
         }
         assert!(meta.last.index <= self.applied, "a snapshot of what is not applied");
         let end = if is_on(Bug::CutsUnsaved) { self.applied } else { meta.last.index };
-        let to = Index(end.0.saturating_sub(trailing));
+        let new_base = Index(end.0.saturating_sub(trailing));
         self.snapshot = Some(meta);
-        if to <= self.log.base().index || self.role == Role::Halted {
+        if new_base <= self.log.base().index || self.role == Role::Halted {
             return;
         }
-        let base = self.log.id_at(to).expect("what was applied and not forgotten is held");
+        let base = self.log.id_at(new_base).expect("what was applied and not forgotten is held");
         self.batch(effects).compact_to = Some(base);
         self.log.compact(base);
         // The newest configuration that begins at or before the base is still needed. Older ones are not.
-        let old = self.confs.iter().rposition(|(since, _)| *since <= to).unwrap_or(0);
+        let old = self.confs.iter().rposition(|(since, _)| *since <= new_base).unwrap_or(0);
         self.confs.drain(..old);
     }
 
@@ -117,6 +121,7 @@ impl Consensus {
         if meta.last.epoch > epoch || !is_sound(&meta) {
             return;
         }
+        // `hear` accepts the sender as the leader of this epoch, if it can.
         if !self.hear(from, epoch, effects) {
             return;
         }
@@ -134,6 +139,8 @@ impl Consensus {
         self.answer_snapshot(from, known, sent, effects);
     }
 
+    /// Tells the leader that this node has the log up to `index`, once that is durable. `sent` echoes the time in the
+    /// leader's announcement.
     fn answer_snapshot(&self, to: NodeId, index: Index, sent: Nanos, effects: &mut Vec<Effect>) {
         let (epoch, promise): (_, Duration) = (self.hard.epoch, self.profile.promise);
         let message = Message::SnapshotReply(SnapshotReply { epoch, index, sent, promise });

@@ -3,6 +3,10 @@
 //! An *activity* is one piece of work, such as a sweep of the disk, and a *procedure* is the code that it runs, step by
 //! step. The *ledger* lists the *needed* files, which this node must keep. Each has a *partner*: the other node, or the
 //! output store, that has a second copy. A *spare* file may be evicted when disk space is short.
+//!
+//! A *hand-over* copies the needed files to other nodes before this node leaves. *The store* is the output store. A
+//! procedure does no I/O: it returns a `Next`, which either asks the driver for something (`Ask`) or continues
+//! immediately with a response (`Resume`).
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -26,6 +30,7 @@ pub(super) struct Knowledge {
     pub(super) ledger: Ledger,
     pub(super) voters: Voters,
     pub(super) erasures: KnownErasures,
+    /// The tasks whose outputs may be lost.
     pub(super) suspects: LossSuspects,
     pub(super) passes: Passes,
     pub(super) departure: Departure,

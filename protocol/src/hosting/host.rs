@@ -1,5 +1,9 @@
 //! The host of a singleton, or of the durable actors of one kind, for the life of one session.
 //!
+//! Actors are divided into shards, and the hosts of one kind form a *set* whose members hold these shards. A *grant*
+//! gives this host one shard, and its *fence* (fencing token) identifies it. The *driver* is the async code that
+//! carries out the host's orders.
+//!
 //! Suppose that a client sends a message to a durable actor. The host that holds the actor's shard fetches the message
 //! as part of a *batch*, the waiting messages of one actor, which the revision in its *stamp* identifies. The host has
 //! its driver run the *turns*, one for each message, and then reports their results to the log. Reports that are ready
@@ -10,9 +14,10 @@
 //! time. The log accepts or refuses each announcement and report, which is its *verdict*. A *holdover* is a turn that
 //! continues here after the shard has moved to another host.
 //!
-//! Actors are divided into shards, and the hosts of one kind form a *set* whose members hold these shards. A *grant*
-//! gives this host one shard, and its *fence* (fencing token) identifies it. The *driver* is the async code that
-//! carries out the host's orders.
+//! A batch passes through `on_batch`, `begin`, perhaps `announce`, then `run`, `on_ran` and `on_verdict`. When the
+//! cluster *revokes* a grant, it asks this host to give the shard back. The host begins no further batch under it, and
+//! *releases* it in `release_idle_grants` or `release_with_holdovers`. Each `is_on(Bug::…)` is a deliberate bug that
+//! only tests switch on.
 //!
 //! # Invariants
 //!
@@ -235,11 +240,13 @@ impl ActorHost {
         }
     }
 
+    /// Drops the batches of a singleton that is stopping or has stopped, and moves its grant to `stage`.
     fn on_end(&mut self, fence: Fence, stage: GrantStage) {
         self.batches.retain(|(of, _), _| *of != fence);
         self.grants.entry(fence).and_modify(|grant| grant.stage = stage);
     }
 
+    /// Begins a fetched batch, unless it was seen before. If its actor is busy, the batch waits in `busy`.
     fn on_batch(&mut self, batch: MessageBatch) {
         let Some(grant) = self.grants.get_mut(&batch.fence).filter(|grant| batch.stamp > grant.newest) else { return };
         grant.newest = batch.stamp;
@@ -330,6 +337,7 @@ impl ActorHost {
         }
     }
 
+    /// Handles the log's verdict on an announcement or a report. When the first suspect is done, announces the next.
     fn on_verdict(&mut self, id @ (fence, stamp): BatchId, is_accepted: bool) {
         match self.batches.remove(&id) {
             Some(HostedBatch::Announced(batch)) if is_accepted => return self.run(batch),
@@ -369,6 +377,7 @@ impl ActorHost {
                 HostedBatch::Running(key) => Some((key.clone(), stamp)),
                 HostedBatch::Announced(_) | HostedBatch::Reported => None,
             });
+            // The result is `None` if any batch of the grant still waits for a verdict.
             if let Some(running) = running.collect::<Option<Vec<_>>>()
                 && (1..=HOLDOVERS_MAX).contains(&running.len())
             {

@@ -121,6 +121,7 @@ impl Model for TaskModel {
             TaskAct::Cancel(CancelAnswer::Done | CancelAnswer::Unknown) => {
                 matches!(state.stage, ModelStage::Live(_)).then(|| state.at(ModelStage::Ended(ModelEnd::Cancelled)))
             }
+            // The task had ended before. If no earlier act has shown that, it has ended in a way that is not known yet.
             TaskAct::Cancel(CancelAnswer::Ended) => match state.stage {
                 ModelStage::Live(_) => Some(state.at(ModelStage::Over)),
                 ModelStage::Over | ModelStage::Ended(_) => Some(state.clone()),

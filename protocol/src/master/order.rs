@@ -16,6 +16,10 @@
 //! run time, task)`, where the run time is zero except for tasks that are suspected of killing their workers. So `.0.0`
 //! of either is the priority, and `.2` of a rank is the task. A smaller task id means an older task.
 //!
+//! `next` has two sources. Usually `next_by_priority` takes the best task from the heap `heads`. If the priorities
+//! differ and the oldest task is due, `oldest` takes a task from `Ages`. Both read a queue lazily: they note it in
+//! `unread`, and put its next task on their heap only at their next call.
+//!
 //! # Invariants
 //!
 //! * The highest priority goes first. Among equal priorities, the submitter with the smallest share goes first, then
@@ -59,7 +63,7 @@ type TimeLimits<'a> = Box<dyn Iterator<Item = (QueuePosition, Option<Duration>)>
 #[derive(Default)]
 pub(super) struct PlacementOrder<'a> {
     queues: Vec<ClassQueue<'a>>,
-    /// The next task of each task class.
+    /// The next task of each task class, with the index of its queue in `queues`.
     heads: BinaryHeap<Reverse<(QueueHead, usize)>>,
     /// The queue of the task that was returned last, with the share rank of its tenant. The next task of that queue is
     /// read only if its search stays open.
@@ -88,8 +92,8 @@ pub(super) struct PlacementOrder<'a> {
 type QueueHead = (Reverse<i32>, ShareRank, TaskId);
 
 /// The share and the last turn of a submitter, and then the same two values for its tenant. Shares and turns only grow
-/// during a placement, so the value in a [`QueueHead`] is a lower bound. `first` recomputes it, and puts the head back
-/// if it has grown.
+/// during a placement, so the value in a [`QueueHead`] is a lower bound. `next_by_priority` recomputes it, and puts
+/// the head back if it has grown.
 type ShareRank = [(ShareFraction, u64); 2];
 
 struct ClassQueue<'a> {
@@ -129,7 +133,9 @@ impl<'a> ReadyTasks<'a> {
     /// Returns all tasks.
     pub(super) fn ranks(self) -> Ranks<'a> {
         match self {
-            Self::Fresh(queue, taken) => Box::new(queue.iter().filter_map(|&place| rank_unless_taken(place, taken))),
+            Self::Fresh(queue, unplaceable) => {
+                Box::new(queue.iter().filter_map(|&place| rank_if_placeable(place, unplaceable)))
+            }
             Self::Returned(ranks) => Box::new(ranks.iter().copied()),
         }
     }
@@ -137,7 +143,9 @@ impl<'a> ReadyTasks<'a> {
     /// Returns the first task.
     fn first(self) -> Option<TaskRank> {
         match self {
-            Self::Fresh(queue, taken) => rank_unless_taken(queue.head()?, taken).or_else(|| self.ranks().next()),
+            Self::Fresh(queue, unplaceable) => {
+                rank_if_placeable(queue.head()?, unplaceable).or_else(|| self.ranks().next())
+            }
             Self::Returned(ranks) => ranks.first().copied(),
         }
     }
@@ -145,13 +153,15 @@ impl<'a> ReadyTasks<'a> {
     /// Calls `visit` for the first task of each of the lowest priorities, at most [`PRIORITIES_MAX`].
     fn visit_firsts(self, visit: impl FnMut(TaskRank)) {
         match self {
-            Self::Fresh(queue, taken) => {
+            Self::Fresh(queue, unplaceable) => {
                 let first = |place: QueuePosition| {
-                    rank_unless_taken(place, taken).or_else(|| self.with_priority(place.0.0).next())
+                    rank_if_placeable(place, unplaceable).or_else(|| self.with_priority(place.0.0).next())
                 };
                 queue.firsts().take(PRIORITIES_MAX).filter_map(first).for_each(visit);
             }
             Self::Returned(ranks) => {
+                // Walks backwards through the set, from the last task of one priority to the last task of the next
+                // higher priority.
                 let lasts = std::iter::successors(ranks.last(), |last| ranks.range(..begin_of(last.0)).next_back());
                 lasts.take(PRIORITIES_MAX).filter_map(|last| self.with_priority(last.0.0).next()).for_each(visit);
             }
@@ -166,9 +176,9 @@ impl<'a> ReadyTasks<'a> {
     /// Returns the tasks from this place on, without visiting the earlier ones.
     fn starting_at(self, priority: i32, task: TaskId) -> Ranks<'a> {
         match self {
-            Self::Fresh(queue, taken) => {
-                Box::new(queue.range((Reverse(priority), task)..).filter_map(|&place| rank_unless_taken(place, taken)))
-            }
+            Self::Fresh(queue, unplaceable) => Box::new(
+                queue.range((Reverse(priority), task)..).filter_map(|&place| rank_if_placeable(place, unplaceable)),
+            ),
             Self::Returned(ranks) => Box::new(ranks.range((Reverse(priority), 0, task)..).copied()),
         }
     }
@@ -215,7 +225,7 @@ impl<'a> PlacementOrder<'a> {
             let lowest = if self.has_mixed_priorities() { highest } else { tasks.lowest_priority().unwrap_or(highest) };
             let (most, least) = self.priorities.unwrap_or((highest, lowest));
             self.priorities = Some((most.max(highest), least.min(lowest)));
-            // A lower bound is enough here, because `first` computes the real share rank.
+            // A lower bound is enough here, because `next_by_priority` computes the real share rank.
             let share_rank = [(0, 0), (0, turns.of(ShareLevel::Tenant, requirements))];
             self.heads.push(Reverse(((head.0, share_rank, head.2), self.queues.len())));
         }
@@ -225,7 +235,7 @@ impl<'a> PlacementOrder<'a> {
     /// Returns the next task.
     pub(super) fn next(&mut self, turns: &FairTurns, shares: &FairShares<'_>) -> Option<NextTask<'a>> {
         let oldest = if self.has_mixed_priorities() && turns.is_for_the_oldest() { self.oldest() } else { None };
-        oldest.or_else(|| self.first(turns, shares))
+        oldest.or_else(|| self.next_by_priority(turns, shares))
     }
 
     /// Leaves out all further tasks with this worker search.
@@ -277,8 +287,8 @@ impl<'a> PlacementOrder<'a> {
     }
 
     /// Returns the task with the highest priority whose submitter and tenant have the smallest share.
-    fn first(&mut self, turns: &FairTurns, shares: &FairShares<'_>) -> Option<NextTask<'a>> {
-        while let Some(((priority, known, task), number)) = self.pop_head() {
+    fn next_by_priority(&mut self, turns: &FairTurns, shares: &FairShares<'_>) -> Option<NextTask<'a>> {
+        while let Some(((priority, rank_in_heap, task), number)) = self.pop_head() {
             let ClassQueue { class, search, .. } = self.queues[number];
             if self.closed[search] {
                 continue;
@@ -291,7 +301,7 @@ impl<'a> PlacementOrder<'a> {
             // tenants.
             let of_submitter = if self.has_rival_submitters { rank_at(ShareLevel::Submitter) } else { (0, 0) };
             let share_rank = [of_submitter, rank_at(ShareLevel::Tenant)];
-            if share_rank > known {
+            if share_rank > rank_in_heap {
                 self.heads.push(Reverse(((priority, share_rank, task), number)));
                 continue;
             }
@@ -303,6 +313,7 @@ impl<'a> PlacementOrder<'a> {
         None
     }
 
+    /// Puts the next task of the `unread` queue on the heap, and then pops the best task with the index of its queue.
     fn pop_head(&mut self) -> Option<(QueueHead, usize)> {
         if let Some((number, share_rank)) = self.unread.take()
             && let ClassQueue { tasks, rest, search, .. } = &mut self.queues[number]
@@ -369,8 +380,11 @@ fn begin_of(priority: Reverse<i32>) -> TaskRank {
 }
 
 /// Returns the rank of a task without an attempt, unless it must not be placed now.
-fn rank_unless_taken((priority, task): QueuePosition, taken: &BTreeMap<TaskId, UnplaceableReason>) -> Option<TaskRank> {
-    (!taken.contains_key(&task) || is_on(Bug::PlacesTwice)).then_some((priority, 0, task))
+fn rank_if_placeable(
+    (priority, task): QueuePosition,
+    unplaceable: &BTreeMap<TaskId, UnplaceableReason>,
+) -> Option<TaskRank> {
+    (!unplaceable.contains_key(&task) || is_on(Bug::PlacesTwice)).then_some((priority, 0, task))
 }
 
 /// The number of tasks with other time limits that one placement examines in each queue, after its first task.

@@ -9,6 +9,10 @@
 //! is not a key itself, is a *directory*, which the code calls a `folder`. For example, if only the key `a/b` exists,
 //! `a` is a directory.
 //!
+//! `Keys` calls `before_store` and `after_removal` around each write. They report the changed paths, and update the
+//! parent through `count_in_parent`. `is_name` and `is_path` check ZooKeeper's rules for names, because a plain key
+//! such as `a//b` is not in the tree. Each `is_on(Bug::…)` is a deliberate bug that only tests switch on.
+//!
 //! # Invariants
 //!
 //! * A key that was written after the root was created has attributes.
@@ -36,6 +40,7 @@ use crate::{
 /// The facts that the tree records about a key, in addition to its [`Value`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Attributes {
+    /// The version of the value, which grows with each write, as in ZooKeeper.
     pub(super) version: u32,
     pub(super) created_at: UnixTime,
     pub(super) modified_at: UnixTime,
@@ -49,7 +54,9 @@ pub(crate) struct Attributes {
     pub(super) access: AccessList,
     pub(super) access_version: u32,
     pub(super) children: u32,
+    /// The count of created children, which numbers the next sequential child.
     pub(super) children_created: u64,
+    /// The revision at which a child was last created or removed.
     pub(super) children_modified: Revision,
 }
 
@@ -189,7 +196,8 @@ impl Keys {
             _ if self.exists(key) => (key, permission, "set"),
             _ => (parent_of(self.topmost_missing(key)), Permissions::CREATE, "create"),
         };
-        // A key with children would stay as a directory, which is open to anyone.
+        // A removed key with children would stay as a directory, which is open to anyone. So a plain removal of a
+        // protected key with children is refused.
         let would_open = permission == Permissions::DELETE && *self.access(key) != OPEN && self.has_keys_below(key);
         // The root's access list does not apply to the keys in which Tenure itself stores data of tasks.
         let is_allowed = self.access(holder).allows(&Caller::ANYONE, permission) || (holder.is_empty() && is_own(key));
@@ -236,6 +244,7 @@ impl Keys {
         key
     }
 
+    /// Records in the parent's attributes that this child was created or deleted, and updates the parent's expiry.
     fn count_in_parent(&mut self, key: &str, event: PathEvent, writing: &PathWrite<'_>) {
         let (parent, name) = match key.rsplit_once('/') {
             // A key with a leading slash is in a child of the root that has no name.
@@ -248,6 +257,7 @@ impl Keys {
         }
         let Some(StoredValue { value, attributes: Some(attributes), .. }) = self.values.get_mut(parent) else { return };
         let attributes = Arc::make_mut(attributes);
+        // The digest is a hash of all keys, in which the old attributes are replaced with the new ones.
         self.digest.remove(attributes.fingerprint(parent));
         attributes.count_child(event, writing.revision);
         self.digest.add(attributes.fingerprint(parent));

@@ -48,7 +48,9 @@ impl Keys {
         (context, limits): (&WriteContext<'_>, TreeLimits),
         step: &mut Step<'_>,
     ) -> TreeResult {
+        // The copy for a rollback. `is_on(Bug::…)` is a deliberate bug that only tests switch on.
         let before = (steps.len() > 1 && !is_on(Bug::KeepsHalfATransaction)).then(|| self.clone());
+        // `upcoming` returns the next revision without taking it. `grant` takes it below.
         let (revision, mut changes) = (step.upcoming(), Vec::new());
         let writing = PathWrite { revision, time: context.time, changes: &mut changes };
         let mut draft = TransactionDraft { keys: self, caller, context, limits, writing };
@@ -209,6 +211,7 @@ impl TransactionDraft<'_, '_> {
         Ok(Stepped::Passed)
     }
 
+    /// Stores one imported key with its original versions and dates.
     fn import(&mut self, ImportedKey { key, value: bytes, access, stat }: &ImportedKey) -> Result<(), TreeFault> {
         require(is_path(key) && (stat.life == Life::Lasting || !key.is_empty()), TreeFault::Invalid)?;
         let present = self.keys.rewritten(key, &self.writing);
@@ -265,6 +268,7 @@ impl TransactionDraft<'_, '_> {
         self.check_room(key, &value, &attributes).map(|()| (value, attributes))
     }
 
+    /// Checks the sizes of the key, the value and the access list, and then the quota.
     fn check_room(&self, key: &str, value: &Value, attributes: &Attributes) -> Result<(), TreeFault> {
         let fits = key.len() <= MAX_PATH
             && value.value.len() <= self.limits.value

@@ -9,6 +9,11 @@
 //! know such a connection, so the field `current` of its session is `None`, and nothing is renewed for it.
 //!
 //! `Err(HangUp(..))` closes the connection, and may contain a line for the log.
+//!
+//! A handshake passes through `on_hello` and `on_connected`, or through `admit_reader` if it is read-only. For
+//! renewals, `lease.want()` notes that a renewal is needed, `renew` sends one call for the sessions in `self.due`, and
+//! `on_renewed` confirms their leases. `self.sessions` maps each session to its connection, and `self.znodes.tree` is
+//! the gateway's copy of the tree.
 
 use std::time::Duration;
 

@@ -1,5 +1,11 @@
 //! The loop that accepts connections at the port for links. A connection has three seconds to complete its [`hello`].
 //!
+//! `run` starts `greet` for each connection, and `greet` calls `exchange`. The caller sends its hello, this side
+//! responds with its own hello and perhaps a refusal, and the caller sends the `Decision` whether the connection
+//! becomes a link. The same port also serves requests for credentials, files and logs. A *stranger* is a connection
+//! that is dropped without a valid hello, and a *turn* is a connection's permission from `Handshakes` to begin its
+//! handshake.
+//!
 //! # Invariants
 //!
 //! * [`Handshakes`] limits and paces the connections without a complete hello. A connection that sends nothing does not
@@ -58,7 +64,8 @@ async fn greet(shared: Arc<SharedLinkState>, stream: TcpStream, from: SocketAddr
     let why = match timeout(hello::DEADLINE, exchange(&shared, stream, from, turn)).await {
         Ok(Ok(Some((stream, ours, theirs)))) => {
             let _admission = shared.admission.lock().await;
-            return shared.begin(stream, from, &ours, theirs, false);
+            let has_dialled = false;
+            return shared.begin(stream, from, &ours, theirs, has_dialled);
         }
         Ok(Ok(None)) => return,
         Ok(Err(error)) => match hello::refusal(&error) {
@@ -132,6 +139,8 @@ async fn exchange(
     let mut stream = HelloStream::accept(shared.tls.as_deref(), stream).await?;
     let theirs: Hello = hello::read(&mut stream).await?;
     let ours = shared.hello();
+    // The checks, in order: the certificate matches the hello, the two roles may have a link, the two hellos are
+    // compatible, no later incarnation of that node is linked, and the caller is no copy of a running node.
     let untrusted = stream.contradicts(&theirs).or_else(|| shared.refuse_role(&theirs));
     if let Some(why @ (Refusal::Untrusted { .. } | Refusal::Removed)) = &untrusted {
         shared.log_refusal(from, why.to_string());

@@ -24,6 +24,12 @@
 //! * No other link is admitted between the decision for a link and its admission. So if both nodes dial at the same
 //!   time, the link that is dropped was never up.
 //! * Each refusal is reported once per address and reason.
+//!
+//! `run` is the loop for one target. It asks `next_action` whether to dial, pauses in `wait`, and calls `dial`, which
+//! runs `connect` and then `shake_hands`. In the handshake, this side sends its hello, the other side responds with its
+//! own hello and perhaps a refusal, and this side sends the `Decision` whether the connection becomes a link. To
+//! *admit* a link is to start it, under the lock `admission`. A link is *stalled* if its peer has stopped acknowledging
+//! data. `shared` is the state that all links of this process share, and `shared.table` has the current links.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
@@ -108,6 +114,8 @@ pub(super) async fn run(shared: Arc<SharedLinkState>, addr: SocketAddr, dialler_
                 } else if shared.take_was_up(addr) {
                     attempt = attempt.min(1);
                 }
+                // The backoff is adjusted for three outcomes of the last dial: a long pause after another cluster has
+                // answered, a longer one after a busy node, and a shorter one while no process listens.
                 let pause = if is_foreign { FOREIGN_PAUSE } else { pause(attempt) };
                 let pause = if is_busy && shared.lacks_log() { pause * BUSY_FACTOR } else { pause };
                 let pause = closed_since.map_or(pause, |since| pause.min(CLOSED_PAUSE + since.elapsed() / 8));
@@ -140,11 +148,14 @@ fn next_action(shared: &SharedLinkState, addr: SocketAddr, dialler_id: u64) -> D
         return DialAction::Rest;
     }
     let us = &shared.table.identity;
+    // `expected` is the node that the connector has named for this address, and `found` is the node that answered there
+    // last.
     match expected.or(found) {
         // A stalled link is replaced without waiting for the other node to dial. That node may have nothing to send,
         // and would then not notice the stall.
         Some(node) if shared.table.link(node).is_some_and(|link| link.is_stalled()) => DialAction::Dial(Duration::ZERO),
         Some(node) if node == us.node || shared.table.link(node).is_some() => DialAction::Rest,
+        // This node has the smaller id, so it lets the other node dial first.
         Some(node) if expected.is_some() && us.role == LinkRole::Node && us.node < node && !shared.lacks_log() => {
             DialAction::Dial(SMALLER_ID_DELAY)
         }
@@ -202,6 +213,7 @@ async fn shake_hands(
         }
     };
     let theirs = answer.hello;
+    // The certificate of the other side must belong to the process that its hello names.
     if let Some(why) = stream.contradicts(&theirs) {
         shared.refused(addr, why);
         return DialOutcome::INVALID;
@@ -222,6 +234,7 @@ async fn shake_hands(
         return DialOutcome::INVALID;
     }
     // A refusal is worded from the view of the side that found it. So our own is preferred to the one in the response.
+    // The `cookie` is a hash of the cluster's name and secret.
     let why = ours.refusal(&theirs, &shared.cookie).or_else(|| shared.refuse_role(&theirs)).or(answer.refusal);
     let why = why.or_else(|| other_node(shared, addr, theirs.node));
     if let Some(why) = why {
@@ -229,6 +242,7 @@ async fn shake_hands(
         shared.refused(addr, why);
         return if is_foreign { DialOutcome::Foreign } else { DialOutcome::INVALID };
     }
+    // The other process is a copy if an earlier process of the same node is still alive at another address.
     if let Some(why) = shared.refuse_copy(&theirs, addr).await {
         shared.refused(addr, why);
         return DialOutcome::INVALID;
@@ -237,6 +251,8 @@ async fn shake_hands(
     // The `Decision` is written while this lock is held. It is a few bytes on an idle stream, so no peer can make that
     // write block.
     let _admission = shared.admission.lock().await;
+    // An existing link stays if it leads to a later incarnation, or to the same one and is not stalled. `Leave` then
+    // tells the other side that the new connection is closed.
     let old = shared.table.link(node).filter(|link| link.peer.incarnation >= theirs.incarnation);
     if old.as_ref().is_some_and(|old| old.peer.incarnation > theirs.incarnation || !old.is_stalled()) {
         let _ = hello::write(&mut stream, &Decision::Leave).await;
@@ -254,7 +270,8 @@ async fn shake_hands(
         }
         shared.table.close(&stalled, Closed::Stalled);
     }
-    shared.begin(stream, addr, &ours, theirs, true);
+    let has_dialled = true;
+    shared.begin(stream, addr, &ours, theirs, has_dialled);
     DialOutcome::Settled(node)
 }
 

@@ -83,6 +83,7 @@ impl HelloStream {
         Self::secure(stream, |stream| newcomer.connect(stream)).await
     }
 
+    /// Wraps the socket in its guard, and runs this TLS handshake on it.
     async fn secure<F>(stream: TcpStream, handshake: impl FnOnce(GuardedStream) -> F) -> io::Result<Self>
     where
         F: Future<Output = io::Result<security::Stream<GuardedStream>>>,

@@ -357,6 +357,8 @@ class AsyncClient:
         return self._client.task(task) if isinstance(task, str) else task
 
     async def _end(self, task: Task, timeout: float | None) -> Any:
+        # Returns the task's description once it has finished. If the caller is an attempt, `Wait` lends its slot to the
+        # worker meanwhile. `task._end` polls the cluster, and yields exactly one real value.
         with Wait(task.id):
             [view] = [view async for view in self._ready(task._end(timeout))]
         return view

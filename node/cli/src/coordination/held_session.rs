@@ -1,7 +1,9 @@
 //! A client session that is renewed over HTTP, and a command that runs as long as the session lives.
 //!
 //! For example, `tenure lock` opens a `HeldSession`, claims the lock with it, and calls `supervise` to run the
-//! command.
+//! command. The command runs under a *guardian*, a helper process that is told each new expiry of the session and stops
+//! the command in time. A `GuardPolicy` says how long before the expiry work must stop: `SESSION` has no margin, and
+//! `COMMAND` leaves 100 ms for the kill. The *lease* is the time for which a response guarantees the session.
 //!
 //! # Invariants
 //!
@@ -165,10 +167,11 @@ impl HeldSession {
 
     /// Waits until the session is so close to its expiry that work under this policy must stop.
     pub(super) async fn must_stop(&self, policy: GuardPolicy) {
-        let step =
+        // `step` returns the time of the next check, or an error if the work must stop.
+        let time_to_next_check =
             |now| policy.step(Validity::Until(*self.until.borrow()), now).map(|next_check| next_check.since(now));
-        while let Ok(next_check) = step(actors::now()) {
-            tokio::time::sleep(next_check).await;
+        while let Ok(pause) = time_to_next_check(actors::now()) {
+            tokio::time::sleep(pause).await;
         }
     }
 
@@ -243,6 +246,7 @@ fn end_of_lease<A>(reply: &Reply<A>, valid_for_ms: u64) -> Nanos {
     actors::now() + Duration::from_millis(valid_for_ms).saturating_sub(reply.age())
 }
 
+/// Renews a session until it ends, and publishes each new expiry in `until`.
 async fn renew(
     cluster: Cluster,
     session: String,
@@ -304,6 +308,7 @@ pub(crate) async fn supervise(
         () = session.must_stop(GuardPolicy::COMMAND) => return Err(not_started(&what, session.end_reason())),
     };
     session.watched = watched;
+    // Lends the terminal to the command's process group, if this process has it.
     let _terminal = Terminal::lend(guarded.group());
     let session = &*session;
     let mut until = session.until.clone();
@@ -316,7 +321,8 @@ pub(crate) async fn supervise(
     loop {
         tokio::select! {
             ended = guarded.ended() => return match ended? {
-                // A command may also exit with this code on its own.
+                // The guardian exits with `LOST` if it has stopped the command. But a command may also exit with this
+                // code on its own, so the code alone proves no loss.
                 GuardedEnd::Guarded(code)
                     if Exit(code) == Exit::LOST && (guarded.was_stopped() || session.ends_within(grace)) =>
                 {

@@ -77,6 +77,7 @@ impl Context {
     /// Returns true if the process that wrote this context still runs.
     fn is_running(&self) -> bool {
         let pid = i32::try_from(self.pid).map(Pid::from_raw);
+        // Without a signal, `kill` only checks whether the process exists.
         pid.is_ok_and(|pid| kill(pid, None) != Err(Errno::ESRCH))
     }
 

@@ -157,6 +157,7 @@ fn unknown(name: &str) -> Diagnostic {
 /// `.config/tenure` in the home directory.
 pub(crate) fn path() -> Result<PathBuf, Diagnostic> {
     let home = || std::env::home_dir().filter(|home| !home.as_os_str().is_empty());
+    // `set` returns the path in an environment variable, if that variable is set.
     let directory = set("TENURE_CONTEXT")
         .or_else(|| set("XDG_CONFIG_HOME").map(|config| config.join("tenure")))
         .or_else(|| home().map(|home| home.join(".config/tenure")));

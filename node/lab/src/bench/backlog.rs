@@ -11,6 +11,9 @@
 //! | `master_killed_task.ratio` | the median with waiting tasks, divided by the median without |
 //! | `restart` | from the start of a killed follower until it is ready and has applied all that was recorded before |
 //!
+//! The `Rig` is the cluster under test. Its `own` returns the node processes that the benchmark has started, and `mend`
+//! waits until the cluster is whole again after a kill.
+//!
 //! # Invariants
 //!
 //! * All figures but `submit_empty` and `master_killed_task_empty` are measured while all tasks wait.
@@ -39,6 +42,7 @@ use super::usage::resident_mib;
 pub(super) const WAITING: RangeInclusive<i64> = 1_000..=1_200_000;
 
 /// Measures all figures with `waiting` tasks. Nodes are killed `rounds` times for each figure that needs it.
+/// Each kind of request is repeated for the time `length`.
 pub(super) async fn measure(
     rig: &mut Rig,
     waiting: u32,

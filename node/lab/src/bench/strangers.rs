@@ -53,14 +53,14 @@ pub(super) async fn measure(rounds: u32, length: Duration, output: &Output) -> R
         let disturbed = kv::writes(&rig, 1, length).await?;
         rates.push(flood.end().await?);
         closed.push(closing.await.map_err(failed)?);
-        for (ratios, part) in ratios.iter_mut().zip(PARTS) {
+        for (ratios, part) in ratios.iter_mut().zip(PERCENTILES) {
             ratios.push(latency(&disturbed, part) / latency(&calm, part));
         }
         rejoined.push(rejoin(&mut rig, &nodes).await?);
         output.note(format!("strangers {round}/{rounds}"));
     }
     let ratio = |(ratios, part)| Figure::new(format!("strangers.write.{part}.ratio"), median(ratios), "");
-    let mut figures: Vec<Figure> = ratios.into_iter().zip(PARTS).map(ratio).collect();
+    let mut figures: Vec<Figure> = ratios.into_iter().zip(PERCENTILES).map(ratio).collect();
     figures.push(Figure::new("strangers.datagrams.per_s", median(rates), "1/s"));
     figures.push(Figure::new("strangers.epochs", (epoch(&rig).await? - first_epoch) as f64, ""));
     figures.push(Figure::new("strangers.rss_growth", growth, "MiB"));
@@ -106,6 +106,7 @@ fn send(recorded: &[u8], nodes: &[SocketAddr], is_over: &AtomicBool) -> io::Resu
             continue;
         }
         let mut datagram = recorded.to_vec();
+        // Each node gets in turn a random datagram, the recorded one with a flipped bit, and the recorded one as it is.
         match sent / nodes.len() % 3 {
             0 => rand::fill(&mut datagram[..]),
             1 => datagram[rand::random_range(0..recorded.len())] ^= 1 << rand::random_range(0..8),
@@ -167,8 +168,8 @@ fn failed(why: impl std::fmt::Display) -> Diagnostic {
     Diagnostic::new(Code::Internal, format!("the benchmark cannot continue: {why}"))
 }
 
-/// The compared parts of the latency.
-const PARTS: [&str; 2] = ["p50", "p99"];
+/// The percentiles of the latency that are compared.
+const PERCENTILES: [&str; 2] = ["p50", "p99"];
 
 const DATAGRAMS_PER_S: f64 = 50_000.0;
 

@@ -1,5 +1,8 @@
 //! Reports of attempts in old clusters, which store them in ordinary keys and do not check their fencing tokens. This
 //! applies to checkpoints and progress in version 3, and to the output of a cancelled command up to version 7.
+//!
+//! A *report* is data that an attempt stores while it runs. Callers first ask `are_used` or `hold_outputs` whether the
+//! cluster is that old. The *effects* of an attempt are the changes to keys that are committed with its result.
 
 use std::time::Duration;
 
@@ -65,6 +68,7 @@ pub(crate) async fn are_used(client: &Client) -> Result<bool, Error> {
     Ok(!client.speaks(Version::V4).await?)
 }
 
+/// Writes a checkpoint into the key for its task.
 pub(crate) async fn store_checkpoint(cx: &TaskCx, state: Bytes) -> Result<(), Error> {
     // An old cluster accepts the write even from an attempt that was replaced, so the attempt checks that itself.
     if cx.is_cancelled() {

@@ -5,6 +5,9 @@
 //! process may stop waiting at any of these points, and must then not leave a claim behind: that claim would get the
 //! lock, and block all other processes until its session ends.
 //!
+//! `take` combines these steps. A *permit* here is no part of a semaphore primitive: it is the client's local limit on
+//! the claims and releases in flight.
+//!
 //! # Invariants
 //!
 //! * A claim is withdrawn when its caller stops waiting, even if the cluster's response arrives later.
@@ -159,6 +162,7 @@ impl ClaimHandle {
         match tokio::time::timeout(timeout, withdrawal).await {
             Ok(Ok(Some(granted))) => Ok(granted),
             Ok(Ok(None)) => {
+                // Reads the current holders, so that the error can name the fencing token of one of them.
                 let view = look(&client, &right).await?;
                 Err(Error::Held { fence: view.holders.last().map_or(Fence(0), |holder| holder.fence) })
             }
@@ -174,6 +178,7 @@ impl ClaimHandle {
     /// Waits for the grant.
     pub async fn granted(&self) -> Result<Grant, Error> {
         let query = Query::AwaitClaim { right: self.right.clone(), claim: self.claim };
+        // `long` repeats the query while the cluster has no quorum.
         grant_in(long(&self.client, query).await?)?.ok_or(Error::NotHeld { current: Fence(0) })
     }
 
@@ -300,6 +305,7 @@ pub async fn forget(client: &Client, right: &RightId) -> Result<Revision, Error>
     let step = || client.write(Operation::Right(RightOperation::Forget(right.clone())));
     let items = if right.kind == RightKind::Queue { look(client, right).await?.items } else { 0 };
     let mut revision = written(step().await?)?;
+    // One write deletes at most `MAX_FORGOTTEN` items, and the first write is done.
     for _ in 1..items.div_ceil(MAX_FORGOTTEN as u64) {
         revision = match step().await {
             Ok(answer) => written(answer)?,

@@ -44,6 +44,7 @@ pub async fn replay(
     mut known: Vec<TaskDetails>,
     wanted: &ReplaySettings,
 ) -> Result<BTreeMap<TaskId, Replayed>, Error> {
+    // An old cluster does not know the operation `Replay`, so this client submits the new tasks itself.
     if wanted.kept_steps.is_empty() && !compat::replays::are_known(client).await? {
         return Box::pin(compat::replays::submit(client, &known, wanted)).await;
     }
@@ -53,6 +54,7 @@ pub async fn replay(
         .sort_by_key(|dead| (dead.definition.options.origin.as_ref().map_or(dead.task, |first| first.task), dead.task));
     known.dedup_by_key(|dead| dead.task);
     let mut results = BTreeMap::new();
+    // One request has at most `MAX_FORGOTTEN` tasks. The span records their submission for tracing.
     for part in known.chunks(MAX_FORGOTTEN) {
         let span = SubmitSpan::begin(&Vec::from_iter(part.iter().map(|dead| dead.definition.clone())));
         let replayed = send(client, request(client, part, wanted, &span)).await;
@@ -79,6 +81,7 @@ pub struct Preview {
 /// Returns the preview of the replays of these tasks.
 pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySettings) -> Result<Preview, Error> {
     let mut preview = Preview::default();
+    // Only workflows are examined that have no replay yet and are not children of another task.
     for dead in known.iter().filter(|it| it.steps > 0 && it.replay.is_none() && !it.definition.options.is_child) {
         let steps = steps_without_values(client, dead.task).await?;
         preview.failed_undos.extend(failed_undos_of(dead.task, &steps));
@@ -125,6 +128,7 @@ pub(crate) async fn steps_without_values(client: &Client, task: TaskId) -> Resul
     }
 }
 
+/// Builds the request that replays these tasks.
 fn request(client: &Client, tasks: &[TaskDetails], wanted: &ReplaySettings, span: &SubmitSpan) -> Replay {
     let (ids, kinds) = tasks.iter().map(|dead| (dead.task, dead.definition.spec.kind.clone())).unzip();
     let mut request = Replay::new(ids, kinds, wanted.choice);

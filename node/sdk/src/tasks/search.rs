@@ -213,16 +213,19 @@ pub async fn purge(client: &Client, purge: &Purge, removed: Removed, timeout: Du
     let since = begin_of(client, purge.since).await?;
     let filter = TaskFilter { stages: Vec::new(), kind: purge.kind.clone(), since };
     let has_archive = removed == Removed::Ended && archived::exist(client).await?;
-    // A client with a prefix, and any purge that reaches into the archive, must search for the tasks first.
+    // A client whose token is restricted to a prefix, and any purge that reaches into the archive, must search for the
+    // tasks first. `purge_by_search` explains why.
     if has_prefix(client) && !has_archive {
-        return purge_by_search(client, purge, (removed, false), filter, timeout.saturating_sub(begin.elapsed())).await;
+        let time_left = timeout.saturating_sub(begin.elapsed());
+        return purge_by_search(client, purge, (removed, has_archive), filter, time_left).await;
     }
     if has_archive {
         // End at the newest task that exists at this moment, so that later submissions cannot prolong the purge.
         let newest = find(client, TaskFilter::default(), TaskRange::Before(purge.before), 1, timeout).await?;
         let before = newest.tasks.first().map(|task| task.id.next()).or(purge.before);
         let purge = Purge { before, ..purge.clone() };
-        return purge_by_search(client, &purge, (removed, true), filter, timeout.saturating_sub(begin.elapsed())).await;
+        let time_left = timeout.saturating_sub(begin.elapsed());
+        return purge_by_search(client, &purge, (removed, has_archive), filter, time_left).await;
     }
     // Without an end, clients that continue submitting could keep this busy for ever.
     let newest = client.newest_tasks(None, 1).await?.first().map_or(TaskId(0), |task| task.id);
@@ -251,9 +254,11 @@ async fn purge_by_search(
     let mut purged = Purged { count: 0, next: purge.after };
     loop {
         let range = TaskRange::After(purged.next.unwrap_or_default());
+        // With a timeout of zero, `find` sends exactly one query.
         let page = find(client, filter.clone(), range, PAGE, Duration::ZERO).await?;
         for (kind, (first, last)) in id_ranges(page.tasks.iter().filter(|task| is_in_range(task.id))) {
             let filter = TaskFilter { kind: Some(kind.to_owned()), ..filter.clone() };
+            // Both bounds of the range are exclusive.
             let (after, before) = (TaskId(first.0.saturating_sub(1)), Some(last.next()));
             let range = state::Purge { filter, after, before, reason: purge.reason.clone() };
             let part = purge_range(client, range, removed, Duration::MAX).await?;
@@ -265,6 +270,7 @@ async fn purge_by_search(
         }
         if has_archive {
             let tasks: Vec<TaskId> = page.tasks.iter().map(|task| task.id).filter(|task| is_in_range(*task)).collect();
+            // Removes the archived tasks among them, each with its descendants.
             purged.count += Box::pin(archived::remove_families(client, &tasks)).await?;
         }
         purged.next = page.next.filter(|next| is_in_range(*next));

@@ -4,6 +4,9 @@
 //! that copy chunk by chunk, only as fast as the client downloads the backup. If this node does not hold the log, it
 //! uses the master's replica. In the backup, the files of the archive follow the state.
 //!
+//! `save` sends the description of the backup first. `BackupStream::next_part` then gets each further *piece* from
+//! `chunk`, after the last chunk from `archive_part`, and finally adds the encoder's end marker.
+//!
 //! # Invariants
 //!
 //! * The backup contains every write that was acknowledged before the request.

@@ -11,6 +11,9 @@
 //!
 //! `?watch` sends the whole primitive after each change. `?watch=changes` sends it once, and then only the differences.
 //!
+//! `respond` gets a `PrimitiveStream` from `Readers::follow`. The `PrimitiveReader` publishes each state as
+//! `LatestEvents`, from which each stream picks the whole state or the differences.
+//!
 //! # Invariants
 //!
 //! * A stream never begins with a state that is older than its request, and never goes back to an earlier state.
@@ -55,6 +58,7 @@ pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, fo
     let events = state.right_readers.follow(state.client(headers), right, stale::is_requested(headers), form);
     let events = until_outage(events, state.outage(headers), |why| LatestEvents::problem(why).whole);
     let events = events.map(move |event| {
+        // The node limits its open streams. The closure owns the permit, so it lasts as long as the stream.
         let _held = &permit;
         Ok::<_, Infallible>(event)
     });
@@ -225,6 +229,7 @@ impl PrimitiveReader {
                         return;
                     }
                     // This query begins after the requests of the waiting streams, so none of them gets an older state.
+                    // `page` reads the primitive with its holders after a fencing token, so zero is the first page.
                     let published = match one_page(page(&self.client, &self.right, Fence(0)).await) {
                         Ok(view) => self.subscribe_from(view),
                         Err(why) => {
@@ -309,6 +314,7 @@ fn one_page(view: Result<RightView, Error>) -> Result<RightView, Diagnostic> {
 
 /// Returns the differences between two states of a primitive.
 fn changes<'a>(known: &'a Right, right: &'a Right) -> RightChanges<&'a Holder> {
+    // Each current holder is removed from this map, so the holders that have left remain.
     let mut left: BTreeMap<u64, &Holder> = known.holders.iter().map(|holder| (holder.fence, holder)).collect_tree();
     let (mut joined, mut updated) = (Vec::new(), Vec::new());
     for holder in &right.holders {

@@ -1,4 +1,8 @@
 //! One node of a test cluster, from a start to its end.
+//!
+//! A test cluster runs all its nodes in the process of the test. Each node has its own actors (`NodeRuntime`) and its
+//! own threads for the application's code (`Threads`), so a test can pause or kill one node alone. `Recording` wraps a
+//! node's handlers and its client, so that the cluster can record what they do.
 
 use std::net::SocketAddr;
 use std::panic::AssertUnwindSafe;

@@ -6,6 +6,11 @@
 //! compares its files with the catalog from time to time (at `review_at`), and fetches the files that it lacks from
 //! other nodes, one at a time. A fetched file may be damaged, too, so its intact tasks are combined with the intact
 //! tasks of the local copy. In this file, a *copy* is one node's version of an archive file.
+//!
+//! `repair` chooses the next file, `fetch` starts its transfer, and `adopt` takes the result. Among the fields of
+//! `Archiver`, `copies` has this node's files, `fetcher` runs the transfers and knows when each file is due, and
+//! `health` has the counts and the last failure for reports. `view` is the replica's current catalog, with the nodes
+//! that hold the log.
 
 use std::time::Duration;
 
@@ -75,6 +80,7 @@ impl<S: ArchiveDisk> Archiver<S> {
     pub(super) fn on_offer(&mut self, from: NodeId, file: FileName, effects: &mut Effects) {
         let Some(view) = self.view.take() else { return };
         let is_needless = match view.catalog.bundle(file.bundle).and_then(Bundle::file) {
+            // `name` is the file that the catalog lists under this bundle number.
             Some(name) if !name.has_bundle_of(file) => true,
             Some(name) if self.fetcher.has_exhausted(name, from) => true,
             Some(name) if self.fetcher.is_idle() => {

@@ -5,6 +5,9 @@
 //! that follow from the log, and the `observe_` methods those that only this node has noticed. A `Fact` is an event
 //! without an id yet: `rare` for a change of the cluster itself, and `frequent` if clients and tasks can cause many.
 //!
+//! The text of a fact is a predicate, such as "joined the cluster", whose subject is set by `node`, `task` or
+//! `subject`. For an external worker, `via` is the node to which it is connected.
+//!
 //! # Invariants
 //!
 //! * No entry is written for an event, and a successful task causes none.
@@ -84,11 +87,11 @@ impl Replica {
 
     /// Records the differences between the voters before an entry and those after it.
     pub(in crate::replica) fn note_voters(&mut self, entry: &Entry, before: &BTreeSet<NodeId>) {
-        let now = self.state.roster().voters.clone();
-        for &node in now.difference(before) {
+        let after = self.state.roster().voters.clone();
+        for &node in after.difference(before) {
             self.record(entry, Fact::rare("voter.added", "has a vote from now on").node(node));
         }
-        for &node in before.difference(&now) {
+        for &node in before.difference(&after) {
             self.record(entry, Fact::rare("voter.removed", "no longer has a vote").node(node));
         }
     }

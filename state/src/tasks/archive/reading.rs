@@ -8,6 +8,10 @@
 //! steps. The *catalog* is the part of the replicated state that says which bundle contains which task. A bundle is
 //! *stored* once a quorum has its file. Until then, its frames are read from the catalog.
 //!
+//! `State::archive_read` decides whether a query needs the archive, and takes the copy. `ArchiveRead::answer` then
+//! calls `load` for each task that the query names. A query for a list of tasks is answered by `ArchiveListing`
+//! instead.
+//!
 //! # Invariants
 //!
 //! * An answer is about the state at the time of the copy.
@@ -137,10 +141,11 @@ impl ArchiveRead {
         }
         let mut query = self.query.clone();
         if let Query::Details(tasks, _) | Query::Describe { tasks, .. } = &mut query {
+            // The query is shortened to the tasks that were handled above.
             tasks.truncate(loaded);
         }
         let answer = reader.state.query(&query);
-        Ok(reader.completed(answer))
+        Ok(reader.with_archive_facts(answer))
     }
 }
 
@@ -222,7 +227,7 @@ impl ArchiveReader<'_> {
     }
 
     /// Adds the facts that only the archive knows.
-    fn completed(&self, mut answer: Answer) -> Answer {
+    fn with_archive_facts(&self, mut answer: Answer) -> Answer {
         let Answer::Details(found) = &mut answer else { return answer };
         for details in found.iter_mut().flatten() {
             let Some(place) = self.state.catalog().index.get(details.task) else { continue };
@@ -238,6 +243,7 @@ impl ArchiveReader<'_> {
 impl Tasks {
     /// Returns the tasks whose records a query reads, unless it is a list.
     fn named_by<'a>(&self, query: &'a Query) -> impl Iterator<Item = TaskId> + use<'a> {
+        // The task that currently holds an idempotency key.
         let holder = |key: &str| self.records.once_keys().get(key).copied();
         let (one, several): (_, &[TaskId]) = match query {
             Query::Task(task) | Query::Await(task) | Query::TaskOutcome { task, .. } | Query::Runners(task) => {

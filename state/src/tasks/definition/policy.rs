@@ -89,6 +89,7 @@ impl AttemptPolicy {
     /// The random part is a hash of the attempt, because all replicas must compute the same value.
     pub fn pause(&self, attempt: Attempt, failures: u32) -> Duration {
         let cap = self.backoff_max.unwrap_or(MAX_BACKOFF.max(self.backoff));
+        // The backoff doubles with each failure after the first, at most 20 times.
         let doubled = self.backoff.saturating_mul(1u32 << failures.saturating_sub(1).min(20)).min(cap);
         let doubled_ms = u64::try_from(doubled.as_millis()).unwrap_or(u64::MAX);
         let random_up_to = |most: u64| fingerprint(Tag::Jitter, &attempt) % most.saturating_add(1);

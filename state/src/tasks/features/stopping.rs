@@ -9,6 +9,10 @@
 //! is stopping, too, if it has permits, resources or undo records, or if one of its own or its ancestors' steps has an
 //! undo task. Other tasks run again immediately (D5).
 //!
+//! `process_after` decides whether a revoked attempt may still run, and `begin_stop` records it. `confirm_stop` and
+//! `end_stops` both lead to `end_stop`, which lets the task continue. `Step` is the context in which a command is
+//! applied. A task with a `one_per` key does not run at the same time as another task with that key.
+//!
 //! # Invariants
 //!
 //! * A stopping attempt keeps the permits, the resources and the `one_per` key of its task (D14).
@@ -182,7 +186,7 @@ impl Tasks {
         let StoppingAttempt { fence, not_before, .. } = self.stopping.remove(id).expect("the caller has found it");
         step.changes.push(ClusterChange::Stopped { task: id, fence });
         let record = self.records.get(&id).expect("the record stays until the stop").record();
-        // A finished task takes the steps that the stop has delayed, such as starting its undo tasks.
+        // Only a finished task has an `end`. It does the work that the stop has delayed, such as its undo tasks.
         if let Some(end) = record.end() {
             let is_replayable = record.is_replayable(self.version);
             self.follow_member(id);

@@ -8,6 +8,11 @@ Plain JSON loses some types: a tuple becomes a list, a member of an ``IntEnum`` 
 in exact mode. A *model* is an instance of a pydantic model.
 
 :mod:`.decoding` converts the JSON back.
+
+``to_json`` calls ``_to_json``, which handles scalars, containers and the classes that have a codec in ``_BY_CLASS``. It
+leaves dataclasses, models, arrays and tables to ``_object_to_json``. A tagged value names an application's class as
+``module:qualname`` (``name_of``), and the receiver looks that name up with ``imported_class``, ``exact_class`` or
+``find_class``. A model's *set fields* are the fields that were given explicitly, and are unrelated to the type ``set``.
 """
 
 from __future__ import annotations
@@ -47,7 +52,11 @@ class _Codec(NamedTuple):
 
 
 class Objects:
-    """The application's objects in an encoded value. They are collected for the :mod:`.claims` of a call."""
+    """The application's objects in an encoded value.
+
+    :func:`with_objects` collects them, so that a caller can tell the worker where its arguments do not match its own
+    annotations (see :mod:`.claims`).
+    """
 
     def __init__(self) -> None:
         #: The dataclasses and models that travel as their attributes, each as its class and these attributes.
@@ -153,6 +162,7 @@ def canonical(value: Any) -> str:
     return with_sorted_sets(json_text(to_json(value, is_exact=True)))
 
 
+# `sets.py` sorts the members of a set by this text, but cannot import it without an import cycle.
 sort_by(canonical)
 
 
@@ -267,7 +277,9 @@ def _to_json(value: Any, is_exact: bool) -> Any:
 
 def as_builtin(value: Any) -> Any:
     """Return a number of numpy or a lazy string of Django as a built-in value, unless its type is registered."""
+    # The kinds "biuf" are numpy's booleans, signed integers, unsigned integers and floats.
     is_number = _is_instance(value, "numpy", "generic") and value.dtype.kind in "biuf"
+    # Django uses `Promise` for lazy values of any type. The method `casefold` shows that this one is a string.
     is_lazy = _is_instance(value, "django.utils.functional", "Promise") and hasattr(value, "casefold")
     if not (is_number or is_lazy) or not _BY_CLASS.keys().isdisjoint(type(value).__mro__):
         return value
@@ -301,6 +313,7 @@ def _object_to_json(value: Any) -> dict[str, Any]:
         return _tagged(base.name, base.encode(value))
     if models.is_model(cls):
         return _model_to_json(value)
+    # `form_of` returns the tag and the parts of an array or a table, and `None` for any other value.
     if form := arrays.form_of(value) or frames.form_of(value):
         return _tagged(*form)
     raise TypeError(f"a value of the type `{name_of(cls)}` is not JSON serializable; see tenure.register_type")
@@ -372,6 +385,7 @@ def model_parts(parts: Any) -> tuple[str, Any, list[Any]]:
         name, state = parts
         return name, state, []
     # The dictionary is `{name: None, text: set_fields}`; see `_model_to_json`.
+    # The key whose value is `None` sorts first, and that key is the name.
     name, text = sorted(parts, key=lambda key: parts[key] is not None)
     return name, text, parts[text]
 

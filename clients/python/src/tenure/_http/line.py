@@ -4,6 +4,10 @@ A large upload over a slow connection may take minutes, whereas a frozen node sh
 limit counts from the last progress, which is a byte that arrives at either end. A proxy or a tunnel may accept a large
 request immediately, and forward it slowly. For such a request, a sign of life on another connection counts, too. The
 ``tenure`` command follows the same rules.
+
+``_time_left`` has the whole rule. The deadline is ``limit`` plus the time ``gained`` by progress, or the later time
+``_extended_to`` if the node has shown that it reaches the master. ``_call_with_limit`` waits in short intervals, and
+between them ``_check_progress`` updates these values.
 """
 
 from __future__ import annotations

@@ -4,6 +4,9 @@ A watch is a generator of short steps (see :mod:`.polling`), and yields ``PENDIN
 A ``Poller`` sends the requests for that generator. The application gets a ``Watch`` or an ``AsyncWatch``, which runs
 each step in a thread and hides ``PENDING``. So Ctrl-C or a cancellation ends only the wait for the thread, and loses
 no value.
+
+A *step* here is one advance of that generator, and is unrelated to the steps of workflows. A ``Hangup`` lets the
+closing client interrupt a request in flight, which then raises ``HungUp``.
 """
 
 from __future__ import annotations
@@ -141,6 +144,7 @@ class _Step(Generic[T]):
                 self.outcome.set_result(values)
 
     def _values(self) -> deque[T] | None:
+        """Advance the generator once, and return its values: none for ``PENDING``, and ``None`` at its end."""
         for step in self._steps:
             return step.values if isinstance(step, Batch) else deque(() if isinstance(step, Pending) else (step,))
         return None

@@ -19,6 +19,7 @@ def warning_of_repeats(http: Transport, id: str, known: Collection[str | None]) 
     """Return the warning about the steps that a replay repeats although they were not undone, except ``known`` ones."""
     path = f"/v1/tasks/{escape(id)}"
     try:
+        # The repeated steps of the task itself, and the repeated steps of its descendants.
         names, in_children = [], []
         for step in _steps(http, path):
             if step.get("is_repeated_by_replay") and step["name"] not in known:

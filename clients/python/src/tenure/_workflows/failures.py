@@ -3,6 +3,9 @@
 Each attempt builds the error from the stored record, even the attempt that has run the code, so all attempts see the
 same error. It is a ``StepFailed`` that also inherits from the original class, so ``except ValueError`` still catches
 it.
+
+``error_fields`` stores an error, and ``failure_of`` rebuilds it. The rebuilt original is the *cause*.
+``_with_class_of`` creates the combined error, whose class comes from ``_mixed``.
 """
 
 from __future__ import annotations
@@ -26,6 +29,7 @@ def error_fields(error: Exception) -> dict[str, str]:
 def failure_of(record: Record, raised: BaseException | None = None) -> StepFailed:
     """Return the error of a failed step. ``raised`` is the original error, whose tracebacks are copied."""
     remedy = f"run the step again with `tenure task resume TASK --step {record['name']} --rerun`"
+    # `reading` pauses the task, with this advice, if the stored error cannot be decoded.
     with reading(record["name"], f"the error of the step `{record['name']}`", remedy):
         cause = load_error(record.get("error_detail"))
     failure = StepFailed(record["error"], step=record["name"])
@@ -45,6 +49,7 @@ def _with_class_of(cause: BaseException, plain: StepFailed, record: Record) -> S
 
     For a group, such as the error of a ``TaskGroup``, that is the nearest class which all its members have.
     """
+    # For an error that is not a group, `members_of` gives only that error.
     cause, *other_members = members_of(cause)
     defaults = {name: value for name, value in vars(plain).items() if not hasattr(type(cause), name)}
     # Code that catches `StepFailed` relies on these attributes, so they override the attributes of the cause.

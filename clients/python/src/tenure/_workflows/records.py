@@ -12,6 +12,12 @@ interface to the place that keeps the records, and :class:`Records` is one attem
 * A wait is *withdrawn* when the function has stopped awaiting it (``abandoned.py``).
 * A *remedy* is an operator's change to a step, such as ``tenure task resume --rerun``.
 * A *marker* is a step that records a change of the code (``deployments.py``).
+* To *blame* a step is to name it as the cause of a failure or a pause.
+* A *replay* is a new task that an operator starts from a dead one. It keeps some of the dead task's finished steps.
+
+A parameter called ``reached`` has the names of the steps that the current attempt has reached. The field
+``record["is_reached"]`` instead comes from the cluster, and is also true if an earlier attempt has reached the step.
+To pause the task, the code here raises ``Suspended`` with the name of a step and a reason.
 """
 
 from __future__ import annotations
@@ -89,7 +95,7 @@ class Records:
         self.earlier: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
-        #: The values of ``orders``.
+        #: The end numbers that this attempt knows, which are the values of ``orders`` below.
         self._end_numbers: set[int] = set()
         #: The end number of each finished step: its position in the order in which the steps ended. It is 0 for a step
         #: that ended before cluster version 10.
@@ -132,8 +138,9 @@ class Records:
                 ended = (it["name"] for it in self.earlier if it["name"] in self.orders)
                 self._expected = deque(sorted((self.orders[name], name) for name in ended))
                 self.unreceived = frozenset(it["name"] for it in listed if it.get("is_unreceived"))
+                # A reopened step is stored as pending, but is not marked as reached.
                 self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
-                # A withdrawn wait still has its timeout.
+                # A withdrawn wait keeps its timeout (`until`), so a wait without one counts as opened by a remedy.
                 waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
                 self.discarded_waits = {it["name"] for it in waits if not it.get("until")}
                 self.is_read = True
@@ -203,6 +210,8 @@ class Records:
 
     def may_be_skipped_by_replay(self, record: Record) -> bool:
         """Return true if a replay has kept this finished step, and repeats a step that ended before it."""
+        # A replay resets `attempt` to 0 in the steps that it keeps. A step that it repeats leaves a gap in the end
+        # numbers: if this step has the number 3, and only 1 and 3 are known, step 2 runs again.
         return not record.get("attempt") and not self._end_numbers.issuperset(range(1, record["end_order"] + 1))
 
     @property
@@ -290,6 +299,7 @@ def has_ended(record: Record) -> bool:
 
 def is_ready(record: Record) -> bool:
     """Return true if a step has ended, or if its next try may begin."""
+    # `tries` counts the failed tries of the step's code, and `is_resting` is true during the pause before the next.
     return record["state"] != "pending" or bool(record.get("tries") and not record.get("is_resting"))
 
 

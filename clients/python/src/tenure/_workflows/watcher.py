@@ -12,6 +12,14 @@ a while and polls its children, before it is suspended.
 An *operation* is one call such as ``step_async`` (see ``operations.py``). ``Operations.changes`` is a counter that
 grows whenever an operation begins, parks, wakes or ends. The *root* is the asyncio task of the function itself.
 A *branch* is any asyncio task of the function, and is *busy* while it does work outside of steps.
+
+An operation that is not parked is *active*, and the attempt is *at rest* when it has only parked operations. An
+*abandoned* wait is a stored wait that the function has stopped awaiting, and to *withdraw* it is to take it back in the
+cluster. Inside a ``Wait`` block, the attempt lends its slot, so that the worker can run another attempt. ``pass_turns``
+yields to the event loop ``TURNS`` times, so that results can travel through nested asyncio tasks.
+
+``_watch`` is the main loop. While an operation is active, it calls ``_wake_ready`` at intervals. Otherwise it calls
+``_suspend_at_rest``, which first waits in ``_lingers`` and ``_stays_busy``, and then calls ``_suspend``.
 """
 
 from __future__ import annotations
@@ -66,6 +74,7 @@ class Watcher:
         """Read the steps from the store, and wake the parked operations whose steps are ready."""
         # An operation that parks during the read may know a newer record.
         parked = self._operations.parked.copy()
+        # `pass_time` advances the simulated time of a test. On a real worker, it does nothing.
         await in_thread(self._operations.state.host.pass_time, self._operations.awaited(), now() - self._read_at)
         with suppress(Exception, Suspended):  # After a failed read, the next read or attempt finds the ready steps.
             await in_thread(self._records.refresh, {*parked.values()})
@@ -90,6 +99,7 @@ class Watcher:
             return
         root = self._operations.state.steps.root
         # If the function has already ended, the parked operations are only leftovers, and are woken so that they end.
+        # `is_closed` is true once the function has ended, and `tasks()` are the asyncio tasks that are in operations.
         if not self._operations.is_closed or root in self._operations.tasks():
             self._suspend(busy_limit if is_busy else None)
         self._operations.wake(*self._operations.parked)
@@ -104,12 +114,14 @@ class Watcher:
 
     async def _cancel_if_stranded(self, root: asyncio.Task[Any]) -> None:
         """Cancel a function that awaits something, such as an event, that only its suspended branches could provide."""
+        # asyncio keeps the future that a task is awaiting in this private attribute.
         awaited = getattr(root, "_fut_waiter", None)
         await self._operations.until_idle()
         await pass_turns()
         if awaited is None or awaited.done() or self._operations.is_closed:
             return
-        # A branch that still cleans up keeps the usual time for that.
+        # The root is cancelled only if none of the function's own code is ready to run, and no timer or busy branch is
+        # left. So a branch that still cleans up keeps the usual time for that.
         if activity_of(self._attempt, TURNS) <= Activity.STEP and not has_foreign_work(self._attempt, {root}):
             root.cancel()
 
@@ -189,5 +201,5 @@ LINGER_STEPS = 32
 LINGER_PER_STEP = 0.01
 LINGER_SHARE = 0.25
 
-#: The time in seconds after which an attempt that such work keeps awake lends its slot.
+#: The time in seconds after which an attempt lends its slot, if work outside of steps delays its suspension.
 LEND_DELAY = 0.2

@@ -2,6 +2,9 @@
 //!
 //! `tenure top` shows the nodes, task types and running tasks on one screen. A *snapshot* here is the result of one
 //! round of requests to the cluster, and is unrelated to the snapshots of the log.
+//!
+//! `take` applies an update from the cluster, `press` handles a key, and `lines` draws the screen: the `head`, the
+//! tables of `nodes`, `kinds` (task types) and full `limits`, and the running `tasks`.
 
 use std::cmp::Reverse;
 use std::time::{Duration, Instant};
@@ -136,7 +139,7 @@ impl TopView {
         self.selected = task.map(|task| task.id.clone()).unwrap_or_default();
     }
 
-    /// Returns the place of the selected task, if it still runs.
+    /// Returns the index of the selected task, if it still runs.
     fn position(&self) -> Option<usize> {
         self.snapshot.running.iter().position(|task| task.id == self.selected)
     }
@@ -237,6 +240,7 @@ impl TopView {
         if members.len() > fleet::SMALL_MAX {
             members.order_by_key(fleet::FleetRow::rank);
         } else {
+            // `false` sorts first, so the nodes that are not alive come first.
             members.order_by_key(|member| member.item.state == Some(Presence::Alive));
         }
         let row = |member: &Member| {
@@ -314,11 +318,11 @@ impl TopView {
 
 /// Returns a table with at most this many rows, and an empty line after it.
 fn table(head: &[&str], mut rows: Vec<Vec<String>>, max: usize, output: &Output) -> Vec<String> {
-    let left = rows.len().saturating_sub(max);
+    let omitted = rows.len().saturating_sub(max);
     rows.truncate(max);
     let mut lines = output.table_lines(head, &rows);
-    if left > 0 {
-        lines.push(output.paint(Paint::Dim, &format!("{} {left} more", output.symbol("…"))));
+    if omitted > 0 {
+        lines.push(output.paint(Paint::Dim, &format!("{} {omitted} more", output.symbol("…"))));
     }
     lines.push(String::new());
     lines
@@ -326,8 +330,8 @@ fn table(head: &[&str], mut rows: Vec<Vec<String>>, max: usize, output: &Output)
 
 /// Returns true if no further task can start under a limit.
 fn is_full(limit: &Limit) -> bool {
-    let has_none = |used: u64, max: Option<u32>| max.is_some_and(|max| used >= u64::from(max));
-    limit.is_set && (has_none(limit.running, limit.at_once) || has_none(limit.started, limit.starts))
+    let is_used_up = |used: u64, max: Option<u32>| max.is_some_and(|max| used >= u64::from(max));
+    limit.is_set && (is_used_up(limit.running, limit.at_once) || is_used_up(limit.started, limit.starts))
 }
 
 /// Returns the part of the slots that is taken, as a bar and a number.

@@ -50,11 +50,13 @@ impl LineCounts {
             _ => self.failed += u64::from(ended.failure.is_some()),
         }
         self.may_need_json |= ended.may_need_json;
+        // A shell exits with 127 if it does not find the program.
         self.lacks_program |= ended.output.report.exit_code == Some(127) && !ended.lacks_directory;
         self.lacks_directory |= ended.lacks_directory;
         self.retried += u64::from(ended.was_retried);
         self.interrupted += u64::from(ended.was_interrupted);
         self.repeated += u64::from(ended.attempts > 1 && !ended.was_retried && !ended.was_interrupted);
+        // `lack` is set if the line's output is missing or incomplete.
         self.truncated += u64::from(is_cut && ended.lack.is_none());
         self.incomplete += u64::from(ended.lack.is_some());
     }

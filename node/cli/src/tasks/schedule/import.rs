@@ -3,6 +3,10 @@
 //! A *job* here is one line of a crontab, and is unrelated to `tenure job`. The name of its schedule is derived from
 //! the line, so importing the same crontab again replaces the schedules and adds no duplicates. A job's `order` is its
 //! command.
+//!
+//! `run` reads the crontabs (`Args::jobs`), builds a schedule for each job (`Args::schedule`), adds these schedules,
+//! and then removes outdated ones. A `Planned` is a job with the name of its schedule. Its `place` is its position in
+//! the crontab, for messages, and its `former_name` is the name that earlier releases gave to the same schedule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -74,6 +78,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     let has_old_nodes = !knows_places(cluster).await?;
     let wanted = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
     let existing = existing_schedules(cluster).await?;
+    // Identical jobs get the suffixes `-2`, `-3` and so on, so that their names differ.
     jobs::number(&mut jobs, &existing);
     if has_old_nodes {
         output.note(
@@ -91,6 +96,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
             let advice = "to run both, give each crontab its own --name";
             output.note(format!("{}: {other_crontab} has the same job, and it runs only once; {advice}", job.place));
         }
+        // The schedule that an earlier import has created for this job, possibly under another name.
         let earlier = changes::earlier(job, schedule, &existing);
         let changes = earlier.map(|earlier| changes::between(earlier, schedule)).unwrap_or_default();
         if args.dry_run {
@@ -199,10 +205,10 @@ impl Args {
         // A directory also matches the crontabs that have been deleted from it.
         let directory_of =
             |crontab: &'a str| crontab.rsplit_once('/').filter(|_| self.name.is_none()).map(|(directory, _)| directory);
-        let is_ours =
+        let is_imported_crontab =
             |crontab: &'a str| names.iter().any(|name| name == crontab || directory_of(crontab) == Some(name));
         let wanted: BTreeSet<_> = jobs.iter().map(|job| &job.name).collect_tree();
-        let ours = existing.values().filter(|known| known.crontab.as_deref().is_some_and(is_ours));
+        let ours = existing.values().filter(|known| known.crontab.as_deref().is_some_and(is_imported_crontab));
         ours.map(|known| &known.name).filter(|name| !wanted.contains(name)).collect()
     }
 }

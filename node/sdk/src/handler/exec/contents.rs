@@ -4,6 +4,9 @@
 //! and records the state of the files. When the command has ended, it compares that state to list the new and changed
 //! files below `out`. An *archive* here is a tar file.
 //!
+//! `unpack` runs before the command, and `list_returned` after it. `first_new_name` and `first_split_link` find reasons
+//! for warnings. A *name* is a path relative to the directory, and a *stamp* is the metadata that shows a write.
+//!
 //! # Invariants
 //!
 //! * A sent file that the command has not changed is not returned, because it could replace a newer version on the

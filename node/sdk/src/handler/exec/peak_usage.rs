@@ -4,6 +4,9 @@
 //! at intervals, and `watch` returns when they exceed the limit, so that the caller can kill them. The *leader* is the
 //! command's first process, which leads its Unix session. A *mark* is a number that all its descendants inherit.
 //!
+//! `watch` asks a `Pacer` for a turn, and the pacer runs `sampled` on another thread. Where `platform::is_portable` is
+//! true, as on macOS, no samples are taken.
+//!
 //! # Invariants
 //!
 //! * A command is killed only for its own memory pages. Pages that its processes share are counted once.
@@ -94,7 +97,8 @@ impl PeakUsage {
         self.cpu_time = self.cpu_time.max(Some(sample.cpu_time));
         self.has_hidden |= sample.has_hidden;
         let limit = self.limit.unwrap_or(u64::MAX);
-        // The kernel's cheap counter is accurate enough to report a peak, but not to justify a kill.
+        // `memory_of_largest` is the kernel's cheap counter for the largest process. It is accurate enough to report a
+        // peak, but not to justify a kill.
         if sample.memory_of_largest <= limit {
             self.peak_memory = self.peak_memory.max(sample.memory_of_largest);
         }
@@ -144,6 +148,7 @@ impl Pacer {
             let begin = thread_time();
             (sample(), thread_time().saturating_sub(begin))
         });
+        // A slow sample releases the lock, so that the other commands can be sampled meanwhile.
         let Ok(result) = timeout(SLOW_SAMPLE, &mut work).await else {
             drop(next);
             return work.await.ok();

@@ -3,6 +3,10 @@
 //! For `tenure run --send src --return out -- make`, the node creates an empty directory, unpacks `src` into it, runs
 //! the command there, stores `out` as an archive, and removes the directory.
 //!
+//! The caller runs `Workspaces::prepare` before the command, and `Workspace::finish` after it. `exec` is the command's
+//! description: `send` has the hashes of its uploads, and `returned` has the paths to return. An *archive* here is a
+//! tar file, and the *store* is the place in which this worker keeps outputs.
+//!
 //! # Invariants
 //!
 //! * Each attempt has its own copy of the files, so a command that changes them affects no other attempt.
@@ -124,6 +128,7 @@ impl Workspace {
         store: Option<&Arc<OutputStore>>,
         cx: &TaskCx,
     ) -> Result<Option<OutputFile>, TaskError> {
+        // There is nothing to return, and neither warning of `warning_about` can apply.
         if !is_silent && !self.contents.returns_any() && self.contents.unpacked.link_groups.is_empty() {
             return Ok(None);
         }

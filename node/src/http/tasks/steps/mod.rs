@@ -6,6 +6,11 @@
 //!
 //! The log checks the fencing token of a request, so any node serves it, whether or not it runs the attempt.
 //!
+//! Most handlers parse their body with `read`, whose second argument is an example for the error message, and convert
+//! it into a `StepAction`. `body::counted` first checks the number of items in a body that may be large. `state.answer`
+//! awaits a call to the cluster and converts its error, and `naming_task` adds the task's id to an error. A `Calendar`
+//! converts cluster times into dates.
+//!
 //! # Invariants
 //!
 //! * A request with a fencing token takes one commit. Its response has no dates, because they could need another query.
@@ -147,6 +152,7 @@ async fn blame(
     change_for_attempt(&state, &headers, (id, name), StepAction::Blame { fence: Fence(fence) }).await
 }
 
+/// Begins a step that waits, for example for a time or a signal.
 async fn wait(
     state: HttpState,
     headers: HeaderMap,
@@ -197,6 +203,7 @@ async fn change_existing(
     changed.map_err(|why| if why.code == Code::NotFound { missing } else { why })
 }
 
+/// Submits child tasks of a step. A step with many children sends them in several requests.
 async fn children(
     state: HttpState,
     headers: HeaderMap,
@@ -232,6 +239,7 @@ async fn signal(
     change_for_client(&state, &headers, step, action).await
 }
 
+/// Adds a signal to the task's queue for this name.
 async fn queue(
     state: HttpState,
     headers: HeaderMap,
@@ -270,6 +278,7 @@ async fn start(
     Ok(answer)
 }
 
+/// Resumes a paused task with a *remedy*, such as a new value for a step. A preview only returns the warning.
 async fn resume(
     state: HttpState,
     headers: HeaderMap,

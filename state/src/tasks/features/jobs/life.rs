@@ -6,6 +6,11 @@
 //!
 //! The *members* of a job are its tasks. `Expire` is the command that the master proposes when work in the state is
 //! due, and `maintain_jobs` is its part for jobs. Codes such as J9 name rules in `docs/internals/rules.md`.
+//!
+//! A job is *closed* once no further members may be added. Its *owner* is the workflow task whose children it holds, if
+//! any, and its *room* is the number of further members that may start. `Step` is the context in which one command is
+//! applied, and is unrelated to the steps of workflows. A pair `(id, n)` is the member of a job with the number `n`,
+//! which counts from 1.
 
 use super::records::{Job, MaintenanceStep, MemberPhase, Status};
 use super::{JobStop, Jobs, PORTION};

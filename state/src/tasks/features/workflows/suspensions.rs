@@ -9,6 +9,10 @@
 //! *pauses* if it cannot continue, for example because it cannot read a stored value, and is tried again later; a
 //! `Hold` is a pause that lasts until a client ends it. It *restarts* to begin again with new steps. The *standing* of
 //! a task records that it sleeps or is paused.
+//!
+//! A parameter called `step` is the context in which the command is applied, whereas `name` and `pause.step` name steps
+//! of the workflow. `suspend` calls `begin_sleep`, `begin_pause` or `restart`, and then `wait`, which ends the grant
+//! and makes the task pending.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,12 +45,19 @@ impl Tasks {
             Suspension::Pause(pause) => {
                 // Another worker may have code with which the task can continue, so the next attempt prefers one.
                 self.pass_on_after_pause(id, grant);
-                self.begin_pause(attempt, pause, false, now)
+                let needs_remedy = false;
+                self.begin_pause(attempt, pause, needs_remedy, now)
             }
-            Suspension::Hold(pause) => self.begin_pause(attempt, pause, true, now),
+            Suspension::Hold(pause) => {
+                let needs_remedy = true;
+                self.begin_pause(attempt, pause, needs_remedy, now)
+            }
             Suspension::Restart(restart) => match self.restart(id, &restart, metadata, step) {
                 Ok(()) => now,
-                Err(pause) => self.begin_pause(attempt, pause, false, now),
+                Err(pause) => {
+                    let needs_remedy = false;
+                    self.begin_pause(attempt, pause, needs_remedy, now)
+                }
             },
         };
         self.workflows.suspensions += 1;

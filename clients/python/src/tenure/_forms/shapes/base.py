@@ -3,6 +3,10 @@
 A *shape* is a parsed annotation. It restores the types that a value loses as JSON: for example, the shape of
 ``tuple[int, date]`` turns a list with a number and a string back into a tuple with a date. The sender runs the same
 pass before it encodes a value, to find out what the receiver could not restore.
+
+A pass is one call of ``Shape.restore``, which collects its findings in ``Notes``. A *part* is the value or anything
+nested in it. A *misfit* is a part of the wrong type, and a *loss* is a part whose type the receiver cannot restore.
+``PLAIN`` has the classes of JSON's scalars, such as ``str`` and ``int``.
 """
 
 from __future__ import annotations
@@ -179,9 +183,11 @@ class OneOf(Shape):
         if len(self._members) == 1:
             return self._members[0].restore(value, notes)
         member, restored, found = self._closest(value, notes)
+        # The value as a whole fits no member, so the message names the union instead of one member.
         if found.misfit and found.mismatched_part is value:
             return notes.reject(value, self.name, is_doubtful=found.is_doubtful)
         notes.add(found)
+        # The sender checks that the receiver, which sees only the JSON, will choose the same member.
         if notes.is_sending and not found.misfit and member is not self._received_as(value, notes):
             notes.is_ambiguous = True
         return restored
@@ -201,6 +207,7 @@ class OneOf(Shape):
         if errors and all(found.misfit for _, _, found in tried):
             raise errors[0]
         # Prefers a member that fits, then one that only a part of the value does not fit, then the lowest distance.
+        # Each element of `tried` is (member, restored value, findings), so index 2 is the findings.
         closest = min(tried, key=lambda it: (bool(it[2].misfit), it[2].mismatched_part is value, it[2].distance))
         closest[2].is_doubtful = bool(closest[2].misfit) and any(found.is_doubtful for _, _, found in tried)
         return closest

@@ -53,7 +53,7 @@ impl JoinedFileDetector {
                 JoinedFileSign::PossibleHeader
             }));
         }
-        // Another file may have another separator, too.
+        // Another file may have another separator, too. So `parts` are the cells, split at every usual separator.
         let parts = names(row.cells.iter().flat_map(|cell| cell.split(|byte| b",;\t".contains(byte))));
         let header_words = self.words.iter().filter(|word| parts.contains(word) || is_in_row(word)).count();
         // The row differs from the header, but is clearly a header too: it has all of the header's words, or it begins
