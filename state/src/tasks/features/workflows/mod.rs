@@ -27,7 +27,7 @@
 //! | `order` | the order in which steps end, and the steps that a worker lacks |
 //! | `children`, `former_children` | the jobs of steps, and the children that a replay continues |
 //! | `suspensions`, `restarts` | the end of an attempt whose task continues |
-//! | `unread`, `remedies` | the ways out of a pause |
+//! | `remedies` | the ways out of a pause |
 //! | `closing`, `replays` | the end of a task, and the steps that a new task takes over |
 //! | `child_keys`, `retired_keys`, `serial_runs` | the keys of children, of undone work and of schedules |
 //!
@@ -60,7 +60,6 @@ mod steps;
 mod suspensions;
 mod tries;
 mod undelivered;
-mod unread;
 mod waits;
 mod wins;
 mod withdrawals;

@@ -10,10 +10,10 @@
 
 use bytes::Bytes;
 
-use super::records::StoredStep;
-use super::steps::TargetStep;
-use super::{StepOutcome, StepRecord, Workflows};
 use crate::tasks::Tasks;
+use crate::tasks::features::workflows::records::StoredStep;
+use crate::tasks::features::workflows::steps::TargetStep;
+use crate::tasks::features::workflows::{StepOutcome, StepRecord, Workflows};
 use crate::types::{ClusterTime, TaskId};
 use crate::version::Version;
 use crate::{Refused, Step};
@@ -21,7 +21,12 @@ use crate::{Refused, Step};
 impl Tasks {
     /// Marks the signal of the step at which an attempt pauses as unread, and returns the timeout of its wait. Does
     /// nothing if the step has no signal, or if a later step depends on it.
-    pub(super) fn note_unread(&mut self, task: TaskId, name: &str, attempt: u32) -> Option<ClusterTime> {
+    pub(in crate::tasks::features::workflows) fn note_unread(
+        &mut self,
+        task: TaskId,
+        name: &str,
+        attempt: u32,
+    ) -> Option<ClusterTime> {
         let wait = self.workflows.step(task, name).filter(|_| self.version >= Version::V9)?.clone();
         if !self.workflows.has_signal(task, &wait.record)
             || self.workflows.was_used_earlier(task, &wait.record, attempt)
@@ -34,7 +39,7 @@ impl Tasks {
 
     /// Returns the wait at whose unread signal a task is paused. `name` must be the name of that wait or, if it was a
     /// race between several signals, of the signal that has won.
-    pub(super) fn unread_wait(&self, task: TaskId, name: &str) -> Option<StoredStep> {
+    pub(in crate::tasks::features::workflows) fn unread_wait(&self, task: TaskId, name: &str) -> Option<StoredStep> {
         let wait = self.workflows.step(task, &self.workflows.pause_of(task)?.step)?;
         let is_named = wait.record.name == name || wait.record.winner.as_deref() == Some(name);
         let is_unread = wait.record.unread_by == Some(self.records[&task].record().attempts);
@@ -42,7 +47,7 @@ impl Tasks {
     }
 
     /// Replaces an unread signal by another value, and ends the pause.
-    pub(super) fn replace_unread(
+    pub(in crate::tasks::features::workflows) fn replace_unread(
         &mut self,
         target: TargetStep<'_>,
         wait: StoredStep,
@@ -59,7 +64,7 @@ impl Tasks {
 
 impl Workflows {
     /// Lets a wait with an unread signal time out.
-    pub(super) fn drop_unread(&mut self, task: TaskId, name: &str, now: ClusterTime) {
+    pub(in crate::tasks::features::workflows) fn drop_unread(&mut self, task: TaskId, name: &str, now: ClusterTime) {
         self.edit(task, name, |StoredStep { record, .. }| {
             (record.winner, record.unread_by) = (None, None);
             record.end(StepOutcome::Elapsed, now);

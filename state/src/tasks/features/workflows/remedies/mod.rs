@@ -9,6 +9,8 @@
 //! its changes. `StoredStep` and `TargetStep` concern a step of the workflow. A *round* is the part of a workflow
 //! between two restarts. A *race* is a wait for the first of several events.
 
+mod unread;
+
 use bytes::Bytes;
 
 use super::records::StoredStep;
