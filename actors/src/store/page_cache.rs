@@ -1,4 +1,4 @@
-//! The check that a file has the same content on the disk as in the page cache, and its repair. The store runs it for
+//! The check that a file has the same content on the disk as in Linux's cache, and its repair. The store runs it for
 //! the log and the journal when it opens a data directory.
 //!
 //! After a failed fsync, Linux keeps the unwritten pages in its cache and marks them as clean. It reports the error

@@ -53,7 +53,7 @@ class Claim(Generic[G]):
     guard: type[G]
     #: The caller's session. Without one, each try opens a session, which ends with the guard.
     session: Session | None
-    #: Opens a session within a timeout, or within that of the client for ``None``.
+    #: Opens a session within a timeout, or within the timeout of the client for ``None``.
     open_session: Callable[[float | None], Session]
 
     def take(self, wait: float | timedelta | None) -> G:

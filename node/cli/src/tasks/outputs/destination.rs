@@ -91,7 +91,7 @@ enum FileAction {
 /// The line and the archive from which returned files come.
 #[derive(Clone)]
 pub(super) struct FileOrigin {
-    /// The input line, counted from 1, or 0 for a task that is fetched by itself.
+    /// The input line, counted from 1, or 0 for a task that is fetched alone.
     pub(super) line: u64,
     /// A text that tells the archive from all others of its job.
     pub(super) archive: String,

@@ -34,7 +34,7 @@
 //! # Invariants
 //!
 //! * The outcome of a step never changes, and only the live attempt stores one (W1 in `docs/internals/rules.md`).
-//!   The exceptions are `restarts`, `unread`, `remedies` and `withdrawals`.
+//!   The exceptions are `restarts`, `remedies` and `withdrawals`.
 //! * A sleeping task is in no queue of the master, and has no permits (W4).
 //! * The record of a closing task stays. The rows of a removed task are removed in batches.
 //! * Sizes and indexes follow from the rows and the tasks, so a snapshot does not store them.

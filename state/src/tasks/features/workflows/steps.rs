@@ -80,7 +80,7 @@ impl State {
         let pauses = &Pauses::default();
         let target = TargetStep { task, name, allowance: self.allowance_for_steps(task, growth, pauses) };
         let is_draining = !matches!(action, StepAction::Signal(_) | StepAction::Skip) && self.is_draining(task);
-        // The action may replace a queued signal that the handler could not read (see `unread`). Such a signal has no
+        // The action may replace a queued signal that the handler could not read (see `remedies`). Such a signal has no
         // step of its own, so the response then has the wait that took it.
         let unread = self.tasks.unread_wait(task, name).map(|wait| wait.record.name);
         // `metadata` has the keys and counters that the effects of a step may write.
