@@ -7,6 +7,10 @@
 //! A certificate names its process in a URI, such as `tenure://photos/00000000000000a1?role=member`. After the
 //! handshake, a peer introduces itself in a hello message, and the link checks that claim against the URI
 //! ([`Stream::contradicts`]).
+//! The `Keyring` holds the current keys of the process, a `KeySet`. While the secret is being replaced, that set has
+//! several secrets: the first one issues the certificate, and all of them are trusted. The keyring also records the
+//! handshakes that fail because of a wrong clock (`date_failures`) or another secret (`secret_failures`).
+//!
 //!
 //! # Invariants
 //!
@@ -59,7 +63,7 @@ pub struct Tls {
 pub struct Stream<S> {
     inner: TlsStream<S>,
     /// True if the certificates of an organisation are in use. They need not name a process.
-    is_nameless: bool,
+    may_lack_name: bool,
     /// On the side that has opened the connection: its keyring, and the keys of the handshake. In TLS 1.3, this side
     /// learns only from a later read that its certificate was refused, and then tells the keyring.
     dialled_with: Option<(Arc<Keyring>, Arc<KeySet>)>,
@@ -125,7 +129,7 @@ impl Tls {
     pub async fn accept<S: AsyncRead + AsyncWrite + Unpin>(&self, stream: S) -> io::Result<Stream<S>> {
         let issued = self.issued()?;
         let inner = issued.acceptor.accept(stream).await.inspect_err(|error| self.keyring.date_failures.note(error))?;
-        Ok(Stream { inner: inner.into(), is_nameless: issued.keys.are_nameless(), dialled_with: None })
+        Ok(Stream { inner: inner.into(), may_lack_name: issued.keys.are_nameless(), dialled_with: None })
     }
 
     /// Does the handshake with a worker that has no valid certificate. The other side proves only that it has the
@@ -153,7 +157,7 @@ impl Tls {
         let inner = inner.inspect_err(|error| self.keyring.secret_failures.note(error));
         let inner = inner.inspect_err(|error| self.keyring.date_failures.note(error))?.into();
         let dialled_with = Some((self.keyring.clone(), issued.keys.clone()));
-        Ok(Stream { inner, is_nameless: issued.keys.are_nameless(), dialled_with })
+        Ok(Stream { inner, may_lack_name: issued.keys.are_nameless(), dialled_with })
     }
 
     /// Returns the current certificate. Issues a new one if that is necessary.
@@ -182,7 +186,7 @@ impl fmt::Debug for Tls {
 impl<S> Stream<S> {
     /// Wraps either end of a stream between a member and a worker that asks for credentials.
     pub(crate) fn of_member(inner: TlsStream<S>) -> Self {
-        Self { inner, is_nameless: false, dialled_with: None }
+        Self { inner, may_lack_name: false, dialled_with: None }
     }
 
     /// Tells the keyring if a read has failed because the other side has refused the certificate of this one.
@@ -192,6 +196,7 @@ impl<S> Stream<S> {
         keyring.secret_failures.note(error);
         let error = error.get_ref().and_then(|inside| inside.downcast_ref());
         if matches!(error, Some(Error::AlertReceived(AlertDescription::UnknownCA))) {
+            // The peer does not know this secret. A client then tries the next one in its file.
             keyring.try_next_secret(keys);
         }
     }
@@ -221,7 +226,7 @@ impl<S> Stream<S> {
         let certificate = certificates.first().and_then(|der| webpki::EndEntityCert::try_from(der).ok());
         let names: Vec<&str> = certificate.iter().flat_map(|certificate| certificate.valid_uri_names()).collect();
         let ours: Vec<&str> = names.into_iter().filter(|uri| uri.starts_with(SCHEME)).collect();
-        let is_proven = ours.contains(&name.0.as_str()) || (self.is_nameless && ours.is_empty());
+        let is_proven = ours.contains(&name.0.as_str()) || (self.may_lack_name && ours.is_empty());
         let found: String = ours.first().unwrap_or(&"no node").escape_default().take(SHOWN_NAME_MAX).collect();
         (!is_proven).then(|| format!("it shows the certificate of {found}"))
     }

@@ -11,6 +11,10 @@
 //! * foca keeps only a sample of the members (`neighbours`), and the timers follow the size of the cluster (`pace`).
 //! * Voters relay probes (`relay`).
 //! * Absent members are forgotten and not learned again (`forgetting`).
+//! Every input enters through `Engine::step`. foca puts the packets, timers and notifications that it wants into
+//! `outbox`. After a call into foca, `process_foca_changes` updates the *view*, the member list that the application
+//! sees, and `flush` carries out the outbox. A *push-pull* is an exchange of member tables between two nodes.
+//!
 //!
 //! A *seed* is an address that the node contacts to join. A *row* is one member's state in foca's table or in a packet.
 //! An *item* is another fact that gossip carries, such as a node's tags. foca's table has only the sampled members, so
@@ -23,7 +27,7 @@
 //!
 //! # Invariants
 //!
-//! * The same inputs at the same times with the same seed give the same outputs.
+//! * The same inputs at the same times with the same random seed give the same outputs.
 //! * No input causes a panic, and every table and queue has a bound.
 //! * After its leave message, the engine ignores everything that arrives. Otherwise foca would join the cluster again.
 //! * The node renews its identity only if another node considers the old one down.
@@ -305,6 +309,7 @@ impl Engine {
         let is_outdated = |peer: &MemberRecord| *peer.id > header.src || (*peer.id == header.src && !peer.is_active());
         let is_valid = header.dst == *self.me() && !self.peers.get(header.src.node).is_some_and(is_outdated);
         self.load(header.src.node);
+        // `admit` decides whether foca gets a report, and if so loads the member that it is about.
         rows.retain(|row| is_valid && self.admit(row));
         let (me, is_congested) = (self.me().node, self.is_congested());
         // If foca's queue of reports is full, reports about other nodes are applied but not gossiped. Push-pull spreads
@@ -319,10 +324,13 @@ impl Engine {
             self.count(outcome);
         }
         if !withheld.is_empty() {
-            self.apply(withheld, false);
+            let is_spread = false;
+            self.apply(withheld, is_spread);
             self.sync_soon(now);
         }
         self.process_foca_changes(now, effects);
+        // A probe was answered through another member. This may show that the node is *confined*, which means that it
+        // reaches only the voters directly (see `relay`).
         if is_valid && let foca::Message::ForwardedAck { origin, probe_number } = header.message {
             let was_confined = self.is_confined();
             self.on_relayed_ack(origin, probe_number);
@@ -342,7 +350,8 @@ impl Engine {
         let outcome = self.foca.handle_data(header, &mut self.outbox);
         self.count(outcome);
         if is_valid {
-            self.apply(rows, true);
+            let is_spread = true;
+            self.apply(rows, is_spread);
             items.into_iter().for_each(|item| self.add_broadcast(item));
         }
     }

@@ -81,8 +81,8 @@ impl ClusterResponses {
     }
 }
 
-/// A reason why nodes are not ready.
-struct Problem<'a> {
+/// The nodes that are not ready for the same reason, and the remedy.
+struct UnreadyNodes<'a> {
     /// The names of the nodes.
     nodes: Vec<&'a str>,
     hint: Option<&'a str>,
@@ -90,20 +90,20 @@ struct Problem<'a> {
 
 /// Judges the conditions for readiness. Nodes with the same problem share a finding.
 fn judge_unready(answers: &[NodeResponses]) -> Vec<Finding> {
-    let mut problems: BTreeMap<(&str, &str), Problem<'_>> = BTreeMap::new();
+    let mut problems: BTreeMap<(&str, &str), UnreadyNodes<'_>> = BTreeMap::new();
     for NodeResponses { status, .. } in answers {
         // A node without a master gives the remedy only once, for all conditions.
         let general = status.waits_for.as_ref().and_then(|wait| wait.hint.as_deref());
         for unready in &status.unready {
             let problem = problems.entry((unready.check.as_str(), unready.why.as_str()));
             let hint = unready.hint.as_deref().or(general);
-            problem.or_insert_with(|| Problem { nodes: Vec::new(), hint }).nodes.push(&status.label);
+            problem.or_insert_with(|| UnreadyNodes { nodes: Vec::new(), hint }).nodes.push(&status.label);
         }
     }
     if problems.is_empty() {
         return vec![Finding::new(FindingLevel::Ok, "ready", "nodes that are ready", answers.len().to_string())];
     }
-    let judged = problems.into_iter().map(|((check, why), Problem { nodes, hint })| {
+    let judged = problems.into_iter().map(|((check, why), UnreadyNodes { nodes, hint })| {
         // The condition `seat` fails while a node does not have its final role, for example because it may have to
         // replace a voter. Such a node works, so this is only a warning.
         let level = if check == "seat" { FindingLevel::Warning } else { FindingLevel::Fault };
@@ -154,6 +154,7 @@ fn judge_voters(roster: &RosterStatus, problems: &[ClusterProblem]) -> Vec<Findi
 fn judge_voter_placement(voters: &[Seat], members: &[Member]) -> Vec<Finding> {
     let zones: Vec<&str> = voters.iter().filter_map(|seat| seat.zone.as_deref()).collect();
     let has_other = |zone: &str| members.iter().filter_map(|member| member.zone.as_deref()).any(|other| other != zone);
+    // A zone with a majority of the voters is worth a warning only if the cluster has a node in another zone.
     let crowded = majority_zone(&zones, voters.len()).filter(|(zone, _)| has_other(zone)).map(|(zone, count)| {
         Finding::new(
             FindingLevel::Warning,
@@ -263,7 +264,8 @@ fn judge_quota(quota: &Quota) -> Vec<Finding> {
     ]
 }
 
-/// Returns the finding for a problem of the infrastructure. It is a fault only if the cluster cannot work around it.
+/// Returns the finding for a problem that the cluster reports itself, or `None` unless it concerns the infrastructure.
+/// It is a fault only if the cluster cannot work around it.
 fn judge_problem(problem: ClusterProblem) -> Option<Finding> {
     let ClusterProblem { code, severity, message, hint, .. } = problem;
     let (check, subject) = match code {

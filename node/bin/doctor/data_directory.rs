@@ -24,7 +24,7 @@ struct DirectoryOwner {
     /// The id of the user that runs the node: normally the owner of the directory.
     user: u32,
     mode: u32,
-    is_folder: bool,
+    is_directory: bool,
     /// True if the directory belongs to root, and its group may write. This is how a container gets a volume.
     is_volume: bool,
     /// The owner of a file in the directory, if it is another user.
@@ -34,12 +34,13 @@ struct DirectoryOwner {
 impl DirectoryOwner {
     /// The first argument has the owner and the mode of the directory. `files` has the owners of the files in it, and
     /// `caller` is the user who runs this command.
-    fn new((user, mode): (u32, u32), is_folder: bool, files: &[u32], caller: u32) -> Self {
-        let is_volume = user == 0 && mode & 0o020 != 0;
+    fn new((user, mode): (u32, u32), is_directory: bool, files: &[u32], caller: u32) -> Self {
+        let may_group_write = mode & 0o020 != 0;
+        let is_volume = user == 0 && may_group_write;
         // A volume belongs to root, so the node's user is taken from the files in it, or else is the caller.
         let user = if is_volume { files.iter().copied().find(|owner| *owner != 0).unwrap_or(caller) } else { user };
         let foreign_owner = files.iter().copied().find(|owner| *owner != user);
-        Self { user, mode: mode & 0o777, is_folder, is_volume, foreign_owner }
+        Self { user, mode: mode & 0o777, is_directory, is_volume, foreign_owner }
     }
 }
 
@@ -59,7 +60,7 @@ impl DirectoryState {
         let path = self.path.display().to_string();
         let mut findings = match &self.owner {
             Ok(None) => Vec::new(),
-            Ok(Some(owner)) if !owner.is_folder => {
+            Ok(Some(owner)) if !owner.is_directory => {
                 let file =
                     Finding::new(FindingLevel::Fault, "folder", &path, "not a directory").should_be("a directory");
                 return vec![file.remedy("choose another directory with --data")];

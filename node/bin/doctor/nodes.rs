@@ -44,6 +44,7 @@ impl NodeSurvey {
     /// Asks the nodes at the addresses of `client`, and at most [`ASKED_MAX`] members that can be reached from here.
     pub(super) async fn ask(client: &Cluster, members: &[Member]) -> Self {
         let (alive, skipped) = sample(members);
+        // The members that have an HTTP address which works from here, each as that address and its node id.
         let reachable = |member: &&Member| Some((address(member)?, member.node.clone()));
         let targets: Vec<(String, String)> = alive.iter().filter_map(reachable).collect();
         let member_addresses: BTreeSet<&str> = targets.iter().map(|(address, _)| address.as_str()).collect_tree();
@@ -103,6 +104,7 @@ impl NodeResponses {
 /// address costs no request, so it counts as checked, and is later reported as unreachable from here.
 fn sample(members: &[Member]) -> (Vec<&Member>, Vec<&Member>) {
     let mut reachable = 0;
+    // `contacts` returns the living members, beginning with those that store the log.
     let (mut checked, skipped): (Vec<&Member>, Vec<&Member>) = contacts(members).into_iter().partition(|member| {
         let has_address = address(member).is_some();
         reachable += usize::from(has_address);

@@ -43,21 +43,22 @@ pub(super) async fn check(listen: &str, http: &str, client: &Cluster) -> Ports {
         Ok(address) => bound(TcpListener::bind(address)),
         Err(error) => refused(&error),
     };
-    // Each request may take as long as `client` waits.
-    let (answering, has_node, serves_http) = tokio::join!(
+    // Each request may take as long as `client` waits, so they run concurrently.
+    let (http_node, has_node, serves_http) = tokio::join!(
         async { if http_status == PortStatus::Taken { node(http, client).await } else { None } },
         async { link == PortStatus::Taken && identify(listen, client).await == PeerProgram::Node },
         async { http_status == PortStatus::Taken && identify(http, client).await == PeerProgram::Http },
     );
     let link = if has_node {
-        let name = answering.as_ref().and_then(|node| node.name_of(listen));
+        let name = http_node.as_ref().and_then(|node| node.name_of(listen));
         PortStatus::Node(name.unwrap_or_else(|| "a node".to_owned()))
     } else {
         link
     };
-    let http_status = match answering {
+    let http_status = match http_node {
         Some(node) => PortStatus::Node(node.name),
-        // It wants a token or HTTPS, and this command has no credentials for it.
+        // The program serves HTTP, but gave no status. It wants a token or HTTPS, and this command has no credentials
+        // for it.
         None if serves_http => PortStatus::Node("a node".to_owned()),
         None => http_status,
     };

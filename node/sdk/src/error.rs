@@ -1,5 +1,9 @@
 //! Errors, grouped by the reaction that the caller can choose.
 //!
+//! The conversions in this file follow the path of a failure. `CallError` comes from the client's state machine, if a
+//! call gets no answer, and `Refused` is a refusal by the replicated state. Both become an `Error`. For HTTP and the
+//! command line, an `Error` becomes a `Diagnostic`, which has a stable code, a message and a hint.
+//!
 //! # Invariants
 //!
 //! * [`Error::maybe_applied`] returns false only if the call certainly had no effect.
@@ -328,6 +332,7 @@ impl From<Refused> for Error {
             Refused::Ended => Self::Ended,
             Refused::Held { fence } => Self::Held { fence },
             Refused::NotHeld { current } => Self::NotHeld { current },
+            // These refusals carry a numeric code, for which `in_words` has the message.
             Refused::Coded(refusal) => match JobRefusal::of(&refusal) {
                 Some(refusal) => Self::Job(refusal),
                 None if matches!(refusal.code, RefusalCode::JOB_QUOTA | RefusalCode::PREFIX_QUOTA) => {

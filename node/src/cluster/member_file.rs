@@ -3,6 +3,9 @@
 //!
 //! The file is only a hint: addresses to try at the next start. The links check the identity of each node, and the log
 //! determines whether this node is in a cluster.
+//! `keep_updated` runs beside the node. Whenever gossip reports a change, it lets `SavedMembers::update` compute the
+//! new list, and writes the file if the list differs.
+//!
 //!
 //! # Invariants
 //!
@@ -120,7 +123,7 @@ struct SavedMembers {
 #[derive(Clone, Copy)]
 struct GossipedMember {
     /// Its line in the file.
-    known: SavedMember,
+    line: SavedMember,
     /// Its role in the log. `None` until it says that it is in a cluster.
     part: Option<Part>,
     is_active: bool,
@@ -131,7 +134,7 @@ struct GossipedMember {
 impl GossipedMember {
     fn new(member: &membership::Member, cluster: ClusterId) -> Self {
         Self {
-            known: SavedMember { node: member.node, gossip: member.addr, link: member.link },
+            line: SavedMember { node: member.node, gossip: member.addr, link: member.link },
             part: member.tags.contains_key(member_tags::CLUSTER).then(|| member_tags::part(member)),
             is_active: member.state.is_active(),
             is_foreign: member_tags::foreign_cluster(member, cluster).is_some(),
@@ -149,13 +152,13 @@ impl SavedMembers {
     /// The new list consists of the nodes that hold the log, then the old lines that are still useful, and then as many
     /// other live members as the sample still needs.
     fn update(&mut self, seen: &[GossipedMember]) -> bool {
-        let find = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.known.node).ok().map(|at| seen[at]);
+        let find = |node: NodeId| seen.binary_search_by_key(&node, |seen| seen.line.node).ok().map(|at| seen[at]);
         let of_this_cluster = || seen.iter().filter(|seen| !seen.is_foreign);
         let is_address_taken =
-            |link: SocketAddr| of_this_cluster().any(|seen| seen.is_active && seen.known.link == link);
+            |link: SocketAddr| of_this_cluster().any(|seen| seen.is_active && seen.line.link == link);
         let mut log_holders: Vec<&GossipedMember> = of_this_cluster().filter(|seen| seen.holds_log()).collect();
-        log_holders.retain(|seen| seen.is_active || !is_address_taken(seen.known.link));
-        let mut lines: Vec<SavedMember> = log_holders.iter().map(|seen| seen.known).collect();
+        log_holders.retain(|seen| seen.is_active || !is_address_taken(seen.line.link));
+        let mut lines: Vec<SavedMember> = log_holders.iter().map(|seen| seen.line).collect();
         let mut sample_size = 0;
         for line in &self.lines {
             // An old line is dropped if its node is in another cluster, is listed above already, has lost its address
@@ -164,7 +167,7 @@ impl SavedMembers {
                 Some(seen) if seen.is_foreign || seen.holds_log() => {}
                 Some(seen) if seen.is_active => {
                     sample_size += 1;
-                    lines.push(seen.known);
+                    lines.push(seen.line);
                 }
                 None if self.without_log.contains(&line.node) => {}
                 _ if is_address_taken(line.link) => {}
@@ -172,14 +175,15 @@ impl SavedMembers {
             }
         }
         let is_listed = |node: NodeId| self.lines.iter().any(|line| line.node == node);
-        let others =
-            of_this_cluster().filter(|seen| seen.is_active && !seen.holds_log() && !is_listed(seen.known.node));
-        lines.extend(others.take(SAMPLE.saturating_sub(sample_size)).map(|seen| seen.known));
+        let others = of_this_cluster().filter(|seen| seen.is_active && !seen.holds_log() && !is_listed(seen.line.node));
+        lines.extend(others.take(SAMPLE.saturating_sub(sample_size)).map(|seen| seen.line));
         if lines.is_empty() {
-            // A line shows that this node was not alone, so it creates no cluster after the loss of its log.
+            // Keep one old line. If this node later loses its log, that line shows that it was not alone, so it does
+            // not create a new cluster.
             lines.extend(self.lines.iter().find(|line| find(line.node).is_none()));
         }
         lines.truncate(LINES_MAX);
+        // `Part::Outside` is the role of a member that stores no log.
         let is_without_log = |node: &NodeId| find(*node).is_some_and(|seen| seen.part == Some(Part::Outside));
         self.without_log = lines.iter().map(|line| line.node).filter(is_without_log).collect();
         let has_changed = lines != self.lines;
@@ -220,7 +224,7 @@ mod tests {
     }
 
     fn alive(number: u64, part: Part) -> GossipedMember {
-        GossipedMember { known: known(number), part: Some(part), is_active: true, is_foreign: false }
+        GossipedMember { line: known(number), part: Some(part), is_active: true, is_foreign: false }
     }
 
     #[test]
@@ -234,7 +238,7 @@ mod tests {
         assert_eq!(list.lines, [known(2), known(1)]);
         let successor = SavedMember { node: NodeId(9), ..known(1) };
         let foreigner = GossipedMember { is_foreign: true, ..alive(2, Part::Voter) };
-        assert!(list.update(&[foreigner, GossipedMember { known: successor, ..alive(9, Part::Outside) }]));
+        assert!(list.update(&[foreigner, GossipedMember { line: successor, ..alive(9, Part::Outside) }]));
         assert_eq!(list.lines, [successor]);
     }
 

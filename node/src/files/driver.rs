@@ -1,6 +1,9 @@
 //! The driver of the node's [`FileReplica`]: it gives the machine its inputs, its time and its environment.
 //!
 //! `FileReplica` is the state machine that decides which files of tasks this node copies, hands over and deletes.
+//! `Files` is the node's service for files, and owns the `Driver`. It is also the machine's `Environment`, through
+//! which the machine reads facts such as the live peers and this node's role.
+//!
 //!
 //! Any thread may step the machine, which takes no longer than a lookup in memory or a pass over its ledger, the list
 //! of the files that are still needed. One task on the runtime of the files carries out the effects.
@@ -129,6 +132,7 @@ impl Files {
                     }
                 }
                 _ = timeout(until_deadline, self.driver.earlier_deadline.notified()) => self.step(Input::Tick),
+                // The disk has become short of space.
                 () = self.outputs.shortage() => self.step(Input::Shortage),
                 true = has_role_changed => {
                     holds_log_with_leader = !holds_log_with_leader;

@@ -69,6 +69,7 @@ impl Consensus {
         // A leader sends only to members of its configuration. So an earlier message that this node is not a member was
         // wrong or is outdated.
         self.excluded_at = Index(0);
+        // The promise to the leader holds again, and the election timeout starts anew.
         (self.waived, self.election_grace) = (false, Duration::ZERO);
         self.deadline = self.draw_deadline();
         true
@@ -93,6 +94,7 @@ impl Consensus {
         }
         let confirmed = if is_on(Bug::CommitsUnverified) { self.log.last().index } else { end };
         self.commit_to(append.commit.min(confirmed));
+        // `log_pending` returns the batch of disk writes, if any, that makes the log durable up to `end`.
         let after = if is_on(Bug::AcksUnsynced) { self.hard_pending() } else { self.log_pending(end) };
         self.answer(from, &append, AppendVerdict::Matched(end), after, effects);
     }

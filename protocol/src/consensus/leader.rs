@@ -7,6 +7,13 @@
 //! and `told` is the commit index that it was last sent. The *base* is the entry before the start of the leader's log.
 //! A follower that lacks the base needs a snapshot. Codes such as R8 refer to `docs/internals/rules.md`.
 //!
+//! A follower's `pace` is its mode: probing, streaming (`Replicate`) or receiving a snapshot. Its `oldest()` is the
+//! time at which the oldest unanswered append was sent. `lose_flight()` counts the unanswered appends as lost, so that
+//! they are sent again.
+//!
+//! `self.hard` is Raft's hard state: the current epoch and this node's vote. A branch under `is_on(Bug::…)` is a
+//! deliberate bug for the simulator to find, and is never taken in the product.
+//!
 //! # Invariants
 //!
 //! * Only an entry of the leader's own epoch is committed by counting replicas. Older entries are committed with it
@@ -155,7 +162,7 @@ impl Consensus {
         let most = if is_probe { PROBE_BYTES_MAX } else { MESSAGE_BYTES_MAX };
         let fits = |entry: &&Entry| {
             bytes += size(entry);
-            // The first entry always fits.
+            // `bytes` equals the size of the entry only for the first one, which always fits.
             bytes == size(entry) || (bytes <= most && peer.has_room(bytes) && bytes <= BYTES_MAX)
         };
         let count = waiting.iter().take(MESSAGE_ENTRIES_MAX).take_while(fits).count();
@@ -164,7 +171,8 @@ impl Consensus {
         Some((prev, waiting[..count].to_vec()))
     }
 
-    /// Sends a heartbeat with the commit index. `prev` is an entry that the follower is known to hold (F17).
+    /// Sends a heartbeat with the commit index. It names as the previous entry (`prev`) one that the follower is known
+    /// to hold (F17).
     fn send_heartbeat(&mut self, at: usize, effects: &mut Vec<Effect>) {
         let prev = self.log.id_at(self.peers[at].matched).unwrap_or_default();
         self.send_append(at, prev, Vec::new(), effects);
@@ -174,6 +182,7 @@ impl Consensus {
         let peer = &mut self.peers[at];
         peer.told = self.commit.index.min(Index(prev.index.0 + entries.len() as u64)).max(peer.told);
         let append = Append { epoch: self.hard.epoch, prev, entries, commit: self.commit.index, sent: self.now };
+        // The message leaves only after the disk write that makes this node's epoch and vote durable.
         let (to, after) = (peer.node, self.hard_pending());
         effects.push(Effect::Send { to, message: Message::Append(append), after });
     }
@@ -305,7 +314,7 @@ impl Consensus {
 
     /// Makes sure that `tell_commit` runs within a fraction of a heartbeat interval.
     fn tell_soon(&mut self) {
-        self.tell_at = self.tell_at.min(self.now + self.profile.heartbeat / TELL_PART);
+        self.tell_at = self.tell_at.min(self.now + self.profile.heartbeat / COMMIT_DELAY_DIVISOR);
     }
 
     fn lacks_commit_index(&self, at: usize) -> bool {
@@ -342,6 +351,7 @@ impl Consensus {
         } else {
             (0..self.peers.len()).for_each(|at| self.report_commit(at, effects));
         }
+        // If a change of the configuration was committed, take its next step.
         self.follow_up_change(effects);
     }
 
@@ -378,6 +388,7 @@ impl Consensus {
             self.peers.iter().find(|peer| peer.node == node).map_or(0, &value)
         };
         let Some(conf) = self.conf() else { return 0 };
+        // `bent` distorts the configuration if a deliberate bug is switched on.
         #[cfg(feature = "mutants")]
         let conf = &self.bent(conf);
         quorum::reached(conf, of)
@@ -401,7 +412,7 @@ fn size(entry: &Entry) -> usize {
 
 /// A new commit index is sent with the next append, or alone after this fraction of a heartbeat interval. Under load
 /// this halves the messages per write, and no follower learns of a commit later than that.
-const TELL_PART: u32 = 16;
+const COMMIT_DELAY_DIVISOR: u32 = 16;
 /// The largest number of entries in one message (R8).
 const MESSAGE_ENTRIES_MAX: usize = 512;
 /// The largest size of the entries in one message, in bytes. A single entry may be larger (R8, F14).

@@ -8,6 +8,17 @@
 //! *depth* of a task is its nesting level. An *earmark* reserves free resources of a worker for a large waiting task,
 //! until enough have been *collected*. To *backfill* is to use earmarked resources and finish before their owner needs
 //! them. *Rivals* are tasks of different submitters or tenants.
+//! A pass works with these parts:
+//!
+//! * `Candidates` has the workers that may get tasks, less what this pass has granted. Its field `jobs` counts how many
+//!   more members each job may start; these are the job's *places*.
+//! * `PlacementOrder` merges the queues of the task classes, and yields the next task. A *closed* queue yields no more
+//!   tasks in this pass.
+//! * `FairShares` and `FairTurns` decide that order among rivals and priorities. The shares last for one pass, and the
+//!   turns for as long as this node is master.
+//! * `Overtaking` remembers the tasks that have found no worker, and makes earmarks for them, so that smaller tasks
+//!   cannot keep taking their resources.
+//!
 //!
 //! There are two further entry points: `place_earmarked` for the tasks that have collected their resources, and
 //! `place_incoming` for tasks that are granted in the same log entry that records them.
@@ -232,7 +243,9 @@ fn ready_queues<'a>(
     let ready = candidates.cluster_view().live_tasks.ready(&candidates.sample_offers(), turns.begin());
     let (count, _) = ready.size_hint();
     let (mut queues, mut searches, mut number) = (Vec::with_capacity(count), WorkerSearches::new(count), 0);
-    // The last task class, and the number of tenants in a row whose task classes differ in nothing else.
+    // The task classes of tenants with otherwise equal requirements are adjacent, and a pass visits only a limited
+    // number of such tenants. The last task class, and the number of tenants in a row whose task classes differ in
+    // nothing else.
     let (mut last, mut tenants): (Option<TaskClassRef<'_>>, usize) = (None, 0);
     // `last_visited_tenants` has the last visited tenant of each list that may have more tenants than one placement
     // visits. The next placement continues there.
@@ -288,6 +301,7 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
     }
     // No suspect is placed here, but the workers that are reserved for suspects get nothing.
     isolate(cluster, &mut candidates, 0);
+    // A worker whose slots are divided among task types gets no task at submission.
     candidates.skips_shared = true;
     let (mut searches, mut indexes) = (BTreeMap::new(), 0..0);
     for run in incoming.chunk_by(|task, next| task.requirements == next.requirements) {
@@ -308,9 +322,8 @@ pub(super) fn place_incoming(cluster: ClusterView<'_>, incoming: &[IncomingTask]
     }
     // If only some of the tasks have found a slot, and they belong to rivals, nothing is granted here. The fair shares
     // then decide once the tasks are recorded.
-    if (1..incoming.len()).contains(&placements.len())
-        && incoming.iter().any(|task| task.requirements.is_rival_of(&incoming[0].requirements))
-    {
+    let is_partly_placed = (1..incoming.len()).contains(&placements.len());
+    if is_partly_placed && incoming.iter().any(|task| task.requirements.is_rival_of(&incoming[0].requirements)) {
         placements.clear();
     }
     placements
@@ -349,7 +362,7 @@ pub(super) fn isolate<'a>(
         let trial_for = |span| Trial { suspect: item.task.id, until: Some(since + span) };
         candidates.close_to_suspects(node, trial_for(trial));
         // During a long trial, other tasks may start there after a while, because they will soon have run long enough
-        // to be ruled out as the cause.
+        // to be ruled out as the cause. `TIMEOUT` is that while.
         if workers_to_close > 0 && since + trial.min(TIMEOUT) > cluster.now {
             workers_to_close -= 1;
             candidates.close(node, trial_for(trial.min(TIMEOUT)));
@@ -363,6 +376,7 @@ pub(super) fn isolate<'a>(
             let Some(node) = search.least_loaded(candidates).filter(|_| may_start) else { break };
             candidates.close(node, Trial { suspect: task, until: None });
             workers_to_close -= 1;
+            // `count_new` counts the attempts that have just begun on the worker, or are about to.
             if placements.len() >= limit || cluster.count_new(node) > 0 {
                 return placements;
             }

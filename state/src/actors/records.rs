@@ -3,6 +3,9 @@
 //!
 //! An actor has a state, a [`Mailbox`] with its waiting messages ([`Letter`]), timers, and the stored [`Reply`] to each
 //! message that a caller may still ask for.
+//! An actor type is identified by the `SetId` of its set of shards. `once` is the idempotency key of a message. A *dead
+//! letter* is a message that has failed permanently.
+//!
 //!
 //! A letter is stored under its *place*, its sort key in the mailbox. The place equals the message's id, except for a
 //! replayed dead letter, which keeps its id but goes to the end of the mailbox.
@@ -142,6 +145,7 @@ impl Actors {
     }
 
     pub(super) fn add_letter(&mut self, actor: &ActorId, place: MessageId, letter: Letter) {
+        // The index has the id of the letter, which `id_at` finds for its place.
         self.once.extend(letter.message.once.clone().map(|once| ((actor.clone(), once), self.notes.id_at(place))));
         self.letters.insert(&(actor.clone(), place), letter);
         self.count(&actor.kind, |counts| counts.waiting += 1);
@@ -297,6 +301,7 @@ impl Actors {
     }
 }
 
+// Counts the records against the quotas of prefixes. `index` is the position of a prefix among those with a quota.
 impl Charged for Actors {
     fn count_prefixes(&mut self, prefixes: &PrefixBytes) {
         let Self { states, letters, mailboxes, replies, timers, dead, waits, failed_starts, .. } = self;

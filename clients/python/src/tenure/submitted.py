@@ -1,4 +1,8 @@
-"""Handles for submitted tasks."""
+"""Handles for submitted tasks.
+
+In this file, a *view* is the JSON status of a task, as a node returns it. ``Wait`` tells the attempt in which the code
+runs, if there is one, that it waits for a task, so that it lends its slot.
+"""
 
 from __future__ import annotations
 
@@ -247,7 +251,7 @@ class Task(Generic[R_co]):
         yield from pieces(self._http, view, stream)
 
     def _end(self, timeout: float | None) -> Steps[Any]:
-        """Yield the status of the task when it has ended."""
+        """Yield ``PENDING`` between the requests, and finally the status of the task when it has ended."""
         self._check_kind()
         # `unserved` logs a warning if no worker can run the task.
         unserved, awaited = Unserved(), {"": self.id}

@@ -10,6 +10,13 @@
 //!
 //! The guardian is told when the lock expires, at the start and with each renewal, and watches the time itself. So it
 //! stops the command in time even if `tenure lock` is frozen.
+//! This file has both sides. `GuardedCommand` is used by the *parent*, the process that holds the lock, such as `tenure
+//! lock`. `run` and the functions after it run in the guardian.
+//!
+//! A node *watches* the processes of a session on its own machine, so that it can end the session as soon as they have
+//! all ended. A *sentinel* is a process that the node watches in place of many guardians (see `sentinel`). A *filter*
+//! is a process of the command that reads from a pipe, such as `tee` (see `descendants`).
+//!
 //!
 //! # Invariants
 //!
@@ -28,10 +35,6 @@
 //!
 //! Without Linux, no process can adopt orphans. The invariants then hold only for the process group of the command, and
 //! nothing kills the command if both processes are killed simultaneously.
-//!
-//! A node *watches* the processes of a session on its own machine, so that it can end the session as soon as they have
-//! all ended. A *sentinel* is a process that the node watches in place of many guardians (see `sentinel`). A *filter*
-//! is a process of the command that reads from a pipe, such as `tee` (see `descendants`).
 //!
 //! The guardian and its parent talk over a Unix socket. The parent sends each expiry as eight bytes. The guardian sends
 //! the process id of the command, and later the byte `STOPPED` if it stops the command.
@@ -252,7 +255,7 @@ async fn begin(mut link: tokio::net::UnixStream, until: Nanos) -> std::io::Resul
 /// Runs the guardian: starts the command, and waits until all of its processes have ended.
 pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
     let failed = |error: std::io::Error| internal_error(&format!("cannot supervise the command: {error}"));
-    // In its own session, the guardian also outlives a parent that is killed as the command of a task.
+    // In its own Unix session, the guardian also outlives a parent that is killed as the command of a task.
     let has_terminal = !args.keep_stdin && File::open("/dev/tty").is_ok();
     if !has_terminal {
         ProcessSession::detach();
@@ -294,6 +297,9 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
 
 /// Ends the processes that a command with this exit code has left behind. Meanwhile, another thread still watches the
 /// expiry of the lock.
+///
+/// `linger` waits a limited time for them without sending a signal, and returns true if all have ended. `ask_to_end`
+/// waits for at most its first duration, and sends SIGTERM after its second.
 fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: bool) {
     let warn = |text: &str| Output::new(Format::Table, Color::Never, false, false).warning(text);
     if code == 0 {

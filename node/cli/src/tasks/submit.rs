@@ -1,4 +1,13 @@
 //! `tenure submit`: submits a task, and with `--wait` waits for its result.
+//!
+//! Every submission has an idempotency key, so that its request can be repeated. There are three cases:
+//!
+//! * With `--key`, it is the user's key. The task outlives this program, even with `--wait`.
+//! * With `--wait` and no `--key`, the key names a session of this program (`WaitingSession`). The task is then
+//!   *attached*: the nodes cancel it when that session ends. See `submit_attached`.
+//! * Otherwise the key is random, and the program exits when the task is recorded.
+//!
+//! In each case, `record` sends the request.
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;
@@ -163,6 +172,8 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let settings = args.submission.settings(&args.kind, &cluster, &frame.output).await?;
     let task = if let Some(command) = command {
+        // `known` says which fields of a command's payload the cluster's version supports. `order` builds the payload,
+        // and `complete` adds the parts that depend on the task's settings.
         let known @ KnownFields { places, short_result, .. } = KnownFields::of(&cluster).await?;
         if has_piped_data() && !frame.output.is_quiet() {
             frame.output.warning("the command does not get the data on stdin; `tenure run -- COMMAND` passes it on");
@@ -245,6 +256,7 @@ async fn submit_attached(task: &NewTask, frame: &CommandFrame, cluster: Cluster)
     let result = tokio::select! {
         result = submit_and_wait(task, (&cluster, &session), &mut unfinished, frame) => result,
         exit = interrupted() => Ok(exit),
+        // The reader of our stdout has closed the pipe, as `head` does.
         exit = unread() => Ok(exit),
     };
     let mut keeps_running = false;
@@ -320,7 +332,8 @@ async fn submit_and_wait(
             continue;
         }
         let outputs = OutputFetcher::new(cluster.clone(), &frame.output, frame.timeout);
-        let is_whole = task::print_end(&end, false, ReturnedFiles::Fetch, &outputs, &frame.output).await?;
+        let is_one_of_several = false;
+        let is_whole = task::print_end(&end, is_one_of_several, ReturnedFiles::Fetch, &outputs, &frame.output).await?;
         return Ok(if is_whole { Exit::OK } else { Exit::FAILED });
     }
 }

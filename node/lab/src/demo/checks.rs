@@ -26,6 +26,7 @@ pub(super) struct DemoCheck {
 
 /// Checks that every frame exists and matches the checksum in the source.
 pub(super) fn frames(results: &BTreeMap<u32, FrameResult>) -> DemoCheck {
+    // `golden` lists the expected checksums of the frames, in order.
     let wrong: Vec<String> = golden()
         .enumerate()
         .filter_map(|(number, sum)| {
@@ -81,7 +82,8 @@ async fn counted(cluster: &Cluster) -> Result<Option<u64>, Diagnostic> {
     }
 }
 
-/// Checks that a late result of the paused master was refused. Returns `None` if there was no pause.
+/// Checks that a late result was refused. The fault `Pause` freezes the master, whose result for a frame then arrives
+/// too late; `late` is that refusal, if the demo has seen it. Returns `None` if there was no pause.
 pub(super) fn late(faults: &BTreeSet<DemoFault>, late: Option<&Late>) -> Option<DemoCheck> {
     faults.contains(&DemoFault::Pause).then(|| match late {
         Some(late) => {
@@ -91,7 +93,7 @@ pub(super) fn late(faults: &BTreeSet<DemoFault>, late: Option<&Late>) -> Option<
     })
 }
 
-/// Checks that no epoch had two masters.
+/// Checks that no epoch had two masters. `leaders` has the nodes that were seen as master in each epoch.
 pub(super) fn masters(leaders: &BTreeMap<u64, BTreeSet<usize>>) -> DemoCheck {
     let duplicates: Vec<u64> = leaders.iter().filter(|(_, nodes)| nodes.len() > 1).map(|(epoch, _)| *epoch).collect();
     let text = match duplicates.first() {

@@ -3,6 +3,9 @@
 //! Each line is one command, and gets one line of JSON on stdout when it is carried out. It has `"ok":true`, or
 //! `"ok":false` and an `error`. The command `chaos` also prints a line with an `event` for each step of its schedule.
 //! Only the process that has started `tenure dev` can write to its stdin.
+//!
+//! The `Testbed` is the cluster of processes under test, and its `timeline` records the faults. The schedule of `chaos`
+//! is a seeded sequence of faults.
 
 use std::io::{BufRead as _, Read as _};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -52,8 +55,8 @@ pub(super) async fn run(testbed: &mut Testbed, prints_events: &AtomicBool, outpu
         let Some(line) = line else { return };
         let command =
             ControlCommand::parse(&line, testbed.processes.len()).map_err(|why| Diagnostic::new(Code::Usage, why));
-        let (is_chaos, earlier_faults) =
-            (matches!(command, Ok(ControlCommand::Chaos(_))), testbed.timeline.faults().len());
+        let is_chaos = matches!(command, Ok(ControlCommand::Chaos(_)));
+        let earlier_faults = testbed.timeline.faults().len();
         testbed.timeline.note(format_args!("order: {line}"));
         prints_events.store(is_chaos, Ordering::Relaxed);
         let mut reply = match async { command?.carry_out(testbed).await }.await {

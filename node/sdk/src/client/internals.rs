@@ -6,7 +6,8 @@
 //!   does not. If the nodes are too old to report the cluster version, both rely on the builds of the nodes.
 //! * `has_reached` is stricter: the cluster version itself must be known to be high enough.
 //! * `builds_speak` looks only at the builds, so it can be true before the cluster version has risen.
-//! * `version` returns the cluster version, and may ask the cluster. `seen_version` never asks.
+//! * `version` returns the cluster version, and may ask the cluster. `seen_version` never asks. Both read `memo`, the
+//!   caches that the clones of a client share.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -107,8 +108,8 @@ pub trait ClientInternals {
     /// Returns the task as soon as it has ended, or its current state after `timeout`.
     async fn wait(&self, task: TaskId, timeout: Duration) -> Result<TaskView, Error>;
 
-    /// Does the same, and adds the remarks about the result, such as a warning. It needs cluster version 11, whereas an
-    /// [`OutcomeReader`](crate::tasks::details::OutcomeReader) works with every version.
+    /// Does the same as `wait`, and adds the remarks about the result, such as a warning. It needs cluster version 11,
+    /// whereas an [`OutcomeReader`](crate::tasks::details::OutcomeReader) works with every version.
     async fn wait_for_outcome(&self, task: TaskId, timeout: Duration) -> Result<TaskOutcome, Error>;
 
     /// Creates a token. `by` is the name of the caller's own token, if it has one, for the audit log.
@@ -291,6 +292,7 @@ impl ClientInternals for Client {
             let query = Query::Events(EventsAfter { after, prefix: prefix.to_owned(), waits });
             let timeout = if waits { left } else { self.call_timeout() };
             match self.call(CallWork::Read(query, Consistency::Stale), timeout).await {
+                // No event has arrived and none was lost, so the wait continues at the next position.
                 Ok(Answer::Events(page)) if waits && page.events.is_empty() && page.missing_up_to.is_none() => {
                     after = page.next;
                 }
@@ -312,6 +314,7 @@ impl ClientInternals for Client {
     }
 
     async fn record(&self, mut tasks: Vec<TaskDefinition>) -> Result<Vec<Submitted>, Error> {
+        // If a handler submits these tasks, they name its attempt as their parent.
         let parent = submission::submitting_attempt(self, &tasks, TaskDefinition::size).await?;
         tasks.iter_mut().for_each(|task| task.options.parent = parent);
         let span = SubmitSpan::begin(&tasks);

@@ -1,4 +1,8 @@
 //! Client sessions. A session owns keys and coordination primitives in the cluster, and they end with it.
+//! The client's state machine renews each session, and publishes its `Validity`: the time until which it is certainly
+//! valid, or the reason for its end. A `GuardPolicy` compares that with the clock, and returns the time of the next
+//! check or the loss. `GuardPolicy::SESSION` has no safety margin, and `GuardPolicy::WORK` stops work slightly earlier.
+//!
 //!
 //! # Invariants
 //!
@@ -177,6 +181,7 @@ impl IntoFuture for Opening {
         async move {
             let label = if label.is_empty() { UNLABELLED.to_owned() } else { label };
             let about = About { label, host: client.backend().host(), fast_release };
+            // `keep` opens the session, and renews it from then on.
             let kept = client.backend().keep(OpenSession { ttl, about }, timeout).await?;
             let inner = SessionInner {
                 client,
@@ -235,6 +240,7 @@ impl Session {
     pub async fn lost(&self) -> Lost {
         let (mut until_ended, mut pauses) = (pin!(self.until_ended()), self.pauses());
         std::future::poll_fn(|cx| {
+            // A node that a test has paused must not notice the loss until it is resumed.
             ready!(pauses.poll_running(cx));
             match GuardPolicy::SESSION.step(self.validity(), self.clock().now()) {
                 Ok(_) => until_ended.as_mut().poll(cx),

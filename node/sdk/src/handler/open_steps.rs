@@ -9,21 +9,22 @@
 //! **turn** to return. The handler is **at rest** when it has reacted to the last outcome and only waits. Then the
 //! driver (`steps::driver`) gives the turn to the open step that has ended first. New work begins only when no open
 //! step has an outcome, so the loser of a race is dropped before it can run again.
+//! `enter` opens a step and gives it a ticket, which identifies it within the attempt. At rest, the driver calls `next`
+//! to choose what happens, and `proceed` to wake the chosen steps. `leave` removes a step when it returns.
 //!
-//! A deployment may have **added** a step in front of stored steps. The added step has no outcome, or its outcome is
-//! newer than the outcomes of all steps behind it. It goes first whenever the next stored step in the order is one that
-//! the handler has not reached, because the handler may reach that step only through the added one. Otherwise the
-//! branches would finish in another order. A step that has lost a stored race is **held** until it loses again (see
-//! `races`).
-//!
-//! A handler may also hold a step without polling it, as a buffered stream does. A **roll call** finds such steps: it
-//! wakes the steps, and counts for each one the wake-ups that no poll has followed.
+//! A deployment may have **added** a step in front of stored steps: the code was `a; b` when both were stored, and is
+//! `a; new; b` in this attempt. The added step has no outcome, or its outcome is newer than the outcomes of all steps
+//! behind it. It goes first whenever the next stored step in the order is one that the handler has not reached, because
+//! the handler may reach that step only through the added one. Otherwise the branches would finish in another order. A
+//! step that has lost a race in an earlier attempt is **held**: it may neither begin nor return, so that it loses again
+//! (see `races`). A handler may also keep a step's future without polling it, as a buffered stream does. A **roll
+//! call** finds such steps: it wakes the steps, and counts for each one the wake-ups that no poll has followed.
 //!
 //! # Invariants
 //!
 //! * Waits for the same signal begin one after the other, so they take the signals in the order of their opening.
 //! * The first attempt follows the same rule as all later ones.
-//! * A step that the handler holds without polling it keeps no other step from its turn.
+//! * A step that the handler keeps without polling it blocks no other step's turn.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::task::Waker;
@@ -37,6 +38,7 @@ use crate::handler::races::{Contradiction, Races};
 #[derive(Default)]
 pub(crate) struct OpenSteps {
     steps: BTreeMap<StepTicket, OpenStep>,
+    /// The ticket of the step that was opened last.
     newest: StepTicket,
     /// The value of `newest` when a step last returned. Any step up to this ticket that is still open was *overtaken*:
     /// another step has returned while it was open.
@@ -95,7 +97,7 @@ struct OpenStep {
     /// recorded the wait.
     unsent_sources: Vec<String>,
     waker: Waker,
-    /// The record that has ended its wait.
+    /// The step's record from the read that has ended its wait, until `take_ready` takes it.
     ready: Option<Box<StepRecord>>,
     /// The number of roll calls since the handler last polled it.
     missed_roll_calls: u8,
@@ -233,8 +235,9 @@ impl OpenSteps {
         }
     }
 
-    /// Notes that this step returns to a handler that may be busy outside of steps. The branch of a loser may then
-    /// still be on its way, so that the handler need not repeat the race which the step has won.
+    /// Notes that this step returns to a handler that may be busy outside of steps. Suppose that the step has won a
+    /// race in an earlier attempt, and the loser's branch is still doing other work before its step. If the loser is
+    /// not open, the handler is not required to repeat that race.
     pub(crate) fn note_busy_return(&mut self, ticket: StepTicket) {
         let steps = &self.steps;
         if let Some(winner) = steps.get(&ticket) {
@@ -307,7 +310,7 @@ impl OpenSteps {
         }
     }
 
-    /// Wakes all steps, to find those that the handler holds without polling them, as in a buffered stream.
+    /// Wakes all steps, to find those that the handler keeps without polling them, as in a buffered stream.
     pub(crate) fn call_roll(&mut self) {
         self.steps.values_mut().for_each(OpenStep::wake_for_roll_call);
     }
@@ -418,10 +421,12 @@ impl OpenSteps {
 
     /// Wakes the steps of an event. Returns false if there are none.
     pub(crate) fn proceed(&mut self, next: NextStepEvent) -> bool {
+        // A position above zero means that the step returns in the stored order.
         if let NextStepEvent::Return(ticket, 1..) = next {
             self.last_end = self.ends.by_name[&self.steps[&ticket].name];
         }
         let (changes, mut has_woken) = (self.changes, false);
+        // The events for which earlier steps are about to wait.
         let mut claimed = BTreeSet::<String>::new();
         for (ticket, step) in &mut self.steps {
             if next == NextStepEvent::Begin && !step.is_start && self.races.winner_over(&step.name).is_some() {

@@ -9,6 +9,12 @@
 //!
 //! A report that the node cannot read changes nothing, so the worker may send another one. If the worker polls instead,
 //! the attempt fails with the reason why its report was refused.
+//! `complete`, `fail` and `suspend` take the same steps. They pass the outcome to the held attempt (`finish`), which is
+//! possible only once, so `is_new` is false for a repeated report. They then wait for the log (`await_verdict`), and
+//! build the response (`recorded`). In between, `before_answer` may delay the response; see `recent_exchanges`.
+//!
+//! `admission::token()` is the token of the current request. `body::counted` refuses a body whose lists are too long.
+//!
 //!
 //! A worker needs a token that may submit tasks of its kinds, and that may make the changes of its effects.
 
@@ -78,9 +84,10 @@ async fn poll(
         read(body, r#"{"max": 1, "wait_ms": 5000, "held": []}"#)?;
     let workers = state.node.http_workers();
     let ttl = state.in_time(&headers, workers.renew(&id, admission::token())).await?;
+    // The worker's default attempt settings must be in the cluster before its first poll offers its slots.
     state.declare_defaults(&headers, &id).await?;
     let is_leaving = state.node.is_leaving();
-    let wait = if is_leaving { Duration::ZERO } else { wait_of(wait_ms, ttl) };
+    let wait = if is_leaving { Duration::ZERO } else { allowed_wait(wait_ms, ttl) };
     let held: Option<Vec<Fence>> = held.map(fences);
     let key = body::idempotency_key(&headers);
     if key.as_ref().is_some_and(|key| key.len() > KEY_MAX) {
@@ -88,6 +95,7 @@ async fn poll(
     }
     let (waiting, parents, max) = (fences(waiting), fences(parents), max.unwrap_or(1) as usize);
     let poll = Poll { held: held.as_deref(), waiting: &waiting, parents: &parents, key: key.as_deref(), max, prefetch };
+    // `confirm` fails if the token has ended while the poll waited.
     let fetched = tokio::select! {
         fetched = workers.fetch(&id, poll, wait, || state.answer(admission::confirm())) => fetched?,
         () = state.stopping.cancelled() => Vec::new(),
@@ -115,7 +123,7 @@ async fn heartbeat(
     }
     let (held, stopping) = (fences(held), fences(stopping));
     let stop = tokio::select! {
-        stop = workers.stopped(&id, &held, &stopping, wait_of(wait_ms, ttl)) => stop,
+        stop = workers.stopped(&id, &held, &stopping, allowed_wait(wait_ms, ttl)) => stop,
         () = state.stopping.cancelled() => Vec::new(),
     };
     if !stop.is_empty() {
@@ -137,7 +145,7 @@ async fn complete(
     let record_refusal = state.refusal_recorder(&id, &body.bytes);
     let Completion { attempt, fence, output, output_encoding, effects, warning } =
         read(body.read_as(), r#"{"attempt": "t42#1", "fence": 7, "output": "done"}"#).inspect_err(&record_refusal)?;
-    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&record_refusal)?, Fence(fence));
+    let (attempt, fence) = (parse_attempt(&attempt).inspect_err(&record_refusal)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&record_refusal)?;
     let held = state.held(&id, attempt, fence);
     if let Some((held, warning)) = held.as_ref().zip(warning.filter(|warning| !warning.is_empty())) {
@@ -163,7 +171,7 @@ async fn results(
     let AttemptResults { results, .. } = read(body::counted(body, &shapes::RESULTS)?, example)?;
     let parse = |AttemptResult { attempt, fence, output, output_encoding, .. }| {
         let output = given(output, output_encoding.as_ref()).map_err(invalid)?;
-        Ok((attempt_of(&attempt)?, Fence(fence), output))
+        Ok((parse_attempt(&attempt)?, Fence(fence), output))
     };
     let results: Vec<_> = results.into_iter().map(parse).collect::<Result<_, Diagnostic>>()?;
     let workers = state.node.http_workers();
@@ -203,7 +211,7 @@ async fn fail(
     let example = r#"{"attempt": "t42#1", "fence": 7, "message": "no such file", "retry": true}"#;
     let FailAttempt { attempt, fence, message, retry, retry_after_ms, output, output_encoding } =
         read(body, example).inspect_err(&record_refusal)?;
-    let (attempt, fence) = (attempt_of(&attempt).inspect_err(&record_refusal)?, Fence(fence));
+    let (attempt, fence) = (parse_attempt(&attempt).inspect_err(&record_refusal)?, Fence(fence));
     let output = given(output, output_encoding.as_ref()).map_err(invalid).inspect_err(&record_refusal)?;
     let error = match (retry, retry_after_ms) {
         (Some(false), _) => TaskError::fatal(message),
@@ -228,7 +236,7 @@ async fn suspend(
     let body = body::counted(body, &shapes::SUSPENSION).inspect_err(&record_refusal)?.read_as();
     let report: SuspensionReport =
         read(body, r#"{"attempt": "t42#1", "fence": 7, "name": "approval"}"#).inspect_err(&record_refusal)?;
-    let (attempt, fence) = (attempt_of(&report.attempt).inspect_err(&record_refusal)?, Fence(report.fence));
+    let (attempt, fence) = (parse_attempt(&report.attempt).inspect_err(&record_refusal)?, Fence(report.fence));
     let suspension = report.suspension().inspect_err(&record_refusal)?;
     // A master that knows no steps could not decode the outcome.
     let client = state.client(&headers);
@@ -334,8 +342,8 @@ struct RefusedReport {
 }
 
 impl HttpState {
-    /// Returns a function that notes on the attempt why this report was refused. If the worker gives up the report, the
-    /// attempt fails with that reason.
+    /// Returns a function that notes on the attempt why this report was refused. If the worker sends no other report,
+    /// the attempt fails with that reason.
     fn refusal_recorder<'a>(&'a self, id: &'a str, body: &Result<Bytes, Diagnostic>) -> impl Fn(&Diagnostic) + use<'a> {
         let report = body.as_ref().ok().cloned().unwrap_or_default();
         move |why| {
@@ -513,7 +521,7 @@ fn invalid(why: String) -> Diagnostic {
     Diagnostic::new(Code::Invalid, why)
 }
 
-fn attempt_of(text: &str) -> Result<Attempt, Diagnostic> {
+fn parse_attempt(text: &str) -> Result<Attempt, Diagnostic> {
     let parts = text.split_once('#').and_then(|(task, number)| Some((parse::task(task).ok()?, number.parse().ok()?)));
     let (task, number) = parts.ok_or_else(|| {
         Diagnostic::new(Code::Usage, format!("`{}` is not an attempt; use for example t42#1", text.escape_debug()))
@@ -526,7 +534,7 @@ fn fences(numbers: Vec<u64>) -> Vec<Fence> {
 }
 
 /// Returns the time for which a request of a worker may wait. The worker must be able to send another one in time.
-fn wait_of(asked_ms: Option<u64>, ttl: Duration) -> Duration {
+fn allowed_wait(asked_ms: Option<u64>, ttl: Duration) -> Duration {
     Duration::from_millis(asked_ms.unwrap_or_default()).min(ttl / 2)
 }
 

@@ -79,7 +79,7 @@ pub struct TestCluster {
     own: Vec<NodeSettings>,
     /// The in-memory network between the nodes.
     hub: Hub,
-    /// The clock whose date all nodes share.
+    /// The clock from which all nodes read the wall-clock time.
     clock: Clock,
     started: SystemTime,
     folder: Arc<TempDir>,
@@ -95,6 +95,8 @@ impl TestCluster {
     async fn start(Builder { nodes, profile, common, changes, fails_on_panic }: Builder) -> Result<Self, StartError> {
         check_size(nodes)?;
         common.check()?;
+        // Each node starts with the common settings without the handlers, and `changes` edit the settings of single
+        // nodes.
         let mut own = Vec::from_iter((0..nodes).map(|_| common.without_code()));
         for (index, change) in changes {
             if index >= nodes {
@@ -284,6 +286,7 @@ impl TestCluster {
     fn introduce(&self, index: usize) {
         let others = (0..self.nodes()).filter(|other| *other != index);
         let pairs = others.flat_map(|other| [(index, other), (other, index)]);
+        // `listener` learns the address of `subject`.
         for (listener, subject) in pairs.filter(|(_, subject)| *subject >= self.initial_nodes) {
             let update = MemberUpdate::Was { node: self.members[subject].node, link: address(subject) };
             self.members[listener].running().into_iter().for_each(|node| node.tell(update));

@@ -1,11 +1,18 @@
 //! Repair: a needed file without a living partner is copied again, or else counted as lacking a copy (O2).
-//!
-//! A node that is short of disk space may have to stop. So it hands over the files that have no partner, in any size.
-//!
 //! A file is *needed* while this node must keep it. The *ledger* lists these files, each with its *partner*: the other
 //! node, or the output store, that has a second copy. A file without a partner has a scheduled *retry*. A repair first
 //! dismisses the partners that are lost. It then takes the due retries in batches: it checks that the files are still
 //! needed (`FileCheck`), and looks for new partners (`PartnerSearch`).
+//!
+//! The search usually has the intent `Pair`, which makes the two nodes partners. A node that is short of disk space may
+//! have to stop, so it uses `Leave` instead, which hands over files of any size.
+//!
+//! A `Procedure` performs no I/O. It returns what it needs as a `Next`: a request (`Ask`), another procedure (`call`),
+//! or its end. `resume` then gets the response, whose variant shows how far the repair has come:
+//!
+//! * A routine repair reads the voters, asks whether the disk is short, and begins the batches.
+//! * An *ordered* repair, which another node has requested, reads the voters, probes the partners, and begins the
+//!   batches.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -84,8 +91,8 @@ impl Repair {
 
     /// Begins the retries that are due within this time, if there is any place for the files.
     fn repair(&mut self, within: Duration, cx: &StepContext<'_>) -> Next {
-        let has_place = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
-        if cx.voters.exchanges_files() && has_place {
+        let has_destination = cx.environment.store() != StoreStatus::Absent || !cx.ranked_voters(0).is_empty();
+        if cx.voters.exchanges_files() && has_destination {
             self.due = cx.ledger.due(cx.now + within).into();
         }
         self.check_next_batch()

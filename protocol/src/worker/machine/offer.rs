@@ -6,7 +6,11 @@
 //! own.
 //!
 //! A waiting handler is a *parent*, and the *depth* of a task is its nesting level; `loans` explains how they limit
-//! lent slots. To *prefetch* is to accept attempts beyond the slots.
+//! lent slots. To *prefetch* is to accept attempts beyond the slots. An *allocation* is the resources and GPUs that one
+//! attempt holds.
+//!
+//! `offer` assembles the offer from fields of the worker. `lend` and the `review_…` methods recompute these fields, and
+//! call `announce_offer` if one has changed.
 
 use std::time::Duration;
 
@@ -80,6 +84,7 @@ impl Worker {
         }
     }
 
+    /// Sets the task types that the offer leaves out although the worker has handlers for them.
     pub(super) fn withhold(&mut self, now: Nanos, kinds: Vec<String>) {
         if self.withheld != kinds {
             self.withheld = kinds;
@@ -132,7 +137,8 @@ impl Worker {
         }
     }
 
-    /// Announces the GPUs in use if a grant has named one of them, and announces again when one of them becomes free.
+    /// Corrects the master's idea of which GPUs are free. `named` are the GPUs of a grant. If one of them is still in
+    /// use, the offer lists all GPUs in use as taken. Each leaves that list when it becomes free.
     pub(super) fn review_gpus(&mut self, now: Nanos, named: GpuSet) {
         let held = self.allocations.held(&self.config.gpu_ids);
         let taken = if held.overlaps(named) { held } else { held & self.taken_gpus };
@@ -172,6 +178,7 @@ impl Worker {
     /// Returns the allocation for a task with these options, if its resources are free.
     pub(super) fn find_allocation(&self, options: &PackedOptions, gpus: GpuSet) -> Option<Allocation> {
         let Some(asked) = options.resources() else { return Some(Allocation::default()) };
+        // Waiting parents lend their CPUs, so these count once more.
         let mut capacity = self.config.offer.resources.clone();
         capacity.cpus = capacity.cpus.saturating_add(self.held_by_parents.cpus);
         self.allocations.find(asked, gpus, capacity, &self.config.gpu_ids)
@@ -184,6 +191,8 @@ impl Worker {
             delivery == Delivery::AtLeastOnce || state::mutants::is_on(state::mutants::Bug::PrefetchesAtMostOnce);
         let prefetched = if may_be_prefetched && self.prefetch.is_expected() { PREFETCH_MAX } else { 0 };
         let extra = prefetched + u32::from(depth == Depth::HOOK && !self.is_outside);
+        // `most_lent` is the highest number of lent slots so far. An external worker (`is_outside`) has no slot for
+        // hooks.
         self.running() < self.slots_with(self.most_lent + extra) as usize && self.attempts.ended().len() < ENDED_MAX
     }
 

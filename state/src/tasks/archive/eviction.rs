@@ -6,6 +6,14 @@
 //! 2. A record with the default retention period (`keep`) is archived when that period ends, if the archive retains
 //!    tasks for longer.
 //! 3. The children of a workflow follow their parent.
+//! All three end in `evict`, which removes the record and queues it in `archive.leaving`. `sweep` then hands that queue
+//! to the *catalog*, the replicated list of the archive's bundles. The catalog is *backed up* if so much waits to be
+//! written to disk that no further record is archived.
+//!
+//! `Expire` is the command with which the master has expired records removed. A *team* is a prefix with a quota. A
+//! `Term` is the retention of an archived task: it is kept until `keep_until`, and deleted by `delete_by`, if that is
+//! set.
+//!
 //!
 //! # Invariants
 //!
@@ -145,6 +153,7 @@ impl Tasks {
         MemoryUsage { finished, share, margin: (quota.0 / 64).min(self.room_for_finished(pressure) / 8) }
     }
 
+    /// Returns the part of the quota that the backlog and the other data leave, in bytes.
     fn room_for_finished(&self, Pressure { quota, others, .. }: Pressure) -> u64 {
         quota.0.saturating_sub(others + self.backlog())
     }
@@ -161,6 +170,7 @@ impl Tasks {
         }
     }
 
+    /// Returns true if the general sweep may archive a task. The tasks of teams are left to the module `teams`.
     fn may_archive(&self, task: TaskId) -> bool {
         let quotas = self.records.by_prefix();
         let has_team = || !quotas.is_empty() && quotas.get(&self.records[&task].record().spec().kind).is_some();
@@ -214,6 +224,8 @@ impl Tasks {
         if term.keep_until <= pressure.now && !is_retained {
             return true;
         }
+        // The idempotency key stays in memory. It may go early if a client has acknowledged the result and memory is
+        // short.
         let may_free_key_early =
             is_acknowledged && record.taken_key().is_some_and(|key| self.lacks_room_for_key(key, pressure));
         self.keep_archived_key(&record, term.keep_until, may_free_key_early, pressure.now);

@@ -36,6 +36,7 @@ pub(in crate::tasks) struct Acknowledged {
     spent: OrdMap<(ClusterTime, TaskId), Arc<str>>,
     /// Size of the spent keys, in bytes.
     bytes: u64,
+    /// The sum of the hashes of all acknowledgements and spent keys.
     digest: Sum,
 }
 
@@ -94,7 +95,7 @@ impl Acknowledged {
         self.digest.value()
     }
 
-    /// Returns the records of a snapshot image. They come after the stopping attempts.
+    /// Returns the records for a snapshot image, in which they come after the stopping attempts.
     pub(in crate::tasks) fn into_items(self) -> impl Iterator<Item = Item> {
         let spent = self.spent.into_iter().map(|((end, id), key)| Item::SpentKey(id, key, end));
         self.tasks.into_iter().map(|(_, id)| Item::Acknowledged(id)).chain(spent)
@@ -153,6 +154,7 @@ impl Tasks {
     /// bytes.
     pub(in crate::tasks) fn next_acknowledged(&self, quota: Quota, others: u64) -> Option<TaskId> {
         let &(rank, id) = self.acknowledged.tasks.get_min()?;
+        // A record that the archive is going to take need not be deleted.
         (self.bytes() + others > rank.threshold(quota) && !self.awaits_archive(id)).then_some(id)
     }
 

@@ -5,6 +5,8 @@
 //!
 //! The master gets these orders together with the queues of waiting tasks, after each log entry. So it can skip the
 //! queues of paused kinds without looking at their tasks.
+//! A branch under `is_on(Bug::…)` is a deliberate bug for the simulator to find, and is never taken in the product.
+//!
 //!
 //! # Invariants
 //!
@@ -74,6 +76,7 @@ pub struct Pauses {
     /// The prefixes whose tasks get no attempts, because they are too far over their quotas (D55 in
     /// `docs/internals/rules.md`). Only the master's copy has them.
     halted: Vec<Arc<str>>,
+    /// The sum of the hashes of all orders, which is updated with each change.
     digest: Sum,
 }
 

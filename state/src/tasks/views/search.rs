@@ -142,7 +142,8 @@ impl TaskSearch {
         self.key.is_some() || !self.sources.is_empty()
     }
 
-    /// Returns true if a task meets the conditions for the key and the sources.
+    /// Returns true if a task meets the conditions for the key and the sources. Together, these select the tasks of one
+    /// piece of *work*, such as a task and its replays.
     pub(in crate::tasks) fn is_of_work(&self, record: &Record) -> bool {
         self.key.as_deref().is_none_or(|key| record.key_of_work() == Some(key))
             && (self.sources.is_empty() || record.options.sources().any(|source| self.sources.contains(&source)))
@@ -178,7 +179,8 @@ impl Tasks {
         };
         let TaskSearch { filter, prefix, job, schedule, parent, roots, held, .. } = search;
         let jobs_of_parent = parent.map(|parent| BTreeSet::from_iter(self.workflows.jobs_of(parent)));
-        // Only the last three conditions decode a record.
+        // The children of a step are stored as the members of a job, so `parent` and `roots` ask `self.jobs`. Only the
+        // last three conditions decode a record.
         let is_wanted = |id: TaskId, stored: &StoredTask| {
             job.as_deref().is_none_or(|name| self.jobs.of(id).is_some_and(|own| self.jobs.name(own) == name))
                 && jobs_of_parent.as_ref().is_none_or(|jobs| self.jobs.of(id).is_some_and(|own| jobs.contains(&own)))

@@ -46,6 +46,7 @@ def dump_result(function: TaskFunction[Any, Any] | None, result: Any) -> str:
         return dumps(result)
     remarks: Remarks = []
     try:
+        # `_parameters.result` is the return annotation. `sent` applies it for the worker, and `received` for a client.
         result = function._parameters.result.sent(result, remarks)[0]
     except ValueError as error:
         remarks.append(str(error))

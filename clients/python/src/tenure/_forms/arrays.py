@@ -60,6 +60,7 @@ def _parts_of(array: Any) -> dict[str, Any]:
     from numpy.lib.format import descr_to_dtype, dtype_to_descr
 
     dtype, shape = array.dtype, list(array.shape)
+    # Either the array is too large, or it is empty and has a huge shape such as (0, 10**9), which decoding refuses.
     if _extent(shape) > SIZE_MAX:
         check_size("the array", array.size)
         raise refusal(f"the empty array has the shape {array.shape}", "pass its shape")

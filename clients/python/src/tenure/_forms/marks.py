@@ -6,7 +6,9 @@ languages must still read the same JSON, so the difference is encoded in white s
 * ``MARK`` follows the JSON, and then ``GIVEN`` or ``DEFAULT`` for each value, which says whether the caller has
   passed it or it is the parameter's default. Their number distinguishes one list argument from several arguments, and
   ``null`` from no argument. In the example, ``f(1, 2)`` has two of them, and ``f([1, 2])`` has one.
-* A space before the JSON stands for empty :mod:`.claims`. Any other claims travel in the :mod:`.header`.
+* The :mod:`.claims` of a caller list the arguments that do not match its own annotations. A space before the JSON
+  stands for empty claims, which say that everything matches. Any other claims travel in a task :mod:`.header`, which
+  also has the *names* of the arguments that were passed by name.
 
 The bytes of an input identify a task of a job, and are part of the idempotency key of a child, so they must stay the
 same in every release. Such an input has ``MARK`` only if its JSON is ambiguous, and its claims are always in the
@@ -41,6 +43,7 @@ class Input(NamedTuple):
 
         With ``keeps_bytes``, the text gets no further marks, because its bytes identify the task.
         """
+        # The claims go into the header (`is_sealed`) if they are not empty, or if the text cannot have the marks.
         text = (" " if self.claims == {} else "") + self.text + self.ending
         # A character has at most four bytes, so a short text need not be encoded to be measured.
         if keeps_bytes or (len(text) > INPUT_MAX // 4 and len(text.encode()) > INPUT_MAX):

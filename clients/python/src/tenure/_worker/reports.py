@@ -7,7 +7,13 @@ The *report* of an attempt's end has one of four verbs: ``complete`` for a resul
 pause, and ``release``, which hands the attempt back. If the node refuses a report, a short failure with the reason
 takes its place. If a result reaches no node, the attempt is handed back, because its function has not failed.
 
-A worker *moves* when it resumes its registration at another node (see :mod:`.link`).
+``end`` turns an outcome into a report. Small results go out in batches, in ``_send_results``. Every other report goes
+through ``_report``, which first sends the rest of the attempt's log and then calls ``_deliver``.
+
+A *registration* is the worker's membership at a node, which lasts as long as its lease of ``ttl`` seconds is renewed.
+The ``Link`` makes the requests to that node. A worker *moves* when it resumes its registration at another node (see
+:mod:`.link`). An attempt *survives* if it has the option ``survive_outage``: it may then continue for
+``start.survives`` seconds after the end of the lease.
 """
 
 from __future__ import annotations
@@ -112,6 +118,7 @@ class Reports:
             finally:
                 answer(Answer(request.number, problem))
 
+        # The function asks for the cluster of its worker, which needs no request to the node.
         if request.verb == PLACE:
             answer(Answer(request.number, None, self._link.place().packed()))
         elif not self._in_background(send):
@@ -121,7 +128,7 @@ class Reports:
         """Report the outcome of an attempt whose function has ended."""
         name = f"{run.start.attempt} {run.start.kind}"
         run.has_outcome, run.duration = True, now() - run.since
-        if run.is_late:
+        if run.is_late:  # The worker has stopped it at its time limit.
             outcome = Failed(run.start.fence, f"timed out after {run.start.timeout:g}s")
         if isinstance(outcome, Failed):
             self.write(run, (outcome.trace or f"{outcome.message}\n").encode())
@@ -136,6 +143,8 @@ class Reports:
             self._suspend(run, outcome)
             return
         run.has_steps, run.gives_way = outcome.has_steps, outcome.gives_way
+        # `gives_way` means that the cluster may evict the result early. `_report` permits that with an acknowledgement,
+        # so such a result is not batched.
         fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
         if fits_batch and self._link.can_move and not run.is_stopped and not run.gives_way:
             self._results.add(run, outcome)
@@ -250,6 +259,7 @@ class Reports:
                     if run.gives_way:
                         self._link.acknowledge(run.start.task)
             elif run.needs_release and self._link.can_move:
+                # The attempt was given up, but the new node counts its resources as taken until it is handed back.
                 self._deliver(run, "release", {"fence": run.start.fence, "message": "the worker had lost its lease"})
         except Lost as error:
             if verb == "complete":

@@ -27,7 +27,7 @@ class EndedStep:
 
     def __init__(self, record: Record) -> None:
         self.record = record
-        #: Its children with their whole outputs, if they have needed requests of their own.
+        #: Its child tasks with their whole outputs, if reading them took further requests.
         self.children: Sequence[Mapping[str, Any]] | None = None
         self.size = size_of(record)
 
@@ -47,7 +47,7 @@ class Snapshot:
         """Return a copy of this snapshot in which the records of a partial list replace the steps with their names."""
         ended = dict(self.ended)
         for record in records:
-            if record.get("end_order") is None:
+            if record.get("end_order") is None:  # Only a step that has ended has a position in the order of ends.
                 ended.pop(record["name"], None)
             else:
                 ended[record["name"]] = EndedStep(record)
@@ -72,7 +72,7 @@ class StepCache:
 
     @property
     def is_refused(self) -> bool:
-        """True for a while after a node has refused a cursor."""
+        """True for a while after a node of an earlier release has refused a cursor. Reads then send none."""
         return now() < self._refused_until
 
     def note_refusal(self) -> None:

@@ -1,13 +1,14 @@
 //! Finds the containers and TTL znodes in ZooKeeper's data files, for an import of its tree. The import reads the
 //! znodes from a running server, but ZooKeeper's protocol shows these two kinds as persistent znodes.
-//!
-//! They are collected from the newest snapshot and from the transaction logs. Each is recorded with the zxid that
-//! created it, so a later znode with the same path is never mistaken for it, and removals need not be followed. The
-//! server may be writing: a log ends at its first incomplete record, and an incomplete snapshot is skipped in favour of
-//! the one before.
-//!
 //! ZooKeeper removes a *container* when its last child is gone, and a *TTL znode* when it has been idle for its time to
-//! live. A *zxid* is the number of a transaction, and `czxid` is the zxid that created a znode. A snapshot encodes the
+//! live. A *zxid* is the number of a transaction, and `czxid` is the zxid that created a znode.
+//!
+//! These znodes are collected from the newest snapshot and from the transaction logs. Each is recorded with the zxid
+//! that created it, so a later znode with the same path is never mistaken for it, and removals need not be followed.
+//! The server may be writing: a log ends at its first incomplete record, and an incomplete snapshot is skipped in
+//! favour of the one before.
+//!
+//! A snapshot encodes the
 //! kind of a znode in the field that otherwise holds the session of an ephemeral znode, its *owner*.
 
 use std::collections::HashMap;
@@ -36,6 +37,7 @@ pub(super) fn read(directories: &[PathBuf]) -> Result<ZnodeKinds, Diagnostic> {
     let Some(first) = directories.first() else { return Ok(kinds) };
     let (snapshots, logs) = (files(directories, "snapshot.")?, files(directories, "log.")?);
     let hint = "name ZooKeeper's dataDir, and with a second --data its dataLogDir; snapshots must not be compressed";
+    // The snapshots are tried newest first, and only until one has been read to its end.
     let mut readable =
         snapshots.iter().rev().filter(|(_, file)| open(file).and_then(|from| kinds.read_snapshot(from)).is_ok());
     let Some(&(snapshot_zxid, _)) = readable.next().filter(|_| !logs.is_empty()) else {

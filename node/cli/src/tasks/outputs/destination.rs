@@ -51,7 +51,7 @@ pub(super) struct Destination {
     series: Option<Series>,
     is_prepared: bool,
     /// The line that each file came from, by the hash of its name.
-    writers: HashMap<u64, DestinationWriter>,
+    writers: HashMap<u64, LineContent>,
     hasher: RandomState,
     /// The names that several lines have returned with different content.
     clashes: ListedNames,
@@ -74,7 +74,9 @@ pub(super) struct Destination {
     touched: ListedNames,
     /// The sources that may have changed, and could not be made newer or are outside the directory.
     untouched: ListedNames,
+    /// Finds and touches the changed sources.
     dating: Dating,
+    /// The results that earlier commands have written here, according to their receipts.
     results: KnownResults,
 }
 
@@ -98,9 +100,9 @@ pub(super) struct FileOrigin {
     pub(super) series: Option<Series>,
 }
 
-/// The line that has written a file, and the content that it wrote.
+/// One version of a returned file: the input line that has returned it, and its content.
 #[derive(Clone, Copy)]
-struct DestinationWriter {
+struct LineContent {
     line: u64,
     /// The beginning of the hash of the file's content.
     content: u64,
@@ -149,7 +151,7 @@ impl Destination {
     pub(super) fn has(&mut self, origin: &FileOrigin) -> bool {
         let Some(files) = self.present_files(origin) else { return false };
         for (file, action) in files {
-            self.note_clash(file.name(), DestinationWriter { line: origin.line, content: file.content });
+            self.note_clash(file.name(), LineContent { line: origin.line, content: file.content });
             self.note_edit(file.name(), action);
         }
         true
@@ -166,20 +168,21 @@ impl Destination {
         self.prepare();
         let receipt = self.receipts.as_ref()?.find(&origin.archive)?;
         let decide = |file: ReceivedFile| {
-            let writer = DestinationWriter { line: origin.line, content: file.content };
-            let action = self.action_for(file.name(), writer, file.sent, true);
+            let writer = LineContent { line: origin.line, content: file.content };
+            let is_received = true;
+            let action = self.action_for(file.name(), writer, file.sent, is_received);
             (action != FileAction::Write).then_some((file, action))
         };
         receipt.files.into_iter().map(decide).collect()
     }
 
-    /// Moves the wanted files of an archive to their places.
+    /// Moves the wanted files of an archive to their places. `staging` is the temporary directory that holds them.
     pub(super) fn commit(&mut self, staging: &Staging, origin: &FileOrigin) -> io::Result<()> {
         self.switch_to(origin);
         let is_received = self.receipts.as_ref().is_some_and(|all| all.contains(&origin.archive));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
-            let incoming = DestinationWriter { line: origin.line, content: short_hash(staged.sha256) };
+            let incoming = LineContent { line: origin.line, content: short_hash(staged.sha256) };
             let sent = staged.sent_version();
             let action = self.action_for(&staged.name, incoming, sent, is_received);
             let (is_clash, is_written) = (self.note_clash(&staged.name, incoming), action == FileAction::Write);
@@ -278,8 +281,10 @@ impl Destination {
         }
     }
 
-    /// Returns true if this job has written a changed file, or if an earlier command of the same schedule or job
-    /// has created an added file. The result of any other command may be a source.
+    /// Returns true if a file that has changed since the sending is only a result, and not an edited source. That is so
+    /// if it has the content that this job wrote. For a file that was added to a sent directory, it is also so if an
+    /// earlier command of the same schedule or job has returned that content. The result of any other command may be a
+    /// source.
     fn is_unedited_result(&self, file: &ChangedFile) -> bool {
         let writer = self.writers.get(&self.hasher.hash_one(&file.path));
         let series = self.series.as_ref().filter(|_| file.added_to.is_some());
@@ -336,7 +341,7 @@ impl Destination {
     }
 
     /// Decides about a line's file. `is_received` is true if its archive has a receipt.
-    fn action_for(&self, name: &Path, incoming: DestinationWriter, sent: SentVersion, is_received: bool) -> FileAction {
+    fn action_for(&self, name: &Path, incoming: LineContent, sent: SentVersion, is_received: bool) -> FileAction {
         let path = self.root.join(name);
         // A missing file is always written. If another line has written the name, the later line wins. Otherwise a new
         // archive is written, and an archive that was received before must not revert an edit.
@@ -360,7 +365,7 @@ impl Destination {
     }
 
     /// Notes a clash, and returns true, if another line has written this name with other content.
-    fn note_clash(&mut self, name: &Path, incoming: DestinationWriter) -> bool {
+    fn note_clash(&mut self, name: &Path, incoming: LineContent) -> bool {
         let hash = self.hasher.hash_one(name);
         let is_clash =
             self.writers.get(&hash).is_some_and(|it| it.line != incoming.line && it.content != incoming.content);
@@ -374,7 +379,7 @@ impl Destination {
         for file in receipt.files.iter().filter(|file| file.is_written) {
             let hash = self.hasher.hash_one(file.name());
             if self.writers.len() < NAMES_MAX || self.writers.contains_key(&hash) {
-                self.writers.insert(hash, DestinationWriter { line: receipt.line, content: file.content });
+                self.writers.insert(hash, LineContent { line: receipt.line, content: file.content });
             }
         }
     }

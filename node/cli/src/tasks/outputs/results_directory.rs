@@ -30,6 +30,7 @@ use super::{CommandOutput, LOAD_MAX, OutputError, OutputFetcher, Sink, results_i
 #[derive(Debug)]
 pub(crate) struct ResultsDirectory {
     pub(crate) path: PathBuf,
+    /// The files that were here before this run. Those that this run does not account for cause warnings.
     earlier: RefCell<EarlierFiles>,
     /// True if this run has added to the index.
     has_indexed: Cell<bool>,
@@ -106,7 +107,8 @@ impl ResultsDirectory {
         is_whole.then(|| names_of(line, is_done, command).into_iter().map(|name| self.path_of(name)).collect())
     }
 
-    /// Moves the content of small saved files into the report, as [`OutputFetcher::load`] does with files on a node.
+    /// Reads small saved files into `command`, so that their content counts as inline output, as
+    /// [`OutputFetcher::load`] does with files on a node.
     pub(crate) fn load(&self, line: u64, is_done: bool, command: &mut CommandOutput) {
         for name in names_of(line, is_done, command) {
             if let Some(file) = command.files.of(name.stream()).filter(|file| file.bytes <= LOAD_MAX)

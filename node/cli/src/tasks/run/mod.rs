@@ -69,7 +69,8 @@ impl Args {
     /// Returns the task, and true if its output can be read while it runs.
     async fn task(&self, cluster: &Cluster, output: &Output) -> Result<(NewTask, bool), Diagnostic> {
         let settings = self.submission.settings(exec::KIND, cluster, output).await?;
-        // `known` says which fields of a command's payload (`order`) the cluster's version supports.
+        // `known` says which fields of a command's payload the cluster's version supports. The payload is called
+        // `order` here.
         let known @ KnownFields { places, short_result, split_log, .. } = KnownFields::of(cluster).await?;
         let order = self.submission.command_options.order(self.command.clone(), places)?;
         let order = self.submission.command_options.complete(order, &settings, known);
@@ -101,6 +102,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     // A signal that arrives during the submission is handled only after it, because the cancellation needs the task's
     // id.
     let mut interrupts = Interrupts::listen();
+    // A Ctrl-C after another signal still ends the program, even if a write to stdout blocks.
     exit_if_insisted();
     let (id, is_fresh) = match record(task, key.clone(), &session, &cluster, output).await {
         Ok(recorded) => recorded,
@@ -133,6 +135,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         exit = unread() => Ok(exit),
         error = expiry => Err(error),
     };
+    // This program has stopped waiting before the command has ended: by a signal, a closed pipe, the timeout or a
+    // failure to print.
     if key.is_some() {
         output.note(format!("{id} is not cancelled, because it has a --key; `tenure cancel {id}` cancels it"));
         return result;

@@ -63,6 +63,7 @@ pub(super) fn number(jobs: &mut [Planned], present: &BTreeMap<String, Schedule>)
     let (mut taken, mut new) = (BTreeSet::new(), Vec::new());
     for job in jobs {
         let mut candidates = present.range(job.name.clone()..).take_while(|(name, _)| name.starts_with(&job.name));
+        // Claim the first schedule that begins with the job's name, comes from the same crontab, and is not taken.
         match candidates.find(|(name, known)| known.crontab == job.order.crontab && taken.insert((*name).clone())) {
             Some((name, _)) => job.name.clone_from(name),
             None => new.push(job),
@@ -86,6 +87,7 @@ impl Planned {
             job.variables.iter().map(|(name, value)| (name.clone(), Word(value.clone()))).collect();
         env.insert("SHELL".to_owned(), Word(shell.clone()));
         env.remove("HOME");
+        // The input is sent as text if it is UTF-8, and otherwise in Base64.
         let text = job.input.as_deref().and_then(|input| str::from_utf8(input).ok());
         let order = ExecPayload {
             command: [shell, "-c".into(), OsString::from_vec(job.command.clone())].map(Word).into(),

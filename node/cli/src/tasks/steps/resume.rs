@@ -65,6 +65,7 @@ impl Args {
 
 /// Resumes the tasks one by one. A task that is not paused is an error, but the others are still resumed.
 pub(crate) async fn run(args: &Args, frame: &CommandFrame) -> Result<(), Diagnostic> {
+    // `misses` collects the errors about tasks that are unknown or not paused. The last one becomes the result.
     let (request, cluster, mut misses) = (args.request()?, frame.cluster()?, Misses::default());
     let fact = if args.result.is_some() { "is done" } else { "is resumed" };
     for task in &args.tasks {
@@ -76,6 +77,7 @@ pub(crate) async fn run(args: &Args, frame: &CommandFrame) -> Result<(), Diagnos
             cluster.call(signals::RESUME.document(), &id, &request).await
         };
         match resumed.await {
+            // `confirm` prints the response. It asks no question.
             Ok(resumed) => confirm(&resumed.task, &resumed, fact, &frame.output),
             Err(error) => misses.add(error, &frame.output)?,
         }

@@ -3,9 +3,9 @@
 //! The state machine `ShardHost` makes the decisions. The driver in this file feeds it with requests from the links,
 //! changes of the granted shards, events of the actors and timers. It then carries out the host's orders: it starts and
 //! stops actors, passes messages to them, and sends responses.
-//!
-//! A session's *holding* is the list of the shards that are granted to it. Before a shutdown, the host *quiesces*: it
-//! refuses new work, so that the running handlers can finish.
+//! An *instance* is the running actor of one key. The nodes that host a kind form a *set*, in which each is a *member*
+//! through its session. A session's *holding* is the list of the shards that are granted to it. Before a shutdown, the
+//! host *quiesces*: it refuses new work, so that the running handlers can finish.
 //!
 //! # Invariants
 //!
@@ -110,6 +110,7 @@ impl ShardHostDriver {
                 () = &mut timer => {
                     deadline = None;
                     self.step(ShardHostInput::Tick);
+                    // Tells the cluster about stuck or failing actors.
                     self.reporter.report(self.host.trouble(), &mut self.requests);
                 }
             }
@@ -130,6 +131,7 @@ impl ShardHostDriver {
                     .push(futures_util::future::join_all(callbacks).map(|_| drop(receiver)).map(|()| None).boxed());
             }
             let next = self.host.next_deadline();
+            // The timer is set again only if it has fired or the deadline has changed.
             if deadline.replace(next) != Some(next) {
                 timer.set(tokio::time::sleep(next.since(actors::now())));
             }

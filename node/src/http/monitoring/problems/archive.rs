@@ -13,6 +13,8 @@ use sdk::error::Error;
 
 use super::report::{ProblemReport, critical_if, warning};
 
+/// Reports a stalled archive and lost results. `capacities` has the usage of the cluster's limits. A stall is critical
+/// if the quota for data or tasks is exhausted.
 pub(super) async fn check(client: &Client, capacities: &[Capacity], report: &ProblemReport) -> Result<(), Error> {
     let Some(archive) = client.read_if_known::<ArchiveStats>(Query::Archive).await? else { return Ok(()) };
     if let Some(waited) = archive.stalled_for {
@@ -24,6 +26,7 @@ pub(super) async fn check(client: &Client, capacities: &[Capacity], report: &Pro
     Ok(())
 }
 
+/// Returns the problem for the node with this name, which cannot read or write its copy of the archive.
 pub(super) fn failing(name: &str) -> ClusterProblem {
     let message = format!("{} cannot read or write its copy of the archive", name.escape_debug());
     let hint = "its log has the error, such as a full or unmounted disk; replace no other voter until it is repaired, \

@@ -9,7 +9,8 @@
 //! without a quorum.
 //!
 //! An explanation groups the workers by the reason why they reject the task (`Unfit`). The *closest* group is the one
-//! that comes nearest to accepting it, and its reason becomes the message.
+//! that comes nearest to accepting it, and its reason becomes the message. A reason *needs an operator* if waiting does
+//! not remove it, like a missing label.
 
 use std::collections::BTreeMap;
 
@@ -58,7 +59,8 @@ pub(super) async fn tasks(
     let mut unmet_needs = BTreeMap::<Requirements, UnmetNeed>::new();
     for (index, (Demand { kind, labels, tasks, example, .. }, resources)) in due.into_iter().enumerate() {
         let need = Requirements { kind, labels, resources, ..Requirements::default() };
-        // The master gives only the first reason of each worker, so taken slots can hide waiting parents.
+        // The offers are checked even if the master has explained the task. The master gives only the first reason of
+        // each worker, so "no free slot" can hide that waiting parents hold the resources.
         if let Some(closest) =
             explanations.get(&index).and_then(closest_workers).or_else(|| closest_workers_in_offers(&need, workers))
         {
@@ -119,7 +121,8 @@ fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -
     closest_workers(&TaskWait::from_offers(TaskId(0), need, workers.iter().copied()))
 }
 
-/// Returns the requirements without their resources, if tasks of any size have the same obstacle.
+/// Returns the requirements under which a problem is reported. They lack the resources if tasks of any size have the
+/// same obstacle, such as a missing label, so that these tasks share one problem.
 fn unmet_part(
     need: Requirements,
     closest: &WorkerGroup,

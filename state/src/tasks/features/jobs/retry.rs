@@ -4,6 +4,9 @@
 //! For example, if member 7 has failed as task t42, a retry submits a new task t90 and makes it member 7. A large retry
 //! is done in *portions*: the client repeats its request until the answer names no further member. `after` is the
 //! number of the last member that the earlier requests have handled, and zero in the first request.
+//! An `Allowance` has the limits from the rest of the state that decide how much a job may add. A `Step` is no step of
+//! a workflow, but the context in which the command is applied.
+//!
 //!
 //! # Invariants
 //!
@@ -58,6 +61,7 @@ impl Tasks {
             task.options.uploads.extend(&retry.uploads);
             (task, self.workflows.bytes_of(old))
         });
+        // The portion also ends at a size limit, for which the stored steps of the old tasks count, too.
         let tasks = fitting_page(tasks, |(task, steps)| task.size() + steps);
         let tasks: Vec<TaskDefinition> = tasks.map(|(task, _)| task).collect();
         tasks
@@ -101,6 +105,7 @@ impl Tasks {
 
     /// Submits `next` in place of the task `old`, and removes the old record unless it must stay.
     fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
+        // If the old record stays and could be replayed, the mark keeps a replay from running the work a second time.
         self.mark_retry(old, &mut next);
         self.run_again(old, next, step);
         self.remove(old, Removal::Discard);
@@ -154,6 +159,7 @@ impl Jobs {
         for &number in numbers.iter().filter(|&&number| retry.after == 0 || number > retry.after) {
             let phase = self.phase((id, number)).filter(|phase| *phase != MemberPhase::Lost || retry.with_lost);
             require(phase.is_some(), RefusalCode::JOB_RETRY, number)?;
+            // If the request names tasks, a member that has got another task in the meantime is skipped.
             let has_expected_task =
                 retry.tasks.as_ref().is_none_or(|tasks| tasks.contains(&self.members[&(id, number)].task));
             ended.extend((has_expected_task && phase.is_some_and(MemberPhase::is_final)).then_some(number));

@@ -81,6 +81,7 @@ impl Tasks {
         let lines = &self.workflows.lines;
         let key = spec.once_key.as_ref().filter(|_| !lines.retired.rows.is_empty() && !is_on(Bug::ForgetsUndoneKeys));
         if let Some(&RetiredKey { line, round, .. }) = key.and_then(|key| lines.retired.rows.get(&hash_of(key))) {
+            // The option `resumes` makes the task a part of the line.
             let resumes = Some(Box::new(Resumed { task: line, once_key: key.cloned() }));
             *options = Options { resumes, key_round: round, ..options.unpack() }.into();
         }
@@ -94,6 +95,7 @@ impl Tasks {
         if !has_line || self.version < Version::V9 {
             return;
         }
+        // `Resumed::of` names the first task of the root's line, and its idempotency key.
         let (Resumed { task: line, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
             return;
         };
@@ -109,6 +111,7 @@ impl Tasks {
         let round = options.key_round.saturating_add(is_undone.into());
         let (lines, key, until) = (&mut self.workflows.lines, hash_of(&key), time + RETIRED_KEY_KEEP);
         if round > 0 || lines.has_rounds(line) {
+            // If the key is retired already, it keeps its line, and neither its round nor its expiry goes back.
             let known = lines.retired.rows.get(&key).copied().unwrap_or(RetiredKey { line, round, until });
             lines
                 .retired

@@ -67,6 +67,9 @@ struct SignalUsage {
 impl Tasks {
     /// Queues a signal, unless it is a duplicate. An open wait takes it immediately. A signal for a task that has
     /// failed goes to its replay.
+    ///
+    /// `target` has the task, the name of the signal and the quota that it may use. `step` is no step of a workflow,
+    /// but the context in which the command is applied.
     pub(super) fn send(
         &mut self,
         target: TargetStep<'_>,
@@ -76,6 +79,7 @@ impl Tasks {
     ) -> Result<(), Refused> {
         let signal = QueuedSignal::new(target.name, id, value, step.time)?;
         let (task, name) = (self.receiver_for(target.task), target.name);
+        // The first request may have reached the original task or its replay, so both are searched for the id.
         if [target.task, task]
             .iter()
             .any(|it| self.stage(*it).is_some() && self.workflows.inbox.is_duplicate(*it, &signal))
@@ -95,6 +99,7 @@ impl Tasks {
         target.check_room(signal.size())?;
         self.workflows.inbox.push(task, signal);
         self.offer_to_waits(task, name, step);
+        // A task that waits for another signal is woken, too, because newly deployed code may accept this one.
         self.wake_for_signal(task, step);
         Ok(())
     }
@@ -140,7 +145,7 @@ impl SignalQueues {
         }
     }
 
-    /// Returns a taken signal to the position with this number.
+    /// Returns a taken signal to the queue, under the number `first` that it had before it was taken.
     pub(super) fn put_back(&mut self, task: TaskId, first: u64, value: &Bytes) {
         // Between two restarts, a task has no more waits than the number of ids that the queue remembers. So the row
         // exists.
@@ -205,6 +210,7 @@ impl SignalQueues {
     /// Adds a row from a snapshot image. Returns false if it is invalid or a duplicate.
     pub(super) fn restore(&mut self, task: TaskId, number: u64, signal: QueuedSignal) -> bool {
         let is_new = !self.rows.contains_key(&(task, number)) && !self.is_duplicate(task, &signal);
+        // A taken signal can return only if its first number is lower and still free.
         let can_return = signal.queued_as.is_none_or(|first| first < number && !self.rows.contains_key(&(task, first)));
         let is_sound = is_new && can_return && number < u64::MAX / 2 && signal.check().is_ok();
         if is_sound {

@@ -1,13 +1,19 @@
 """Assigns attempts to the children of a supervisor, and handles their stops and crashes.
 
-A *child* is a process or thread of the worker that runs functions, and its ``State`` lists its attempts, each as a
-``Run``. The children of a task are called child tasks here. A *parent* is an attempt that waits for child tasks and
-lends its slot. If it blocks its process meanwhile, it *holds* that process. A child that is *retired* gets no more
+The *supervisor* is the main process of a worker. It fetches attempts from a node with a request that is called a
+*poll*, and passes them to ``Pool.place``. Each attempt is a ``Run``, whose ``owner`` reports its output and its end to
+the node. To *hand back* an attempt is to return it to the cluster without an outcome.
+
+A *child* is a process or thread of the worker that runs functions, and its ``State`` lists its attempts by fencing
+token. Its messages arrive in ``on_messages``, and its end in ``on_child_exit``. A child that is *retired* gets no more
 attempts, and an *orphan* is an attempt whose process has died and which waits to be handed back.
+
+The children of a task are called child tasks here. A *parent* is an attempt that waits for child tasks and lends its
+slot. If it blocks its process meanwhile, it *holds* that process.
 
 If a process with one attempt dies, that attempt has failed. If it has several, the cause is unknown. They are all
 handed back to the cluster, which does not count as a failure, and become *suspects*. The next attempt of a suspect gets
-its own process, so that only the guilty task fails.
+its own process, a *quarantine* process, so that only the guilty task fails.
 
 The time limit of an attempt runs from its poll. So an attempt with a limit does not wait for the start of a process. It
 is handed back, and the pool accepts no attempts until that process is ready.
@@ -81,10 +87,13 @@ class Pool:
         self._is_open = False
         #: Set to wake the thread of :meth:`_run_timers`.
         self._timer_wakeup = threading.Event()
+        #: Starts and ends the children. Its ``replenish`` starts those that are missing.
         self._processes = Processes(plan, self, self._timer_wakeup)
+        #: Chooses the child for an attempt that needs its own environment variables (``env``), such as for its GPUs.
         self._environments = Environments(plan, self._processes)
         self._stops = Stops(plan, self._processes, self._retire)
         self._orphans = Orphans(self._processes)
+        #: Tracks the attempts of the last poll, which form a *round*; see :meth:`await_round`.
         self._rounds = Rounds(lock)
         self._children = self._processes.states
         #: The calls of ``on_abort`` hooks that wait for a healthy child. No attempt begins meanwhile, so they are few.
@@ -134,6 +143,7 @@ class Pool:
         """Return the number of attempts that can begin."""
         free = busy = held = 0
         for state in self._children.values():
+            # `expected` is a task that was handed back because this child is still starting.
             if state.expected and not state.is_ready:
                 return 0
             free += self._processes.room(state) if state.is_serving else 0
@@ -208,8 +218,10 @@ class Pool:
         # need another process, so this one must wait: otherwise its task could be handed back for ever.
         if start.env and (start.previous or {}).get("end") == "not-held":
             return True
-        # The last holder of its GPU may spend that time in the exit handlers of the application.
+        # A child is admitted, which lets it start, only when no earlier process has one of its GPUs. That process may
+        # spend `EXIT_TIME` in the exit handlers of the application.
         wait = self._processes.start_time + (0.0 if child.is_admitted else EXIT_TIME)
+        # `may_repeat` means that the task is known to run again after a hand-back. Any other attempt must wait.
         return not (start.may_repeat and 0 < start.timeout * START_WAIT_SHARE_MAX < wait)
 
     def renew(self, lease: Lease) -> None:
@@ -290,7 +302,7 @@ class Pool:
         self._children[child].lines.flush()
         with self.changed:
             state = self._children.pop(child)
-            self._processes.admit()
+            self._processes.admit()  # A new child may have waited for the GPUs of this one.
             self._check_readiness()
             runs = list(state.runs.values())
             cannot_start = state.broken is not None or not (state.is_ready or state.is_killed)

@@ -8,7 +8,12 @@ and then the clock jumps to the next timer. If the function is busy meanwhile, t
 Of several awaited steps, the one that the function began first gets its event first.
 
 A *round* is the life of a task from one ``restart`` to the next. A wait for a signal is *withdrawn* when the function
-has stopped awaiting it, and its signal then returns to the queue (see ``abandoned.py``).
+has stopped awaiting it, and its signal then returns to the queue, the ``Inbox`` (see ``abandoned.py``).
+
+The *record* of a step is a dictionary like the one that a cluster returns. Its ``kind`` is ``run`` for code, ``sleep``,
+``signal`` or ``children``. A wait may race other steps: ``of`` names the signals and steps that can end it, and
+``winner`` is the step that did. A wait whose time has passed has the state ``elapsed``. ``end_order`` numbers the steps
+in the order of their ends, and ``is_resting`` is true during the delay before a step's next try.
 """
 
 from __future__ import annotations
@@ -108,6 +113,7 @@ class LocalStore:
         """Do nothing, because these steps have no replay."""
 
     def wait(self, name: str, kind: str, end: dict[str, Any]) -> Record:
+        """Begin a wait, or return its record. ``end`` says what ends it: ``until``, ``timeout_ms`` or ``of``."""
         with self._lock:
             if name not in self.round.steps or name in self.round.withdrawn:
                 self._begin_wait(name, kind, end)
@@ -199,6 +205,7 @@ class LocalStore:
         self._open(name, kind).update(of=end.get("of", ()), due=due, can_withdraw=kind == "signal")
         if kind == "signal":
             self.round.unreceived.add(name)
+        # A finished step of the race ends the wait first. If the wait is already due, a queued signal still wins.
         if not self._end_by_finished_step(name) and due <= self._now and not self._end_by_signal(name):
             self._end(name, "elapsed")
 

@@ -1,4 +1,8 @@
 //! The order of the tasks that wait for permits: tenants take turns, and old tasks move up.
+//! Each limit has a *line*, the queue of the tasks that wait for its permits. A task stands in the lines of all its
+//! limits, whose names are `task.names`. It is *admitted* when it gets its permits. A task on *standby* was admitted
+//! but found no worker, and waits for one without its permits.
+//!
 //!
 //! Suppose that tenant A has 1,000 tasks in the line of a limit, and tenant B adds one. B's task should not wait for
 //! all of them. So each task gets a *turn*, a number that is one greater than both the turn of its tenant's last task
@@ -81,8 +85,8 @@ impl LimitedTask {
 }
 
 impl Permits {
-    /// Returns the position for a task that joins the lines. `before` is its previous stage. A task that has had its
-    /// turn already goes to the front.
+    /// Returns the position for a task that joins the lines. `before` is its previous `PermitStage`. A task that has
+    /// had its turn already goes to the front.
     pub(super) fn next_seat(&self, id: TaskId, task: &LimitedTask, before: PermitStage) -> Option<PermitSeat> {
         // A task from version 3 has no `PermitSeat`, and gets none.
         task.seat?;
@@ -104,8 +108,8 @@ impl Permits {
             let (limit, tenant, last) = self.turns.get_prev(&end)?;
             Some(*last).filter(|last| limit == name && *tenant == task.tenant && last.priority.0 == priority)
         });
-        // A task that returns to the lines joins the earliest front. Any other task goes behind all fronts, and behind
-        // its tenant's last tasks.
+        // A task that returns to the lines, for its next attempt (`Later`) or after it was admitted, joins the earliest
+        // front. Any other task goes behind all fronts, and behind its tenant's last tasks.
         let turn = match before {
             PermitStage::Later(_) | PermitStage::Admitted | PermitStage::Standby => {
                 fronts.map(|front| front.turn).min().unwrap_or(begin.turn)
@@ -119,6 +123,7 @@ impl Permits {
     /// permits.
     pub(in crate::tasks) fn set_priority(&mut self, id: TaskId, priority: i32) {
         let Some(old) = self.tasks.get(&id).cloned() else { return };
+        // Take the task out of all indexes under its old position, and add it again under the new one.
         self.set_indexed(id, &old, old.stage, false);
         self.leave_stage(id, &old, old.stage);
         let seat = self.next_seat(id, &LimitedTask { priority, ..LimitedTask::clone(&old) }, old.stage);

@@ -2,8 +2,10 @@
 //!
 //! Each limit has a *line*, the queue of the tasks that wait for its permits. A *key* is the `one_per` value of a task,
 //! which only one task may have at a time.
+//! A task on *standby* was admitted but found no worker, so it waits for one without its permits, and keeps its key.
+//! A task has the stage `Paused` if it has left the lines because its kind is paused or no worker can run it.
 //!
-//! There are three reasons:
+//! Permits are recalled for three reasons:
 //!
 //! * The task cannot start, because its kind is paused or no worker can run it: its *need*, which is its kind, labels
 //!   and resources, is **blocked** (see `needs`). It would keep its permits from other tasks for as long as that lasts.
@@ -65,6 +67,7 @@ impl Recalls {
         first_of(if is_blocked { &self.by_need } else { &self.paused }, need)
     }
 
+    /// Updates `unsettled` for one need.
     fn review(&mut self, needs: &Needs, need: &Arc<Requirements>) {
         let misplaced = if needs.is_blocked(need) { &self.by_need } else { &self.paused };
         if first_of(misplaced, need).is_some() {
@@ -115,10 +118,13 @@ impl Permits {
 
     /// Takes the permits back from one task that must not keep them, and returns it.
     pub(in crate::tasks) fn recall_next(&mut self) -> Option<TaskId> {
-        if let Some(id) = self.recalls.unsettled(&self.needs, true) {
+        let is_blocked = true;
+        if let Some(id) = self.recalls.unsettled(&self.needs, is_blocked) {
             self.move_to(id, PermitStage::Paused);
             return Some(id);
         }
+        // Otherwise take, in this order: the last admitted task of an overtaken limit, the task that has an overtaken
+        // key (`busy` maps each key in use to its task), or an admitted member that its job cannot start.
         let by_limit = self.recalls.overtaken.get_min().and_then(|name| last(&self.recalls.by_limit, name));
         let by_key = self.recalls.overtaken_keys.get_min().and_then(|key| self.busy.get(key).copied());
         let id = by_limit.map(|position| position.task).or(by_key).or_else(|| self.gates.surplus_member())?;
@@ -129,9 +135,11 @@ impl Permits {
     /// Handles one task, and returns false if there is none. Either it puts a task whose need has been unblocked back
     /// into its lines, or it takes a task out of its lines that could get its permits but whose need is blocked.
     pub(super) fn pause_or_unpause(&mut self) -> bool {
-        if let Some(id) = self.recalls.unsettled(&self.needs, false) {
+        let is_blocked = false;
+        if let Some(id) = self.recalls.unsettled(&self.needs, is_blocked) {
             return self.line_up(id);
         }
+        // `ready` has the tasks that may take their permits.
         let Some(&LinePosition { task: id, .. }) = self.ready.get_min() else { return false };
         let is_paused = self.tasks.get(&id).is_some_and(|task| self.needs.is_blocked(&task.need));
         if is_paused {
@@ -140,7 +148,8 @@ impl Permits {
         is_paused
     }
 
-    /// Adds a task to the indexes of its stage if `is_new` is true, and otherwise removes it from them.
+    /// Adds a task to the indexes of its stage if `is_new` is true, and otherwise removes it from them. `task.names`
+    /// are the names of its limits.
     pub(super) fn set_indexed(&mut self, id: TaskId, task: &LimitedTask, stage: PermitStage, is_new: bool) {
         self.gates.set_indexed(id, task, stage, is_new);
         let entry = (task.need.clone(), id);
@@ -181,6 +190,8 @@ impl Permits {
     pub(super) fn review_key_priority(&mut self, key: &Arc<str>) {
         let holder = self.busy.get(key).and_then(|id| self.tasks.get(id));
         let holder = holder.filter(|task| matches!(task.stage, PermitStage::Admitted | PermitStage::Standby));
+        // The line of a key is ordered by the tasks' rank at the key, and then by priority. Because of `Reverse`, the
+        // smaller value goes first.
         let is_overtaken = holder.is_some_and(|holder| {
             first_of_key(&self.keyed, key).is_some_and(|next| next.0 < Reverse((holder.rank, holder.priority)))
         });
