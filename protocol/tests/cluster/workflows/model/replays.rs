@@ -31,11 +31,16 @@ impl Task {
         let repeated = Vec::from_iter(self.path.iter().skip_while(|name| !is_first(name)).filter(is_repeated).cloned());
         replay.sent.clone_from(&self.sent);
         repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[name]));
-        for name in self.path.clone().into_iter().filter(|name| !repeated.contains(name)) {
-            let is_built_on = self.steps[&name].is_taken_over || self.is_followed(&name, records);
-            let is_decision = is_built_on && !self.blamed.contains(&name);
+        let keeps_outcome = |name: &&String| {
+            let is_built_on = self.steps[*name].is_taken_over || self.is_followed(name, records);
+            self.steps[*name].is_kept(is_built_on && !self.blamed.contains(*name))
+        };
+        let staying = self.path.iter().filter(|name| !repeated.contains(name));
+        let ended = Vec::from_iter(staying.filter(keeps_outcome).cloned());
+        let timers = self.beaten_timers(|name| !ended.iter().any(|it| it == name));
+        for name in self.path.clone().into_iter().filter(|name| !repeated.contains(name) && !timers.contains(name)) {
             let step = self.steps.get_mut(&name).expect("the path names steps");
-            if step.is_kept(is_decision) && step.taken_by.as_ref().is_none_or(|wait| !repeated.contains(wait)) {
+            if ended.contains(&name) && step.taken_by.as_ref().is_none_or(|wait| !repeated.contains(wait)) {
                 replay.path.push(name.clone());
                 let (total, children) = (step.total.take(), std::mem::take(&mut step.children));
                 let (number, is_taken_over) = (replay.path.len() as u32, step.has_begun);

@@ -39,8 +39,10 @@ impl Task {
                 self.failures = 0;
             }
             Remedy::Rerun { step } => {
-                let step = self.steps.get_mut(step)?;
-                *step = Step { has_undo: step.has_undo, ..Step::new(step.kind, step.number) };
+                for name in std::iter::once(step).chain(&self.beaten_timers(|name| name == step.as_str())) {
+                    let step = self.steps.get_mut(name)?;
+                    *step = Step { has_undo: step.has_undo, ..Step::new(step.kind, step.number) };
+                }
             }
             Remedy::Input(input) => self.input = input.clone(),
             Remedy::Restart(input) => self.restart(&input.clone().unwrap_or_else(|| self.input.clone())),

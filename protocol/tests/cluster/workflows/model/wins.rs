@@ -1,8 +1,8 @@
 //! The losers that a step keeps of a race between branches (W28).
 
 use protocol::Fence;
-use protocol::state::StepRecord;
 use protocol::state::bounds::MAX_LOSERS;
+use protocol::state::{StepKind, StepOutcome, StepRecord};
 
 use super::{Step, Task};
 
@@ -21,6 +21,27 @@ impl Task {
             step.is_open_race |= is_open && !step.losers.is_empty();
         }
         Some(())
+    }
+
+    /// Returns the sleeps and the waits without a signal that start again, because they have lost to a repeated step.
+    pub(super) fn beaten_timers(&self, is_repeated: impl Fn(&str) -> bool) -> Vec<String> {
+        let mut timers = Vec::new();
+        for (name, timer) in &self.steps {
+            let is_open_or_elapsed =
+                timer.outcome.as_ref().is_none_or(|it| timer.has_begun && *it == StepOutcome::Elapsed);
+            let (mut has_lost, mut is_needed) = (false, false);
+            for (other, step) in self.steps.iter().filter(|(_, step)| step.outcome.is_some()) {
+                let has_won = step.winner.as_ref() == Some(name);
+                let is_beaten_source = timer.kind == StepKind::Sleep && step.of.contains(name) && !has_won;
+                has_lost |= is_repeated(other) && (is_beaten_source || step.losers.contains(name));
+                is_needed |= !is_repeated(other) && has_won;
+            }
+            if matches!(timer.kind, StepKind::Sleep | StepKind::Signal) && is_open_or_elapsed && has_lost && !is_needed
+            {
+                timers.push(name.clone());
+            }
+        }
+        timers
     }
 }
 

@@ -15,6 +15,8 @@
 //! later ones, except for the finished steps that the operator keeps, and the patches that led to them. A *patch* is a
 //! step that only records which version of the code the task runs.
 //!
+//! A race whose winner is repeated is decided again, so the timers that have lost it start again: see [`super::wins`].
+//!
 //! If some children of a step have no result, the replay *continues* that step with these *former children*: see
 //! [`super::former_children`].
 //!
@@ -192,7 +194,8 @@ impl Tasks {
     ///
     /// This first drops the step that matches `is_first_repeated` and the later ones, except for those that are
     /// `also_kept`. Of the remaining steps, it keeps the values and the failures that decided a branch, and reopens the
-    /// steps whose children can be continued. Finally, it drops the signals whose waits were dropped.
+    /// steps whose children can be continued. Finally, it drops the timers that have lost to a repeated step, and the
+    /// signals whose waits were dropped.
     fn kept_steps(
         &self,
         dead: &Record,
@@ -239,6 +242,10 @@ impl Tasks {
             step.former_children = former_children;
             is_kept || former_children.is_some()
         });
+        let ended = steps.iter().map(|stored| &stored.record).filter(|step| step.outcome.is_some());
+        let ended = BTreeSet::from_iter(ended.map(|step| step.name.clone()));
+        let restarted = self.timers_to_restart(dead.id(), |step| !ended.contains(&step.name));
+        steps.retain(|stored| !restarted.contains(&stored.record.name));
         // A signal may have won the race of a wait (`taken_by`). It is dropped with that wait, unless an attempt has
         // reached the signal itself.
         let kept = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));

@@ -2,8 +2,11 @@
 //!
 //! Suppose that the step `quote` beats the sleep `limit`, and the handler drops that sleep. Only the worker sees this
 //! decision. It stores the names of the **losers** in the step of the winner, so that a later attempt can keep the
-//! decision even if its code has changed. The cluster does not interpret these names, and a loser need not be a stored
-//! step.
+//! decision even if its code has changed. A loser need not be a stored step.
+//!
+//! If a replay or a rerun repeats `quote`, the race is decided again. The sleep `limit` may have elapsed in the
+//! meantime, and would then win immediately. So the timers that have lost to a repeated step start again. A loser that
+//! has finished work or has received a signal keeps its outcome.
 //!
 //! # Invariants
 //!
@@ -11,13 +14,17 @@
 //! * Only a race with losers is open, and it then stays open.
 //! * A win does not invalidate a worker's cache of steps. The worker only reads the step of the winner again.
 
+use std::collections::BTreeSet;
+
 use super::bounds::MAX_LOSERS;
 use super::records::StoredStep;
 use super::steps::{TargetStep, check_name};
+use super::{StepKind, StepOutcome, StepRecord};
 use crate::Refused;
 use crate::digest::{Tag, fingerprint};
 use crate::tasks::Tasks;
-use crate::types::Fence;
+use crate::types::{Fence, TaskId};
+use crate::version::Version;
 
 impl Tasks {
     /// Adds losers to the race that a step has won. Does nothing if the step has no end number. `is_open` is true if
@@ -48,6 +55,43 @@ impl Tasks {
         self.workflows.admit_step(target, &stored.record)?;
         self.workflows.put(target.task, stored);
         Ok(())
+    }
+
+    /// Returns the names of the sleeps, and of the waits without a signal, that have lost a race to a step whose
+    /// outcome a replay or a rerun discards. A sleep that has won a wait that stays is left out.
+    pub(super) fn timers_to_restart(
+        &self,
+        task: TaskId,
+        is_repeated: impl Fn(&StepRecord) -> bool,
+    ) -> BTreeSet<String> {
+        if self.version < Version::V11 {
+            return BTreeSet::new();
+        }
+        let steps = self.workflows.steps_after(task, "").map(|stored| &stored.record);
+        let (repeated, staying): (Vec<&StepRecord>, Vec<&StepRecord>) =
+            steps.filter(|step| step.outcome.is_some()).partition(|step| is_repeated(step));
+        let find = |name: &String| self.workflows.step(task, name).map(|stored| &stored.record);
+        let mut names = BTreeSet::<String>::new();
+        for step in repeated {
+            // A source of another kind is a signal or has children, so it is no timer of this wait.
+            let sources = step.of.iter().filter(|name| step.winner.as_ref() != Some(*name));
+            let sleeps = sources.filter_map(find).filter(|source| source.kind == StepKind::Sleep);
+            let losers = step.losers.iter().filter_map(find).chain(sleeps);
+            names.extend(losers.filter(|loser| loser.is_timer()).map(|loser| loser.name.clone()));
+        }
+        for winner in staying.iter().filter_map(|wait| wait.winner.as_ref()) {
+            names.remove(winner);
+        }
+        names
+    }
+}
+
+impl StepRecord {
+    /// Returns true if it is a sleep or a wait for a signal, and is open or has elapsed. A skip that no attempt has
+    /// reached does not count.
+    fn is_timer(&self) -> bool {
+        let has_elapsed = self.began.is_some() && matches!(self.outcome, Some(StepOutcome::Elapsed));
+        matches!(self.kind, StepKind::Sleep | StepKind::Signal) && (self.outcome.is_none() || has_elapsed)
     }
 }
 

@@ -103,3 +103,70 @@ fn a_winner_that_an_operator_runs_again_has_no_losers() {
     world.store(live, "quote");
     assert_eq!(winners(&world, id), ["offer"]);
 }
+
+/// Starts a task that passes the sleep `rest`, and whose step `quote` then beats four others. Afterwards, the sleep
+/// `limit` and the wait `veto` elapse, the step `rival` finishes, and the wait `offer` gets its signal.
+fn with_late_losers(world: &mut World) -> Live {
+    let live @ (id, fence) = world.start();
+    world.step(id, "rest", StepAction::Sleep { fence, until: When::In(Duration::ZERO) });
+    world.step(id, "limit", StepAction::Sleep { fence, until: When::In(SECOND) });
+    world.step(id, "veto", racing(fence, &["no"]));
+    world.step(id, "offer", racing(fence, &["item"]));
+    world.store(live, "quote");
+    world.step(id, "quote", winning(fence, &["limit", "veto", "offer", "rival"]));
+    world.queue_item(id, "tea");
+    for name in ["limit", "veto"] {
+        world.try_step(id, name, StepAction::Skip);
+    }
+    world.store(live, "rival");
+    assert_eq!(ended(world, id), ["rest", "limit", "veto", "offer", "quote", "rival"]);
+    live
+}
+
+fn ended(world: &World, id: TaskId) -> Vec<String> {
+    world.steps(id).into_iter().filter(|step| step.outcome.is_some()).map(|step| step.name).collect()
+}
+
+#[test]
+fn a_replay_restarts_only_the_timers_that_have_lost_to_a_repeated_step() {
+    let mut world = limited();
+    let (id, fence) = with_late_losers(&mut world);
+    world.finish(id, fence, failed("no", false));
+    let first = world.replay(id);
+    assert_eq!(ended(&world, first), ["rest", "limit", "veto", "offer", "quote", "rival"]);
+
+    let (_, fence) = world.grant_next(first);
+    world.finish(first, fence, failed("no", false));
+    let second = world.replay_from(first, "quote");
+    assert_eq!(ended(&world, second), ["rest", "offer"]);
+}
+
+#[test]
+fn a_rerun_restarts_only_the_timers_that_have_lost_to_its_step() {
+    let mut world = limited();
+    let (id, fence) = with_late_losers(&mut world);
+    world.finish(id, fence, Outcome::Suspended(Suspension::hold("quote", "why")));
+    let rerun = Operation::Remedy { task: id, remedy: Remedy::Rerun { step: "quote".into() } };
+    assert_eq!(world.client(rerun), Answer::Ok);
+    assert_eq!(ended(&world, id), ["rest", "offer", "rival"]);
+    let (_, fence) = world.grant_next(id);
+    assert_eq!(world.step(id, "limit", StepAction::Sleep { fence, until: When::In(SECOND) }).outcome, None);
+}
+
+#[test]
+fn a_deadline_that_a_repeated_wait_has_beaten_starts_again_unless_it_has_won_a_kept_wait() {
+    for (first_repeated, kept) in [("answer", &[][..]), ("pay", &["end", "answer", "second answer"][..])] {
+        let mut world = limited();
+        let live @ (id, fence) = world.start();
+        world.step(id, "end", StepAction::Sleep { fence, until: When::In(SECOND) });
+        world.queue_item(id, "yes");
+        world.step(id, "answer", racing(fence, &["item", "end"]));
+        world.try_step(id, "end", StepAction::Skip);
+        world.step(id, "second answer", racing(fence, &["item", "end"]));
+        world.store(live, "pay");
+        world.step(id, "pay", winning(fence, &["end"]));
+        world.finish(id, fence, failed("no", false));
+        let replay = world.replay_from(id, first_repeated);
+        assert_eq!(ended(&world, replay), kept);
+    }
+}

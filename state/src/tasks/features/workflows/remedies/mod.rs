@@ -93,16 +93,18 @@ impl Tasks {
         Ok(())
     }
 
-    /// Forgets the outcome of a step, with its children or its signal.
+    /// Forgets the outcome of a step, with its children or its signal. The timers that have lost to it start again.
     fn reopen_step(&mut self, task: TaskId, name: &str) -> Result<(), Refused> {
         let stored = self.workflows.step(task, name).filter(|it| it.open_job().is_none()).ok_or_else(unfit_remedy)?;
         let stored = stored.clone();
+        let timers = self.timers_to_restart(task, |step| step.name == name);
         if let Some(children) = &stored.record.children {
             self.jobs.remove_owned(children.job, task);
         }
         self.release_former(task, stored.record.former_children);
         self.workflows.edit(task, name, |it| it.record.former_children = None);
-        for name in self.workflows.signal_taken_by(task, &stored.record).as_deref().into_iter().chain([name]) {
+        let signal = self.workflows.signal_taken_by(task, &stored.record);
+        for name in signal.iter().chain(&timers).map(String::as_str).chain([name]) {
             self.workflows
                 .edit(task, name, |it| *it = StoredStep { record: it.record.reopened_as(it.record.kind), until: None });
         }
