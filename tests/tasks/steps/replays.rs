@@ -42,3 +42,31 @@ fn a_replay_repeats_the_step_that_ended_its_task_or_the_named_one() {
         assert_eq!(notes("named"), ["card", "wallet", "card", "ship", "apology"]);
     });
 }
+
+/// Reports a failed lookup, which fails only the first time. A patch follows the lookup.
+#[task]
+async fn looked_up(cx: &TaskCx, case: String) -> Result<(), TaskError> {
+    let case = &case;
+    let lookup = cx.step("lookup", move |_| async move {
+        if note(case, "lookup") == 1 { Err(TaskError::fatal("no")) } else { Ok(()) }
+    });
+    if let Err(error) = lookup.await {
+        cx.step("notify", |_| async { Ok(note(case, "notify")) }).await?;
+        return Err(error);
+    }
+    if cx.patched("screening").await? {
+        cx.step("screen", |_| async { Ok(note(case, "screen")) }).await?;
+    }
+    Ok(())
+}
+
+#[test]
+fn the_steps_after_a_repeated_failure_do_not_hide_a_patch() {
+    with_one_slot(Builder::task::<looked_up>, async |client| {
+        let task = client.submit::<looked_up>("looked up".into()).retries(0).await.unwrap().id();
+        client.task(task).result().await.unwrap_err();
+        let replay = client.replay_tasks(&[task]).await.unwrap()[0].task;
+        client.task(replay).result().await.unwrap();
+        assert_eq!(notes("looked up"), ["lookup", "notify", "lookup", "screen"]);
+    });
+}

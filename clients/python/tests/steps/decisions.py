@@ -340,3 +340,20 @@ def seller(case: str) -> None:
 @tenure.task(retries=0)
 def market(case: str) -> None:
     tenure.current().call("seller", seller.with_args(case))
+
+
+@tenure.task(retries=0)
+def look_up(case: str) -> bool:
+    """Report a failed lookup, which fails only the first time. Return the answer of a patch after it."""
+    run = tenure.current()
+
+    def lookup() -> None:
+        if not SEEN[case]:
+            raise tenure.Fatal("no")
+
+    try:
+        run.step("lookup", lookup)
+    except tenure.StepFailed:
+        run.step("notify", SEEN[case].append, "notify")
+        raise
+    return run.patched("screening")

@@ -227,6 +227,12 @@ class Decisions(cases.Base):
             self.client.submit(decisions.window, "window", 2 * LINGER_STEPS).result(120)
         assert sorted(it for it in SEEN["window"] if it >= LINGER_STEPS) == [*range(LINGER_STEPS, 2 * LINGER_STEPS)]
 
+    def test_the_steps_after_a_repeated_failure_do_not_hide_a_patch(self) -> None:
+        task = self.client.submit(decisions.look_up, "look up")
+        self.until(lambda: task.status()["is_final"])
+        assert task.replay().result(60) is True
+        assert SEEN["look up"] == ["notify"]
+
     def test_a_replay_warns_of_the_failed_undo_task_of_a_child(self) -> None:
         task = self.client.submit(decisions.checkout)
         self.until(lambda: (status := task.status())["is_final"] and not status.get("is_closing"))

@@ -208,6 +208,10 @@ pub struct Step {
     /// True if one of the `losers` may still return to the handler, because its branch was not cancelled.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_open_race: bool,
+    /// If a replay has inherited this step: the repeated step after whose failure it began. Once that step succeeds, the
+    /// handler may never reach this one, so it does not show that the task has passed a patch.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after_failure_of: Option<String>,
     /// True if the step has finished and was not undone, but a replay of the task would run it again, because an earlier
     /// step was undone. To prevent that, list the step in the replay's `keep_steps`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
@@ -541,6 +545,7 @@ impl Step {
             end_order: (record.end_order > 0).then_some(record.end_order),
             losers: record.losers.clone(),
             is_open_race: record.is_open_race,
+            after_failure_of: record.after_failure_of.clone(),
             is_repeated_by_replay: record.is_repeated_by_replay,
             repeated_in_children: record.repeated_in_children.clone(),
             kept_in_children: record.kept_in_children.clone(),

@@ -90,6 +90,8 @@ struct JournalFacts {
     announced: usize,
     /// The steps that have returned a failure to the handler, in that order.
     failures: Vec<FailedStep>,
+    /// The steps that have returned to the handler without a setback.
+    succeeded: BTreeSet<String>,
     /// The steps whose setbacks the handler has not followed with another step.
     last_setbacks: Vec<String>,
     /// The waits for signals that the handler has dropped, until their withdrawal begins.
@@ -313,11 +315,15 @@ impl StepJournal {
         }
     }
 
-    /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet.
+    /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet. A step that
+    /// followed a failure does not count once a replay has repeated the failed step with success.
     pub(crate) fn is_behind(&self) -> bool {
         // A withdrawn wait has lost its beginning, but its `attempt` shows that an attempt has changed it.
         let is_withdrawn = |step: &StepRecord| step.kind == StepKind::Signal && step.attempt > 0;
-        self.facts.lock().stored.values().any(|step| step.began.is_some() || is_withdrawn(step))
+        let facts = self.facts.lock();
+        let is_bypassed =
+            |step: &StepRecord| step.after_failure_of.as_ref().is_some_and(|failed| facts.succeeded.contains(failed));
+        facts.stored.values().any(|step| (step.began.is_some() || is_withdrawn(step)) && !is_bypassed(step))
     }
 
     /// Returns the stored step with this name, or counts a new one. Call this once for each name.
@@ -358,11 +364,18 @@ impl StepJournal {
         self.facts.lock().is_draining
     }
 
+    /// Notes that a step returns to the handler without a setback.
+    pub(crate) fn note_success(&self, name: &str) {
+        self.facts.lock().succeeded.insert(name.to_owned());
+    }
+
     /// Notes that a step returns a setback to the handler.
     pub(crate) fn note_setback(&self, began: StepTicket, name: &str, setback: Setback) {
         let ended = self.open().newest();
         let mut facts = self.facts.lock();
         facts.setbacks += 1;
+        // A step that starts a child returns twice: with the handle, and with the child's outcome.
+        facts.succeeded.remove(name);
         facts.last_setbacks.push(name.to_owned());
         if setback == Setback::Failure {
             facts.failures.push(FailedStep { name: name.to_owned(), began, ended });

@@ -135,6 +135,8 @@ impl<'a> ActiveStep<'a> {
         .await;
         if let Some(setback) = self.setback.get() {
             journal.note_setback(self.ticket, &self.name, *setback);
+        } else {
+            journal.note_success(&self.name);
         }
         journal.open().leave(self.ticket);
         returned

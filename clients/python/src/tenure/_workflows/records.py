@@ -191,9 +191,14 @@ class Records:
         self.is_draining |= record.get("is_draining", False)
         return self._by_name[record["name"]]
 
-    def has_unreached(self, reached: Collection[str]) -> bool:
-        """Return true if earlier attempts have reached other steps than these."""
-        return any(record["name"] not in reached for record in self.earlier)
+    def has_unreached(self, reached: Collection[str], received: Container[str]) -> bool:
+        """Return true if earlier attempts have reached other steps than these.
+
+        A step that followed a failure does not count once a replay has repeated the failed step, and the function has
+        ``received`` its success.
+        """
+        failures = (it.get("after_failure_of") for it in self.earlier if it["name"] not in reached)
+        return any(name is None or name not in received or not _has_succeeded(self.get(name)) for name in failures)
 
     def left_out(self, reached: Container[str]) -> list[Record]:
         """Return the earlier steps that are not ``reached``, unless a replay or a checkpoint explains that."""
@@ -261,6 +266,10 @@ class Records:
 def _was_reached(record: Record) -> bool:
     """Return true if an attempt has reached a step. A withdrawn wait has lost ``is_reached``, but keeps ``attempt``."""
     return bool(record["is_reached"] or (record["kind"] == "signal" and record.get("attempt")))
+
+
+def _has_succeeded(record: Record | None) -> bool:
+    return record is not None and record["state"] == "done" and not (record.get("children") or {}).get("failed")
 
 
 def _is_marker(record: Record) -> bool:

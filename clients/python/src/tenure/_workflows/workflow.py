@@ -145,7 +145,7 @@ class Workflow:
                 await self._begin_work(operation, is_patch=True)
                 self.operations.refuse_after_stop()
                 # If several branches call this concurrently, all of them get the result that is stored first.
-                answer = dumps(not self._records.has_unreached(self.operations.names))
+                answer = dumps(not self._records.has_unreached(self.operations.names, self.operations.races.received))
                 record = await self._change(operation, self._store.save, {"output": answer, "is_patch": True})
             if is_patched := bool(_step_value(record, None, None)):
                 operation.step = name

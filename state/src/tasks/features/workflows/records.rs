@@ -140,6 +140,9 @@ numbered! {
         /// Up to 16 steps of its children and their descendants whose undo has failed, each with its
         /// [`Self::failed_undo`]. Only in the response to a query about a task that has ended without a result.
         42, V11 => pub failed_undos_in_children: Vec<(UndoneStep, TaskId)>,
+        /// If a replay has inherited it: the step after whose failure it began, provided that the replay repeats that
+        /// step. Once that step succeeds, the handler may never reach this one.
+        43, V11 => pub after_failure_of: Option<String>,
     }
 }
 
@@ -278,7 +281,8 @@ impl StepRecord {
             self.repeated_in_children.iter().chain(&self.kept_in_children).map(|path| 5 + path.len()).sum();
         let undos: usize = self.failed_undos_in_children.iter().map(|(step, _)| 25 + step.name.len()).sum();
         let losers: usize = self.losers.iter().map(|name| LOSER_BYTES + name.len()).sum();
-        let lists = paths + undos + losers;
+        let failure = self.after_failure_of.as_ref().map_or(0, |name| 5 + name.len());
+        let lists = paths + undos + losers + failure;
         STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + lists
     }
 

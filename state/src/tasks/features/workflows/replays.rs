@@ -149,7 +149,8 @@ impl Tasks {
         let resumes = (!has_undone_steps).then(|| Box::new(Resumed::of(&record)));
         let is_first_repeated =
             |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (has_undone_steps && step.has_undo);
-        let steps = self.kept_steps(&record, is_first_repeated, &also_kept);
+        let mut steps = self.kept_steps(&record, is_first_repeated, &also_kept);
+        self.mark_steps_after_failure(&record, &mut steps);
         let (has_steps, attempts) = (!steps.is_empty() || restarts > 0, record.attempts);
         // The inherited steps are numbered from 1 again, so the positions that they refer to are converted, too.
         let positions = Vec::from_iter(steps.iter().map(|stored| stored.record.position()));
@@ -174,6 +175,28 @@ impl Tasks {
         }
         self.pass_queue(from, to);
         Options { has_steps, resumes, key_round, restarts, ..options }
+    }
+
+    /// Marks the inherited steps that began after a failure that the last attempt has blamed, such as the steps of an
+    /// `except` block. They keep their outcomes, so that their work is not done twice. But they do not show how far the
+    /// task has come on the path that it takes if the failed step succeeds.
+    fn mark_steps_after_failure(&self, dead: &Record, inherited: &mut [StoredStep]) {
+        if self.version < Version::V11 {
+            return;
+        }
+        let is_failure = |step: &StepRecord| match step.outcome {
+            Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) => true,
+            Some(StepOutcome::Elapsed) => step.kind != StepKind::Sleep,
+            _ => false,
+        };
+        let steps = self.workflows.steps_after(dead.id(), "").map(|stored| &stored.record);
+        let blamed = steps.filter(|step| step.blamed_by == Some(dead.attempts) && is_failure(step));
+        let Some(failed) = blamed.min_by_key(|step| (step.ended, step.end_order)) else { return };
+        for StoredStep { record: step, .. } in inherited {
+            if step.position() > failed.position() && step.began >= failed.ended {
+                step.after_failure_of.get_or_insert_with(|| failed.name.clone());
+            }
+        }
     }
 
     /// Gives a replay the signal queue of its original. The signals that were taken by waits that the replay has not

@@ -211,3 +211,18 @@ fn no_client_gives_a_task_the_keys_or_the_steps_of_another() {
         assert_eq!(code_of(world.client(Operation::submit(vec![forged]))), RefusalCode::CLAIMED_STEPS);
     }
 }
+
+#[test]
+fn a_replay_marks_the_steps_that_followed_the_failure_that_it_repeats() {
+    let mut world = limited();
+    let live @ (id, fence) = world.start();
+    world.store(live, "open");
+    world.step(id, "lookup", StepAction::Fail { fence, message: "no".into(), took: Duration::ZERO });
+    world.store(live, "notify");
+    world.step(id, "lookup", StepAction::Blame { fence });
+    world.finish(id, fence, failed("no", false));
+    let replay = world.replay(id);
+    world.reload();
+    let marks = Vec::from_iter(world.steps(replay).into_iter().map(|step| (step.name, step.after_failure_of)));
+    assert_eq!(marks, [("open".to_owned(), None), ("notify".to_owned(), Some("lookup".to_owned()))]);
+}
