@@ -112,7 +112,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Secret>, FileError> {
     let mut file =
         File::open(path).map_err(|error| if is_secret_text(path) { FileError::Secret } else { failed(error) })?;
     check_private(path, &file)?;
-    // The buffer never grows, because that would leave copies in memory.
+    // The buffer never grows, because that would leave copies in memory. Its extra byte reveals a file that is too
+    // long.
     let mut text = Zeroizing::new(vec![0_u8; FILE_MAX + 1]);
     let mut length = 0;
     while length < text.len() {
@@ -130,7 +131,8 @@ pub(crate) fn read(path: &Path) -> Result<Vec<Secret>, FileError> {
 /// Returns an error if other users can read this file.
 pub(crate) fn check_private(path: &Path, file: &File) -> Result<(), FileError> {
     let metadata = file.metadata().map_err(|error| FileError::Io { path: path.to_owned(), error })?;
-    // A file of root may be readable for one group, so that a service without privileges can use it.
+    // The group and other users must have no permissions (0o077). As an exception, the group may read a file of root
+    // (0o037), so that a service without privileges can use it.
     let forbidden = if metadata.uid() == 0 { 0o037 } else { 0o077 };
     let mode = metadata.mode() & 0o777;
     if mode & forbidden != 0 {
@@ -165,7 +167,8 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Secret>, FileError> {
 pub fn is_secret_text(path: &Path) -> bool {
     // In a configuration file, a path is relative to the directory of the file.
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    // A join token has an `@` before its addresses.
+    // `code` is the text after the prefix. It is random in a real secret or token, and a join token also has an `@`
+    // before its addresses.
     let is_code = |code: &str| code.contains('@') || redaction::looks_random(code);
     [secret::PREFIX, token::PREFIX, join_token::PREFIX]
         .into_iter()

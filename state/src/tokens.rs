@@ -1,7 +1,8 @@
 //! The tokens of HTTP clients. A token is a secret string, and the state stores only its hash.
 //!
 //! An expiry is stored twice: in cluster time, and as a wall-clock *date*, because cluster time stands still while the
-//! cluster is stopped (see `expiry_dates`). A token is valid only while neither has passed.
+//! cluster is stopped (see `expiry_dates`). A token is valid only while neither has passed. `Now` carries the present
+//! time by both clocks.
 //!
 //! # Invariants
 //!
@@ -127,6 +128,7 @@ impl Tokens {
             return Err(Refused::Quota(format!("there are {MAX_TOKENS} tokens, and no more are allowed")));
         }
         self.remove_if(|token| token.has_expired(now.time) || token.name == *name);
+        // Fewer tokens than the maximum are valid, so a full table has a token whose date has passed. It makes room.
         if self.tokens.len() >= MAX_TOKENS {
             let expired = self.tokens.iter().find(|(hash, token)| !self.is_valid(hash, token, now));
             self.remove(&expired.map(|(hash, _)| *hash).expect("fewer tokens are valid"));
@@ -145,7 +147,8 @@ impl Tokens {
         }
     }
 
-    /// Returns the token with this hash if it is valid, or all tokens in the order of their names.
+    /// If `with` is a hash, returns that token, provided that it is valid. Otherwise returns all stored tokens,
+    /// including expired ones, in the order of their names.
     pub(super) fn list(&self, with: Option<&TokenHash>, now: Now) -> Vec<TokenView> {
         if let Some(hash) = with {
             let valid = self.tokens.get(hash).filter(|token| self.is_valid(hash, token, now));
@@ -165,6 +168,7 @@ impl Tokens {
     }
 
     fn is_valid(&self, hash: &TokenHash, token: &Token, now: Now) -> bool {
+        // `left` is the time until the first of the two expiries.
         token.expires.is_none_or(|end| !self.dates.left(hash, end, now).is_zero())
     }
 

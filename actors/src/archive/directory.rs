@@ -4,6 +4,9 @@
 //!
 //! The directory has a lock of its own, because it may be a symbolic link to another disk, which a copy of the data
 //! directory shares with the original.
+//!
+//! Each file holds one *bundle*, a group of archived tasks. Its `FileName` has the bundle's number, a digest and the
+//! number of tasks. The `Catalog`, a part of the replicated state, lists the files that should exist.
 
 use std::collections::BTreeMap;
 use std::fs::{self, DirBuilder, File, TryLockError};
@@ -20,9 +23,11 @@ use crate::store::spare::{self, ARCHIVE, Worth};
 
 /// The archive of one node.
 pub(crate) struct ArchiveDirectory {
+    /// The node's data directory. The archive is its subdirectory `ARCHIVE`.
     data: PathBuf,
     /// The size of each file, in bytes.
     sizes: BTreeMap<FileName, u64>,
+    /// Computes how much disk space the archive may take.
     budget: DiskBudget,
     /// The open directory, which holds the lock.
     lock: Option<File>,
@@ -108,8 +113,9 @@ impl ArchiveDisk for ArchiveDirectory {
 
     fn write(&mut self, file: FileName, content: &[u8], is_replacement: bool) -> Result<(), String> {
         let len = content.len() as u64;
-        // A new file must leave the log's reserve free. Less valuable files, up to and including the task history, are
-        // evicted for it. A file that replaces another one may use the reserve.
+        // Part of the disk is reserved for the replicated log, and a new file must leave that reserve free. `make_room`
+        // evicts less valuable files for it, up to and including the task history. The check is skipped for a file that
+        // replaces another one, and for an archive on a separate disk.
         if !is_replacement && !has_own_disk(&self.data) && !spare::make_room(&self.data, len, Worth::History) {
             return Err(format!("the disk of {} is full, apart from the reserve for the log", self.data.display()));
         }

@@ -1,7 +1,11 @@
 //! The thread that keeps this node's files of the [archive](protocol::archive).
 //!
-//! It drives the archiver's state machine, whose reads and writes of files may block. The replica queues work for it
-//! through an `ArchiveHandle`, and the results leave as messages.
+//! The archive holds the finished tasks that have left memory. The *catalog*, a part of the replicated state, lists the
+//! files that a node should have. The archiver is the state machine that writes, reads and repairs them. It has a
+//! thread of its own, because these operations may block. The replica queues work through an `ArchiveHandle`, and the
+//! results leave as messages through `Outbound`, the node's sender of messages.
+//!
+//! When an operator *erases* a task, the state forgets it first, and the files follow. `await_erasures` waits for that.
 //!
 //! # Invariants
 //!
@@ -54,7 +58,8 @@ pub(crate) struct ArchiveThread {
 }
 
 impl ArchiveThread {
-    /// Starts the thread. The caller has locked the data directory, if there is one.
+    /// Starts the thread. The caller has locked the data directory, if there is one. If the thread panics, `fatal`
+    /// stops the node.
     pub(crate) fn start(
         data: Option<&Path>,
         settings: ArchiveSettings,
@@ -111,7 +116,8 @@ impl ArchiveHandle {
         self.0.inbox.lock().failure.clone()
     }
 
-    /// Queues work for the thread. Reads are refused if the queue is full.
+    /// Queues work for the thread. If the queue is full, reads are refused, and messages of other archivers are
+    /// dropped.
     pub(crate) fn push(&self, work: Vec<ArchiveWork>, outbound: &Outbound) {
         if work.is_empty() {
             return;
@@ -140,6 +146,7 @@ impl ArchiveHandle {
     /// health.
     fn serve(&self, mut archiver: Archiver<ArchiveDirectory>, outbound: &Outbound) {
         let (mut effects, mut published, mut erasure_waiters) = (Effects::new(), ArchiveHealth::default(), Vec::new());
+        // This gives the metrics their initial values.
         publish_health(&published, &published);
         loop {
             let wait = outbound.clock().until(archiver.next_deadline()).min(WAIT_MAX);
@@ -168,7 +175,8 @@ impl ArchiveHandle {
             // The callers of `await_erasures` get `Ok` as soon as no file contains a removed task. While a file still
             // does, they keep waiting, unless the archive has failed.
             if !health.has_removed_tasks || health.failure.is_some() {
-                let outcome = health.failure.clone().filter(|_| health.has_removed_tasks).map_or(Ok(()), Err);
+                let obstacle = health.failure.clone().filter(|_| health.has_removed_tasks);
+                let outcome = obstacle.map_or(Ok(()), Err);
                 erasure_waiters.drain(..).for_each(|reply| drop(reply.send(outcome.clone())));
             }
         }

@@ -3,6 +3,10 @@
 //! The crate `tenure` builds its `Node` around a `NodeRuntime`, and adds gossip, the HTTP server and the handlers of
 //! tasks. Most methods here only return a handle to one of the parts. `assembly` starts the parts, and the end of this
 //! file has the steps of a graceful shutdown.
+//!
+//! `shutdown_after` has the order of that shutdown. First, `leave` transfers leadership and ends the attempts. Then the
+//! caller's last work runs, and the router waits until other processes have stopped sending frames of sharded actors to
+//! this node or through it. Finally, the client ends its sessions, and the actors stop.
 
 mod assembly;
 mod copy_check;
@@ -51,6 +55,7 @@ impl NodeRuntime {
     pub fn start(settings: Settings, executor: Arc<dyn Executor>) -> Boxed<'static, Result<Self, StartError>> {
         Box::pin(async move {
             settings.profile.validate().map_err(StartError::Profile)?;
+            // `begin` starts the parts on the thread of the actors, and `end` stops them there.
             let (actor_thread, parts) = ActorThread::start(async || begin(settings, executor).await, end).await?;
             Ok(Self { parts, actor_thread })
         })
@@ -223,6 +228,7 @@ impl NodeRuntime {
         parts.client.close();
         tokio::time::sleep(SESSION_END_GRACE).await;
         actor_thread.stop().await;
+        // The client is closed, so the remaining calls fail and this wait is short.
         if !have_last_calls_ended {
             last_calls.await;
         }
@@ -231,6 +237,7 @@ impl NodeRuntime {
 
 /// Transfers leadership, ends the work of this node, and returns when the master knows.
 async fn leave(parts: &RuntimeParts, drain: Duration) {
+    // `hand_over` transfers leadership, and returns the nodes that have responded to this leader.
     let mut followers = hand_over(parts).await;
     if !drain_worker(parts, drain).await {
         let mut is_idle = parts.is_idle.subscribe();
@@ -241,6 +248,7 @@ async fn leave(parts: &RuntimeParts, drain: Duration) {
     }
     // This node may still lead, or lead again, because no other node could take over. So the transfer is tried again.
     followers.extend(hand_over(parts).await);
+    // If this node left too early, the next leader could lose its quorum.
     await_quorum_of(parts, &followers).await;
 }
 
@@ -254,7 +262,7 @@ async fn drain_worker(parts: &RuntimeParts, time: Duration) -> bool {
 /// Waits until no quorum can form again, and no attempt runs.
 async fn idle_without_quorum(parts: &RuntimeParts, quorum_gone: impl Future<Output = ()>) {
     quorum_gone.await;
-    // The sender is in `parts`, so this cannot fail.
+    // `duty` is the worker's published state. Its sender is in `parts`, so the wait cannot fail.
     let _ = parts.duty.subscribe().wait_for(|duty| duty.running == 0).await;
 }
 

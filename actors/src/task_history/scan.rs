@@ -5,6 +5,11 @@
 //! class of tasks, a *segment* is one of these files, and a *gap* is a range of serial numbers whose tasks this node
 //! lacks. A page lists its gaps, so that the user knows where the result may be incomplete.
 //!
+//! The caller passes each series to `visit`, and then calls `into_page`. The *floor* is the lowest serial number that a
+//! page covers. It starts at zero, and rises whenever a series has supplied enough tasks or reached a read limit. The
+//! next page continues below it. A segment or a gap covers the tasks behind the mark `after`, up to and including the
+//! mark `last`. Each mark has a serial number and a date.
+//!
 //! # Invariants
 //!
 //! * A page is complete for all tasks from its `floor`, a serial number, up to the position at which the scan began.
@@ -64,9 +69,11 @@ impl<'a> Scan<'a> {
     pub(super) fn into_page(self) -> HistoryPage {
         let Self { limit, floor, mut tasks, mut gaps, .. } = self;
         tasks.order_by_key(|task| Reverse(task.serial));
+        // If there are too many tasks, the floor rises to the oldest one that fits.
         let floor = tasks.get(limit - 1).map_or(floor, |last| last.serial.max(floor));
         tasks.retain(|task| task.serial >= floor);
         gaps.retain(|gap| gap.last.serial >= floor);
+        // The floor is the cursor of the next page. Up to 1, no older task exists.
         HistoryPage::new(tasks, merged(gaps), Some(floor).filter(|floor| *floor > 1))
     }
 
@@ -76,6 +83,7 @@ impl<'a> Scan<'a> {
             ErrorKind::NotFound => GapCause::Removed,
             _ => GapCause::Disk,
         })?;
+        // A body is one encoded task. In a damaged segment, `chains` salvages the runs of intact records.
         let (bodies, result) = match segment.whole(&records) {
             Some(bodies) => (bodies, Ok(())),
             None => (segment.chains(&records).into_iter().flat_map(|it| it.bodies).collect(), Err(GapCause::Damage)),

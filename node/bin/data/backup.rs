@@ -4,6 +4,9 @@
 //! results. These are *lost* if the cluster had no intact copy, and *unexplained* if the backup does not say why they
 //! are missing.
 //!
+//! `save` checks the backup while it downloads it, and writes it to a `Draft`, a temporary file that is renamed at the
+//! end. `verify` and `restore` share `read`. All three print a `BackupReport`.
+//!
 //! # Invariants
 //!
 //! * A file gets its name only when the backup is whole, checked and durable. An earlier file of that name stays until
@@ -125,7 +128,9 @@ async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     }
     let len = decoder.finish().map_err(|error| damaged_backup_error(&download.node, &error))?;
     let lost = archive_check.lost();
-    let file = &target.finish(file, lost == 0)?;
+    // A backup that lacks results may get another name, so as not to replace an earlier file.
+    let is_complete = lost == 0;
+    let file = &target.finish(file, is_complete)?;
     let description = description.expect("a whole backup has a description");
     let report = BackupReport {
         missing_results: lost,
@@ -180,6 +185,8 @@ fn incomplete_backup_error(node: &str, cause: impl std::fmt::Display) -> Diagnos
 }
 
 fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
+    // `Restoration` builds the new data directory. It receives the archive's files while the backup is read, and the
+    // state in `finish`.
     let mut restoration = Restoration::new(&args.data);
     let Backup { description, saved, bytes, missing } =
         read(&args.file, |name, content| restoration.add(name, content))?;
@@ -213,6 +220,7 @@ fn restore(args: &RestoreArgs, output: &Output) -> Result<Exit, Diagnostic> {
     output.note(
         "note: a backup has no output files, task logs or history; to reach stored outputs, use `tenure node --store`",
     );
+    // `roster().target` is the number of voters that the cluster should have.
     note_next_steps(name, &args.data, saved.state().roster().target, output);
     Ok(Exit::OK)
 }

@@ -1,4 +1,7 @@
 //! The help of `tenure` itself: all commands in groups, the everyday ones first.
+//!
+//! `concise` and `full` format the same two tables, `EVERYDAY` and `OTHERS`. In the format strings, `{literal}`
+//! switches one of clap's styles on, and `{literal:#}` switches it off.
 
 use clap::builder::Styles;
 

@@ -19,6 +19,8 @@ use super::guesses;
 
 /// Prints a usage error on stderr, or requested help on stdout.
 pub(crate) fn print(error: &clap::Error) {
+    // The arguments that the error quotes, if they contain control characters. Each is listed with and without its
+    // surrounding whitespace.
     let quoted = error.context().filter_map(|(_, value)| match value {
         ContextValue::String(text) if text.contains(escaping::is_control) => Some(text.as_str()),
         _ => None,
@@ -33,12 +35,14 @@ pub(crate) fn print(error: &clap::Error) {
     // its own colour codes. So the argument is escaped in the coloured text, and then the colours are removed.
     let escape = |text: String, word: &&str| text.replace(word, &escaping::line(word));
     let text = StyledStr::from(quoted.iter().fold(error.render().ansi().to_string(), escape)).to_string();
+    // The two flags are `ascii` and `quiet`.
     let output = Output::new(Format::Table, Color::Never, false, false);
     text.lines().for_each(|line| output.note(line));
 }
 
 /// Adds a tip to a usage error if the words after `tenure` show a common mistake.
 pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Iterator<Item = OsString>) -> clap::Error {
+    // Only the words before `--` are ours. The rest is the user's command.
     let mut words: Vec<String> = words.map_while(|word| word.into_string().ok()).collect();
     let separator = words.iter().position(|word| word == "--");
     words.truncate(separator.unwrap_or(words.len()));
@@ -46,10 +50,13 @@ pub(crate) fn with_tip(mut error: clap::Error, tenure: &Command, words: impl Ite
     let verb = words.iter().fold(tenure, |verb, word| verb.find_subcommand(word).unwrap_or(verb));
     let tips = match (error.kind(), error.get(ContextKind::InvalidSubcommand)) {
         (ErrorKind::InvalidSubcommand, Some(ContextValue::String(guess))) => {
-            guesses::tips(tenure, words.split(|word| word == guess).next().unwrap_or_default(), guess)
+            // `guess` is the unknown subcommand that the user has typed.
+            let words_before = words.split(|word| word == guess).next().unwrap_or_default();
+            guesses::tips(tenure, words_before, guess)
         }
         (ErrorKind::UnknownArgument, _) => {
-            // clap advises to pass the flag as a value, which would make it the name of the program.
+            // Some verbs end with a program and its arguments. clap advises to pass the unknown flag as a value, which
+            // would make it the name of that program.
             if verb.get_positionals().next().is_some_and(Arg::is_trailing_var_arg_set) {
                 error.remove(ContextKind::Suggested);
             }

@@ -3,6 +3,11 @@
 //! The harness runs each node of a cluster as such a child, and injects faults with signals. The *watchdog* kills the
 //! process groups that it has been told about if this process dies.
 //!
+//! A child leads its own process group, and the rest of the group is normally killed as soon as the child is found to
+//! have ended (`ended`, `wait`). A graceful shutdown is the exception. Suppose that the child is `sh -c PROGRAM`. After
+//! `terminate`, the shell dies immediately, while the program is still shutting down. So `ended_with_group` reports no
+//! end until the whole group has ended.
+//!
 //! # Invariants
 //!
 //! * A signal is sent only to a process that was not waited for yet, so its id cannot belong to another process.
@@ -46,6 +51,7 @@ impl Child {
         // signal at the parent's death protects against an orphan.
         platform::end_with_this_thread(&mut command);
         watchdog::start()?;
+        // The kernel sends that signal when the starting thread ends, so `launcher` uses a thread that never ends.
         let child = Self {
             process: launcher::spawn(command)?,
             ended: None,
@@ -150,10 +156,12 @@ impl Child {
     pub(super) fn last_lines(&self) -> Vec<String> {
         let text = std::fs::read(&self.log).unwrap_or_default();
         let text = String::from_utf8_lossy(&text[text.len().saturating_sub(LOG_TAIL)..]).into_owned();
+        // Lines with `LOG_MARK` come from the harness, which notes its faults in the log.
         let lines: Vec<_> = text.lines().filter(|line| !line.contains(LOG_MARK)).map(str::to_owned).collect();
         lines[lines.len().saturating_sub(LINES_SHOWN)..].to_vec()
     }
 
+    /// Sends a signal to the groups that `freeze_all` has stopped, and stops tracking them.
     fn release_frozen_groups(&mut self, signal: Signal) {
         for group in std::mem::take(&mut self.frozen_groups) {
             let _ = killpg(group, signal);
@@ -187,6 +195,8 @@ pub(super) const LINES_SHOWN: usize = 8;
 fn descendant_groups(group: Pid) -> BTreeSet<Pid> {
     let (processes, mut groups, mut members) =
         (platform::system().processes(), BTreeSet::from([group]), BTreeSet::new());
+    // Each iteration adds one process that is in a known group or has a known parent. If it leads a group, that group
+    // becomes known, too.
     while let Some(found) = processes.iter().find(|process| {
         !members.contains(&process.id) && (groups.contains(&process.group) || members.contains(&process.parent))
     }) {

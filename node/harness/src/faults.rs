@@ -1,4 +1,6 @@
-//! The faults of a cluster of processes: signals, lost disks and network partitions.
+//! The methods of `Processes` that inject faults: signals, lost disks and network partitions. `Processes` is a test
+//! cluster whose nodes are child processes, and `index` is the position of a node in it. A node is *paused*, or frozen,
+//! while it is stopped by SIGSTOP.
 //!
 //! A partition needs no firewall. Each node has a directory with one empty file for each peer that it must not reach,
 //! named after that peer's port. The nodes of a test cluster read these directories themselves.
@@ -118,8 +120,10 @@ impl Processes {
     pub(crate) fn set_cut(&mut self, (a, b): (usize, usize), is_cut: bool) -> Result<bool, StartError> {
         assert!(self.settings.has_partitions, "these nodes were started without partitions");
         let was_cut = self.nodes[a].unreachable.contains(&b);
+        // Both directions get the same change, and only if there is one.
         for (one, other) in [(a, b), (b, a)].into_iter().filter(|_| is_cut != was_cut) {
             let directory = self.partition_directory(one);
+            // `link` is the address at which the other node accepts links.
             let file = directory.join(self.link(other).port().to_string());
             if is_cut {
                 let created = std::fs::create_dir_all(directory).and_then(|()| std::fs::write(&file, ""));

@@ -75,6 +75,7 @@ impl BundleContents {
     pub fn read(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
         match read(0, FILE_MAX) {
             Ok(content) => Self::decode(name, &content),
+            // A bad sector has failed the read of the whole file. Smaller reads can avoid it.
             Err(ReadError::Damaged) => Self::read_by_task(name, read),
             Err(error) => Err(error),
         }
@@ -108,6 +109,7 @@ impl BundleContents {
         for (&task, frames) in &self.0 {
             match frames {
                 Some(frames) => frames.iter().for_each(|bytes| add_row(task, bytes.len(), crc32c::crc32c(bytes))),
+                // A damaged task gets an empty frame with an inverted checksum, so it reads as damaged again.
                 None => add_row(task, 0, !crc32c::crc32c(&[])),
             }
         }
@@ -167,12 +169,14 @@ type ReadAt<'a> = &'a mut dyn FnMut(u64, usize) -> Result<Bytes, ReadError>;
 impl FrameTable {
     pub(super) fn read(name: FileName, read: ReadAt<'_>) -> Result<Self, ReadError> {
         let head = read(0, HEAD_BYTES)?;
+        // After the magic, the head has 8 bytes: the number of frames and the checksum.
         let mut head = head.strip_prefix(&MAGIC[..]).filter(|rest| rest.len() == 8).ok_or(ReadError::Damaged)?;
         let (len, checksum) = ((head.get_u32_le() as usize).saturating_mul(ROW_BYTES), head.get_u32_le());
         let table = read(HEAD_BYTES as u64, len.min(FILE_MAX))?;
         if table.len() != len || checksum_of(name, &table) != checksum {
             return Err(ReadError::Damaged);
         }
+        // The table stores only lengths. The frames follow it without gaps, so their offsets are a running sum.
         let mut end = (HEAD_BYTES + len) as u64;
         let rows = table.chunks_exact(ROW_BYTES).map(|mut row| {
             let (task, len, checksum) = (TaskId(row.get_u64_le()), row.get_u32_le(), row.get_u32_le());
@@ -222,6 +226,7 @@ impl Assembly {
         if part.offset == 0 || self.name != Some(part.name) {
             *self = Self { name: Some(part.name), content: Vec::new() };
         }
+        // A part that is repeated or out of order is ignored.
         if part.offset != self.offset() {
             return Ok(None);
         }

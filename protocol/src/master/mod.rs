@@ -91,8 +91,9 @@ use crate::state::bounds::MAX_NODES;
 use crate::types::{Epoch, Incarnation, Nanos, NodeId};
 use crate::waits::{PendingTask, TaskWait};
 
-/// The master while this node leads, and the facts that a new master needs from its start: the links, and the nodes
-/// that seem to be dead.
+/// The state machine that every node runs. It holds a `Master` while this node leads, and passes the inputs on to it.
+/// At all times, it tracks the links and the nodes that seem to be dead, because a new master needs them from its
+/// start.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mastership {
     node: NodeId,
@@ -126,18 +127,22 @@ impl Mastership {
         match input {
             Input::Begin(view) => self.on_begin(now, *view, effects),
             Input::End { epoch } => self.on_end(epoch, effects),
+            // Leadership is being transferred. The replica waits for the confirmation that the master has stopped.
             Input::Surrender { epoch } => {
                 self.on_end(epoch, effects);
                 effects.local.push(LocalInput::Replica(replica::Input::Surrendered { epoch }));
             }
             Input::LinkUp { node, incarnation } => self.on_link_up(node, incarnation, effects),
             Input::LinkDown { node, incarnation } => self.on_link_down(node, incarnation),
+            // Evidence suggests that a node has died. A proof is certain: the kernel has reported that the process with
+            // this session has ended.
             Input::Evidence { node, incarnation } => self.on_evidence(now, node, incarnation, effects),
             Input::Proof { session } => {
                 if let Some(master) = &mut self.master {
                     master.on_proof(now, session, effects);
                 }
             }
+            // A congested link has dropped a dispatch. `Writable` follows when that link has room again.
             Input::Unsent { node, task, fence } => {
                 if let Some(master) = &mut self.master {
                     master.on_unsent(node, task, fence);
@@ -146,6 +151,7 @@ impl Mastership {
             Input::Writable { node } => {
                 if let Some(master) = &mut self.master {
                     master.on_writable(node, effects);
+                    // The external workers at that node are reached through the same link.
                     master.outside_at(node).into_iter().for_each(|worker| master.on_writable(worker, effects));
                 }
             }
@@ -252,7 +258,7 @@ impl Mastership {
     }
 
     fn on_evidence(&mut self, now: Nanos, node: NodeId, incarnation: Incarnation, effects: &mut Effects) {
-        // A link to this process or to a newer one is better evidence.
+        // A link to that incarnation of the node, or to a newer one, shows that the node is alive.
         if node == self.node || self.links.get(&node).is_some_and(|&linked| linked >= incarnation) {
             return;
         }

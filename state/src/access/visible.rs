@@ -2,8 +2,11 @@
 //!
 //! For example, a client with the prefix `photos/` that lists tasks sees only the kinds that begin with `photos/`.
 //!
-//! `covers` tests if a name begins with the prefix. Each `hide_in_…` function filters the names within one type of
-//! object.
+//! `Access` holds the role and the prefix of the client's token, and an `Answer` is the state's response to a request.
+//! `visible` is the entry point. `covers` tests if a name begins with the prefix, and each `hide_in_…` function filters
+//! the names within one type of object. A *member* is a task of a job, or a child of a step.
+//!
+//! `clear_inputs` is a second, independent filter, for the role `observer`.
 //!
 //! # Invariants
 //!
@@ -39,6 +42,7 @@ impl Access {
             Answer::Tasks(tasks) => self.keep_visible_tasks(tasks),
             Answer::Found { tasks, tenants, .. } => {
                 self.keep_visible_tasks(tasks);
+                // Only the tenants of the remaining tasks are kept.
                 *tenants = tasks.iter().filter_map(|task| tenants.remove_entry(&task.id)).collect();
             }
             Answer::Details(found) => found.iter_mut().for_each(|found| self.hide_in_details(found)),
@@ -71,7 +75,7 @@ impl Access {
                 page.tasks.iter_mut().for_each(|task| self.hide_in_past_task(task));
             }
             Answer::Agenda(agenda) => agenda.ticks.retain(|tick| self.covers(&tick.name)),
-            // The quota of a shorter prefix binds the client, too.
+            // The quota of `photos/` also applies to a client with the prefix `photos/raw/`, so it stays visible.
             Answer::PrefixQuotas(all) => all.retain(|it| self.covers(&it.prefix) || self.prefix.starts_with(&it.prefix)),
             Answer::Limits(limits) => limits.retain(|view| self.covers(&view.name)),
             Answer::Kinds(kinds) => kinds.retain(|view| self.covers(&view.kind)),
@@ -179,15 +183,18 @@ impl Access {
         task.options.origin.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
         task.options.resumes.iter_mut().for_each(|first| self.hide_once_key(&mut first.once_key));
         self.hide_in_limits(&mut task.plan.limits);
-        // A child has the tenant of its parent, or one that names the kind of an ancestor.
+        // A child's tenant is inherited from its parent, or names the task type of an ancestor. So it may reveal a name
+        // of another team.
         let is_child = task.options.is_child;
         task.options.tenant.take_if(|tenant| is_child && !self.covers(tenant));
         if let Some(job) = task.options.job.as_mut().filter(|job| !self.covers(&job.name)) {
+            // A tenant with the job's name would reveal that name.
             task.options.tenant.take_if(|tenant| *tenant == job.name);
             self.hide(&mut job.name);
         }
         task.options.schedule.iter_mut().chain(&mut task.options.replayed_schedule).for_each(|name| self.hide(name));
         task.options.on_failure.iter_mut().for_each(|hook| hook.edit(|task| self.hide_in_task(task)));
+        // If the task is a hook, `hook_for` describes the failure that it reports.
         if let Some(notice) = task.options.hook_for.as_deref_mut() {
             notice.schedule.iter_mut().chain(&mut notice.job).for_each(|name| self.hide(name));
         }
@@ -268,6 +275,8 @@ impl Access {
     fn hide_in_offer(&self, offer: &mut WorkerOffer) {
         offer.kinds.retain(|kind| self.covers(kind));
         offer.shares.retain(|kind, _| self.covers(kind));
+        // `failing` names a task type that fails on this worker. The two fields below describe which of its tasks fail,
+        // so they are removed with it.
         offer.failing.take_if(|failing| !self.covers(&failing.kind));
         offer.failing_scope.take_if(|_| offer.failing.is_none());
         offer.failing_submitter.take_if(|_| offer.failing.is_none());
@@ -317,6 +326,7 @@ fn clear_inputs_of_members<'a>(members: impl IntoIterator<Item = &'a mut MemberV
     }
 }
 
+/// Returns the children that are embedded in the record of a step.
 fn children_in(step: &mut StepRecord) -> impl Iterator<Item = &mut MemberView> {
     step.only_child.as_deref_mut().into_iter().chain(&mut step.small_children)
 }

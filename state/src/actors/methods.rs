@@ -30,9 +30,10 @@ pub(crate) struct Method(Arc<str>);
 impl Actors {
     /// Refuses a message whose idempotency key belongs to another method.
     pub(super) fn check_method(&self, actor: &ActorId, message: &NewMessage) -> Result<(), Refused> {
+        // `earlier` is the message that has used this key before. `has_methods` is false below cluster version 9.
         let earlier = self.earlier(actor, message).filter(|_| self.has_methods);
         match earlier.and_then(|id| self.method_of(actor, id)) {
-            Some(first) if method_in(&message.body).is_some_and(|own| own != first) => {
+            Some(first) if method_in(&message.body).is_some_and(|method| method != first) => {
                 Err(Refusal { method: first.to_owned(), ..Refusal::new(RefusalCode::KEY_OF_OTHER_METHOD) }.into())
             }
             _ => Ok(()),
@@ -52,6 +53,7 @@ impl Actors {
     /// Returns the method of an earlier message: from its body while it is in the mailbox, and otherwise the name that
     /// `keep_method` has stored.
     fn method_of(&self, actor: &ActorId, id: MessageId) -> Option<&str> {
+        // `letters` holds the messages of all mailboxes, by actor and position. `place_of` returns that position.
         match self.letters.get(&(actor.clone(), self.notes.place_of(id))) {
             Some(letter) => method_in(&letter.message.body),
             None => self.methods.get(&id).map(|method| &*method.0),
@@ -59,6 +61,7 @@ impl Actors {
     }
 }
 
+/// Lets a `Table` store methods, and count them in the state's hash and in the quota.
 impl Row for Method {
     type Key = MessageId;
 

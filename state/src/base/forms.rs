@@ -4,9 +4,13 @@
 //! may grow, but they never change. Every crate with an encoding has a file `forms.txt` with samples, and a test that
 //! makes the same samples again with [`Forms`].
 //!
-//! No sample is written by hand. `Sampler` makes up the values: each field gets another number, and each enum takes the
-//! variant in the name of the sample. For example, `Body::Consensus::Vote` is a `Body` that contains a `Consensus`
-//! message, which is a `Vote`. Other enums take their first variant.
+//! No sample is written by hand. `Sampler` is a serde deserializer without any input: whenever a type asks it for a
+//! field, it makes up a value. Each field gets another number, and each enum takes the variant in the name of the
+//! sample. For example, `Body::Consensus::Vote` is a `Body` that contains a `Consensus` message, which is a `Vote`.
+//! Other enums take their first variant.
+//!
+//! A test calls `Forms::open`, then `check` for each type, and finally `finish`, which compares the samples with the
+//! file.
 //!
 //! # Invariants
 //!
@@ -29,7 +33,9 @@ use crate::wire;
 #[derive(Debug)]
 pub struct Forms {
     path: PathBuf,
+    /// The lines of the file.
     golden: BTreeSet<String>,
+    /// The lines that the present code produces.
     found: BTreeSet<String>,
     /// The variants that have a sample.
     covered: BTreeSet<Variant>,
@@ -204,7 +210,8 @@ impl Sampler<'_> {
     }
 }
 
-/// Implements methods for numbers. Each type has its own range, so that the encoding shows the type.
+/// Implements the deserializer's methods for numbers. Each row has the type, the two serde methods, and an offset that
+/// is added to the number. So each type has its own range, and the encoding shows the type.
 macro_rules! numbers {
     ($($number:ident $deserialize:ident $visit:ident $from:expr,)+) => {
         $(fn $deserialize<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {

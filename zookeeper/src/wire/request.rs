@@ -2,6 +2,10 @@
 //!
 //! The gateway decodes these requests, and Tenure's own ZooKeeper client encodes them. *Jute* is ZooKeeper's
 //! serialisation format, and a *znode* is a node of its tree.
+//!
+//! A *frame* is one request: the client's number for it (the `xid`), the number of the operation, and its fields. A
+//! `Stat` is the metadata of a znode, such as its version. `read` and `write` mirror each other, and the order of their
+//! calls is the order of the fields on the wire.
 
 use std::collections::BTreeSet;
 
@@ -269,6 +273,7 @@ impl Request {
         match self {
             Self::Create(Create { path, data, acl, flags, ttl_ms, .. }) => {
                 out.text(path).buffer(data.as_deref()).list(acl, Acl::write).int(*flags);
+                // The time to live is written only if there is one.
                 ttl_ms.iter().fold(out, |out, ttl_ms| out.long(*ttl_ms))
             }
             Self::Delete { path, version: number }
@@ -316,7 +321,8 @@ impl Acl {
         Ok(Self { permissions: from.int()?, scheme: from.text()?, id: from.text()? })
     }
 
-    /// Reads an access list. Of a list that is too long, it keeps only enough rules for the tree to refuse it.
+    /// Reads an access list. If it is too long, this keeps at most one distinct rule more than the limit. That bounds
+    /// the memory, and the replicated state still refuses the list.
     fn read_list(from: &mut JuteReader<'_>) -> Result<Vec<Self>, Malformed> {
         let count = usize::try_from(from.int()?).unwrap_or_default();
         if count <= MAX_ACCESS_RULES {

@@ -1,13 +1,14 @@
 //! A guard around the socket of a link. It is the first to notice the end, can close the socket at any time, and counts
 //! reads and writes.
 //!
-//! ractor_cluster has no deadline and no keepalive, and its writer with all its queued data outlives the session. So it
-//! gets a reader and a writer of ours. TLS is above the guard, which therefore sees what the network does to the
-//! stream.
-//!
 //! ractor_cluster is the library that carries the frames of a link, and a *session* is its actor for one connection.
-//! The *monitor* (`link_monitor`) is our task that watches a link, and closes it if it is silent or stalled. A
-//! `PartitionGate` holds back the traffic while a test simulates a network partition.
+//! The library has no deadline and no keepalive, and its writer with all its queued data outlives the session. So we
+//! give it two *halves* of our own, `StreamReader` and `StreamWriter`, in place of the socket. TLS runs on top of these
+//! halves, so the guard sees the raw TCP stream.
+//!
+//! The *monitor* (`link_monitor`) is our task that watches a link through the `StreamGuard`, and closes it if it is
+//! silent or stalled. To *cut* a stream is to close it from this side. A `PartitionGate` holds back the traffic while a
+//! test simulates a network partition.
 //!
 //! # Invariants
 //!
@@ -156,7 +157,7 @@ impl StreamGuard {
         if gate.poll_open(cx).is_ready() || is_cut() { Poll::Ready(()) } else { Poll::Pending }
     }
 
-    fn failed(&self, error: &io::Error) {
+    fn note_failure(&self, error: &io::Error) {
         let ending = match error.kind() {
             ErrorKind::ConnectionReset | ErrorKind::BrokenPipe | ErrorKind::ConnectionAborted => StreamEnd::ByPeer,
             _ => StreamEnd::Stalled,
@@ -188,7 +189,7 @@ impl AsyncRead for StreamReader {
                 }
                 Err(error) if error.kind() == ErrorKind::WouldBlock => {}
                 Err(error) => {
-                    guard.failed(&error);
+                    guard.note_failure(&error);
                     return Poll::Pending;
                 }
             }
@@ -211,7 +212,7 @@ fn read_once(stream: &TcpStream, buffer: &mut [u8]) -> io::Result<usize> {
 }
 
 impl StreamWriter {
-    fn poll_with(
+    fn poll_write_with(
         &mut self,
         cx: &mut Context<'_>,
         write: impl Fn(&TcpStream) -> io::Result<usize>,
@@ -231,7 +232,7 @@ impl StreamWriter {
                 Err(error) => {
                     // The error ends the writer, which would otherwise hold the socket forever. The session then
                     // reports an end as well, but the first reason counts.
-                    self.guard.failed(&error);
+                    self.guard.note_failure(&error);
                     return Poll::Ready(Err(error));
                 }
                 Ok(length) => {
@@ -247,7 +248,7 @@ impl StreamWriter {
 
 impl AsyncWrite for StreamWriter {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_with(cx, |stream| stream.try_write(bytes))
+        self.get_mut().poll_write_with(cx, |stream| stream.try_write(bytes))
     }
 
     /// Writes several TLS records with one system call.
@@ -256,7 +257,7 @@ impl AsyncWrite for StreamWriter {
         cx: &mut Context<'_>,
         parts: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        self.get_mut().poll_with(cx, |stream| stream.try_write_vectored(parts))
+        self.get_mut().poll_write_with(cx, |stream| stream.try_write_vectored(parts))
     }
 
     fn is_write_vectored(&self) -> bool {

@@ -1,4 +1,8 @@
-"""Durable actors, which are written in Rust and run on nodes. Messages, replies and states are plain JSON data."""
+"""Durable actors, which are written in Rust and run on nodes. Messages, replies and states are plain JSON data.
+
+A durable actor is an object whose state and mailbox the cluster stores. :class:`Actor` sends messages to one actor, and
+:class:`Actors` lists them. A *dead letter* is a sent message that failed permanently, and was set aside.
+"""
 
 from __future__ import annotations
 
@@ -106,8 +110,9 @@ class Actor:
         # The cluster stores exactly this JSON and limits its size, so it is compact.
         body = json.dumps(new, allow_nan=False, ensure_ascii=False, separators=(",", ":")).encode()
         path, headers = f"{self._path}/{verb}", {"Content-Type": "application/json"}
-        # This header frees the caller's key after a failure, so that the caller can try again. A random key must stay
-        # in use, or a late copy of the request could still take effect.
+        # With this header, the cluster frees the idempotency key if the handler fails, so that the caller can send the
+        # message again under the same key. A random key must stay in use, or a late copy of the request could still
+        # take effect.
         if once is not None:
             headers["Tenure-Free-Key"] = "1"
         return self._http.send("POST", path, body, headers=headers, repeatable=True, timeout=timeout_ms / 1000).json()
@@ -146,7 +151,8 @@ class Actors:
 
     def _change_dead(self, verb: str, kind: str, ids: str | Iterable[str]) -> int:
         path, count = f"/v1/dead-letters/{_path_segment('kind', kind)}/{verb}", 0
-        # The ids are read first: a running list of dead letters would also yield those that have failed again.
+        # `ids` may be a lazy iterator over `dead_letters()`, so it is read to its end first. Otherwise it could yield a
+        # message again that this call has retried, and that has failed once more.
         rest = iter([ids] if isinstance(ids, str) else tuple(ids))
         while part := tuple(islice(rest, IDS_MAX)):
             count += self._http.send("POST", path, {"ids": part}, repeatable=False).json()["count"]

@@ -1,4 +1,11 @@
-"""The client of a cluster: tasks, jobs, schedules, keys, coordination primitives and actors."""
+"""The client of a cluster: tasks, jobs, schedules, keys, coordination primitives and actors.
+
+Most methods only create a handle, such as ``Task``, ``Job`` or ``Election``, that shares the client's HTTP transport.
+
+``submit`` and ``schedule`` receive the task's arguments mixed with options, so they take ``*args`` and ``**named``, and
+declare their real parameters with ``takes``. The ``pop_`` functions remove the task type and the options. ``call_of``
+turns the rest into a ``Call``, a task type with its arguments, and ``describe`` turns that into a request body.
+"""
 
 from __future__ import annotations
 
@@ -69,12 +76,14 @@ class Client:
         context: str | None = None,
         timeout: float = 10.0,
     ) -> None:
+        # `Hidden` is a string that does not show its value in a `repr`.
         token = token and Hidden(token)
         self._http = Transport(
             find(nodes, token=token, ca=ca, context=context), timeout, is_default=not (nodes or context)
         )
         # Waits for many tasks to finish with few threads.
         self._ends = Ends(self._http)
+        # The open sessions, and the memberships in sets of shards and in groups, which `close` ends.
         self._sessions: set[Session] = set()
         self._memberships: set[ShardMembership] = set()
         self._registrations: set[Registration] = set()
@@ -145,6 +154,7 @@ class Client:
         options = {"on_failure": pop_hook(kind, named), **pop_options(SubmitOptions, YIELDING, kind, args, named)}
         call = call_of(kind, args, named)
         new = describe(call, self.nodes, options)
+        # `submit_once` returns the task's id, and a message if the key belongs to a task of another type.
         return Task(self._ends, *submit_once(self._http, new), function=function_of(call.kind))
 
     @overload
@@ -272,6 +282,7 @@ class Client:
         If you pass a task function as ``of``, the result has that function's return type, and a task of another type
         raises :class:`Conflict`.
         """
+        # `adapt` recognises a task of another framework (a `ForeignTask`), which wraps the real function.
         function = adapted.function if (adapted := adapt(of)) else of
         return Task(self._ends, id, of=None if function is None else as_task(function))
 
@@ -304,6 +315,7 @@ class Client:
         """
         # Nodes of earlier releases know only these spellings.
         state = {"waiting": "pending", "running": "assigned"}.get(state or "", state)
+        # `after` is the cursor. All ids are above `t0`, and the last page has no `next`.
         query = {"state": state or "", "kind": kind or "", "after": "t0"}
         while query["after"]:
             page = self._http.send("GET", f"/v1/tasks?{urlencode(query, quote_via=quote)}").json()

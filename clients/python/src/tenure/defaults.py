@@ -1,17 +1,18 @@
 """The default client, through which ``function.delay(…)`` submits its tasks.
 
-The module has no lock, because another thread could hold it at a ``fork``. A client itself works in both processes.
-Instead, a replaceable value is the first item of a list, and is read with a slice such as ``[:1]``, which is atomic.
-
-A *runner* (``LocalRunner``) runs submitted tasks in this process, in place of a cluster.
-
-A test can do without a cluster. The first of these that applies decides where a task goes:
+A test can do without a cluster: a *runner* (``LocalRunner``) then runs the submitted tasks in this process.
+``local_runner`` decides where a task goes, by the first of these that applies:
 
 1. the innermost block of :func:`using_client` or :func:`tenure.testing.immediate`;
 2. a test cluster, or a mock that was set as the default client;
 3. the immediate mode of a Django project;
 4. :func:`tenure.testing.run`, during which tasks run in this process;
 5. the cluster of the default client.
+
+``Transport.test_place`` holds the addresses of the test cluster while there is one.
+
+The module has no lock, because another thread could hold it at a ``fork``. Instead, a replaceable value is the first
+item of a list, and is read with a slice such as ``[:1]``, which is atomic. A client works in both forked processes.
 """
 
 from __future__ import annotations
@@ -103,12 +104,13 @@ def local_runner() -> LocalRunner | None:
         return runner
     if Transport.test_place is not None or is_mocked():
         return None
+    # The Django project has a runner only in its immediate mode. Of the fallback runners, the newest counts.
     return Project.current.runner() or next(iter(_FALLBACK_RUNNERS[-1:]), None)
 
 
 def is_mocked() -> bool:
     """Return true if the default client is a mock rather than a real client."""
-    # A mock with a specification passes `isinstance`.
+    # `isinstance` would not do, because `Mock(spec=Client)` passes it.
     return any(not issubclass(type(one._client), Client) for one in _current_defaults().clients[:1])
 
 

@@ -27,6 +27,7 @@ class TenureError(Exception):
         self.maybe_applied = maybe_applied
 
     def __reduce__(self) -> tuple[Any, ...]:
+        # Pickle drops `__cause__`, so a worker's traceback is stored with the attributes.
         cause = {"__cause__": self.__cause__} if isinstance(self.__cause__, RemoteTraceback) else {}
         # Pickle would call the class with `args`, but the constructors take other arguments. So it gets `_restored`.
         return _restored, (type(self), self.args), {**vars(self), **cause}
@@ -128,6 +129,7 @@ class Stopped(TenureError):
 # Stored failures name these classes by the module that exports them.
 Fatal.__module__ = Mistake.__module__ = Stopped.__module__ = "tenure.attempts"
 
+#: The class for each error code. Other codes give a plain `TenureError`.
 _CLASSES: Mapping[str, type[TenureError]] = {
     "no-quorum": Unavailable,
     "busy": Unavailable,
@@ -154,6 +156,7 @@ def of_problem(status: int, problem: Mapping[str, Any]) -> TenureError:
     message = str(problem.get("detail") or f"the node answered {status}")
     hint = problem.get("hint")
     is_unknown_field = message.startswith(("invalid request: unknown field", "unknown parameter"))
+    # An empty key or name leaves an empty segment in the URL, which matches no route.
     if message.startswith(_UNKNOWN_PATH) and (message.endswith("/") or "//" in message):
         hint = "a key or a name must not be empty"
     elif is_unknown_field or (not hint and message.startswith(_UNKNOWN_PATH)):

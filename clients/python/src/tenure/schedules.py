@@ -77,6 +77,7 @@ class Schedules:
     """The schedules of a cluster. To add a schedule, use :meth:`tenure.Client.schedule`."""
 
     def __init__(self, ends: Ends) -> None:
+        # `Ends` waits for tasks to finish. The handle that `run` returns needs it.
         self._ends = ends
         self._http = ends.http
 
@@ -119,7 +120,7 @@ class Schedules:
 
 
 def describe_schedule(task: Mapping[str, Any], options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the description of a new schedule."""
+    """Return the request body for a new schedule. ``task`` is the body that would submit its task once."""
     cron, tz, every = options.get("cron"), options.get("tz"), options.get("every")
     new = {"task": task, "overlap": options.get("overlap") or "skip", "missed": options.get("missed") or "once"}
     if (cron is None) == (every is None):
@@ -132,7 +133,7 @@ def describe_schedule(task: Mapping[str, Any], options: Mapping[str, Any]) -> di
 
 
 def with_project_zone(options: Mapping[str, Any]) -> Mapping[str, Any]:
-    """Return the options with the time zone of the project, if they have a cron expression without one."""
+    """Return the options with the Django project's time zone, if they have a cron expression without a zone."""
     if options.get("cron") and options.get("tz") is None:
         return {**options, "tz": Project.current.zone()}
     return options

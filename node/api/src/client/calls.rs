@@ -3,6 +3,10 @@
 //! This is the typed part of `Cluster`, the HTTP client. `call` builds a request and decodes the response. `fetch`
 //! takes a request that is already built, and `poll` does the same for a long poll. In the signatures, `P` is the type
 //! of the path's parameters, `I` or `Q` the type of the body or query, and `A` the type of the response.
+//!
+//! The other methods build on these. `pages` reads a list page by page, `deliver` sends a message to an actor, `ended`
+//! waits for a task, and `holders` reads all holders of a lock or another primitive. A `Document<T>` is a decoded `T`
+//! together with the JSON that the node sent.
 
 use std::marker::PhantomData;
 use std::time::Duration;
@@ -87,9 +91,9 @@ impl Cluster {
     ) -> Result<A, Diagnostic> {
         // The idempotency key (`once`) must be stored for longer than this request is retried. A key from the caller
         // is also stored for as long as the caller wants. A random key is of no use after the retries.
-        let needed = millis(self.timeout.saturating_add(LATE_REQUEST).min(MAX_KEEP));
-        let wanted = message.once.is_some().then(|| message.keep_ms.unwrap_or(millis(KEEP)));
-        message.keep_ms = wanted.max(Some(needed));
+        let for_retries = millis(self.timeout.saturating_add(LATE_REQUEST).min(MAX_KEEP));
+        let for_caller = message.once.is_some().then(|| message.keep_ms.unwrap_or(millis(KEEP)));
+        message.keep_ms = for_caller.max(Some(for_retries));
         // The caller's key is freed after a failure, so that the caller can try again. A random key must stay in use,
         // or a late copy of the request could still take effect.
         let frees_key = if message.once.is_some() { "1" } else { "0" };
@@ -158,6 +162,7 @@ impl<Q: Input<Sent = Q> + Paged, A: Page + DeserializeOwned> Pages<'_, Q, A> {
             return Ok(None);
         }
         self.query.set_limit(limit);
+        // `write` adds the query to the request, and `answering` only sets the type of the response.
         let page: A = self.cluster.fetch(Q::write(&self.query, self.request.clone()).answering()).await?;
         self.left = self.left.saturating_sub(u32::try_from(page.count()).unwrap_or(u32::MAX));
         match page.next(limit as usize) {

@@ -1,6 +1,10 @@
 //! Builds the OpenAPI document from the endpoints and the schemas of their types.
 //!
 //! Only tests compile this file. They compare its result with the checked-in `openapi.json`, which the nodes serve.
+//!
+//! `build` visits every route. `OpenApiOperation` collects the description of one operation, and adds the schemas of
+//! its types to the two generators. `finish` then adds the parts that all operations share. A *problem* is the JSON
+//! body of an error (RFC 9457).
 
 use std::collections::BTreeMap;
 
@@ -62,6 +66,7 @@ impl OpenApiBuilder {
     fn finish(mut self) -> Value {
         let mut schemas = self.requests.take_definitions(true);
         for (name, schema) in self.answers.take_definitions(true) {
+            // A type that occurs in both directions has one name in the document, so its two schemas must be equal.
             let request = schemas.insert(name.clone(), schema.clone());
             assert!(request.is_none_or(|request| request == schema), "{name} differs between requests and answers");
         }
@@ -79,6 +84,7 @@ impl OpenApiBuilder {
                 "description": ABOUT,
                 "license": {"name": "MIT or Apache-2.0", "identifier": env!("CARGO_PKG_LICENSE")},
             },
+            // The empty object means that a request may also come without a token.
             "security": [{}, {"token": []}],
             "paths": self.paths,
             "components": {

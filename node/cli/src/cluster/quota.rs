@@ -27,6 +27,7 @@ pub struct Args {
 
 pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
+    // Each of the four requests returns all quotas with their usage. `document` keeps the JSON for `-o json`.
     let quota = match (&args.prefix, args.size.map(|quota_bytes| NewQuota { quota_bytes })) {
         (None, Some(new)) => cluster.call(status::SET_QUOTA.document(), (), &new).await,
         (Some(prefix), Some(new)) => cluster.call(status::SET_PREFIX_QUOTA.document(), prefix, &new).await,
@@ -35,7 +36,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     }?;
     let is_wanted = |row: &&PrefixQuota| args.prefix.as_ref().is_none_or(|prefix| *prefix == row.prefix);
     // If the quota of a prefix was just set, warn about values that the cluster accepts but that may be mistakes.
-    if let Some(set) = quota.prefixes.iter().filter(|_| args.prefix.is_some() && args.size.is_some()).find(is_wanted) {
+    let has_set_prefix_quota = args.prefix.is_some() && args.size.is_some();
+    if let Some(set) = quota.prefixes.iter().filter(|_| has_set_prefix_quota).find(is_wanted) {
         if set.taken_bytes > set.quota_bytes {
             output.warning(&format!(
                 "the prefix already takes {}, so its new requests are refused",

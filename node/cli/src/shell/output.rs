@@ -1,5 +1,9 @@
 //! Output of the command line: tables for people, JSON for programs, and plain ids for pipes.
 //!
+//! Commands print through an `Output`. For stdout, it has `line`, `table`, `list` (for long lists), `json`, and `bytes`
+//! (for raw values). For stderr, it has `note`, `warning`, `error`, `status` (a line that the next output overwrites),
+//! and `complaints`, which relays the stderr of a program that a task has run.
+//!
 //! # Invariants
 //!
 //! * Data goes to stdout. Notes, progress and errors go to stderr.
@@ -31,6 +35,7 @@ use crate::shell::printable::{printable, width};
 #[derive(Clone, Debug)]
 pub struct Output {
     format: Format,
+    /// True if stdout gets colours. `color_err` says the same for stderr.
     color_out: bool,
     color_err: bool,
     has_terminal: bool,
@@ -227,6 +232,7 @@ impl Output {
         {
             return false;
         }
+        // The status must not erase a line that a task's program has not finished.
         if !HAS_UNFINISHED_LINE.load(Ordering::Relaxed) {
             let _ = write!(std::io::stderr().lock(), "{ERASE}{}", printable(text));
             HAS_STATUS.store(true, Ordering::Relaxed);
@@ -239,13 +245,13 @@ impl Output {
         if self.format == Format::Jsonl {
             return self.json_line(value);
         }
-        let text = serde_json::to_string_pretty(&self.complete(value)).expect("a JSON value has a text");
+        let text = serde_json::to_string_pretty(&self.with_common_fields(value)).expect("a JSON value has a text");
         self.end_line(&escaping::json(&text));
     }
 
     /// Prints one JSON document on one line in every format, for events that follow each other.
     pub fn json_line(&self, value: impl Serialize) {
-        self.end_line(&escaping::json(&self.complete(value).to_string()));
+        self.end_line(&escaping::json(&self.with_common_fields(value).to_string()));
     }
 
     /// Prints one state of a watched value: as a line of JSON, or else with `print` and an empty line after it.
@@ -262,15 +268,16 @@ impl Output {
     /// because a conversion to [`Value`] would round its numbers.
     pub(crate) fn exact_json(&self, value: impl Serialize) {
         let own = json_in_a_line(&serde_json::to_string(&value).expect("documents are plain data"));
-        let common = self.complete(Map::new()).to_string();
+        let common = self.with_common_fields(Map::new()).to_string();
         let parse = |text| serde_json::from_str::<BTreeMap<String, &RawValue>>(text).expect("a document is an object");
+        // Only the top level is parsed, to merge the two objects. The values stay raw text.
         let fields: BTreeMap<_, _> = parse(&common).into_iter().chain(parse(&own)).collect_tree();
         let write = if self.format == Format::Jsonl { serde_json::to_string } else { serde_json::to_string_pretty };
         self.end_line(&write(&fields).expect("a JSON value has a text"));
     }
 
     /// Adds the fields that every document has.
-    fn complete(&self, value: impl Serialize) -> Value {
+    fn with_common_fields(&self, value: impl Serialize) -> Value {
         let mut value = serde_json::to_value(value).expect("documents are plain data");
         if let Some(object) = value.as_object_mut() {
             object.entry("schema").or_insert_with(|| Value::from(api::types::SCHEMA));
@@ -379,7 +386,7 @@ impl ListPrinter<'_> {
     pub fn end(self, fields: Value) {
         match self.output.format {
             Format::Json => {
-                let end = json_end(self.field, self.has_rows, &self.output.complete(fields));
+                let end = json_end(self.field, self.has_rows, &self.output.with_common_fields(fields));
                 self.output.end_line(&escaping::json(&end));
             }
             Format::Table | Format::Wide if !self.has_rows && !self.columns.is_empty() => {

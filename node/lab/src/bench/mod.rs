@@ -8,6 +8,10 @@
 //! `.p99`, and the cost of one operation for all nodes together: `.cpu` in microseconds of CPU time, and `.disk` in
 //! bytes that were sent to the disk.
 //!
+//! Each benchmark is a module with a function `measure`, which returns figures. A `Rig` is the cluster under test, with
+//! a client. A figure's target is *required* if every machine must meet it. Only such targets get a verdict in the
+//! table, and affect the exit code.
+//!
 //! # Invariants
 //!
 //! * A figure is the measured value, even if it is bad. Only the verdict compares it with the target.
@@ -130,7 +134,8 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     }
 }
 
-/// Runs on threads of its own. They handle Ctrl-C themselves, because they must remove their networks.
+/// Runs a benchmark for `--netns`, with each node in its own network namespace. The benchmark runs on other threads,
+/// and handles Ctrl-C itself, because it must remove its networks.
 async fn on_networks(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     if !matches!(args.name, BenchmarkName::Failover | BenchmarkName::Secure) || frame.names_nodes() {
         return Err(Diagnostic::new(
@@ -142,12 +147,15 @@ async fn on_networks(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnosti
     let output = frame.output.clone();
     let mut interrupts = Interrupts::listen();
     let measure = move || match args.name {
+        // The network has three nodes.
         BenchmarkName::Secure => netns::inside(3, &mut interrupts, async |network| {
             secure::measure(args.rounds, args.length, Some(network), &output).await
         }),
         _ => netns::measure(args.rounds, &mut interrupts, &output),
     };
     let measured = tokio::task::spawn_blocking(measure).await;
+    // There are three nested results: a panic of the thread, an error of the benchmark, and an interruption, which
+    // carries its exit code.
     match measured.map_err(|error| Diagnostic::new(Code::Internal, error.to_string()))?? {
         Ok(figures) => Ok(show(&figures, &frame.output)),
         Err(exit) => Ok(exit),
@@ -245,8 +253,8 @@ fn print(figures: &[Figure], output: &Output) {
     output.table(&["NAME", "VALUE", "UNIT", "TARGET", "VERDICT"], &rows);
 }
 
-/// Enough for all tasks in flight, so that the cluster is measured and not its slots.
+/// Slots per node: enough for all tasks in flight, so that the cluster is measured and not its slots.
 const SLOTS_MANY: u32 = 128;
 
-/// More than the CPUs of a small machine, because the tasks of a failover wait or do nothing.
+/// Slots per node: more than the CPUs of a small machine, because the tasks of a failover wait or do nothing.
 const SLOTS_FEW: u32 = 8;

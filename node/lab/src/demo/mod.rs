@@ -7,6 +7,11 @@
 //! `tenure demo lock-is-not-enough` shows something else on the same cluster: one task, two workers, and the ways to
 //! prevent that the effect of the task happens twice.
 //!
+//! `run` handles Ctrl-C and the timeout. `demo` starts the nodes as child processes (`Processes`), and chooses the
+//! story. For the Mandelbrot story, `render_job` calls `play` and prints the result. Throughout, `is_shown` is true if
+//! the story is narrated in text, which is the case unless the output is JSON. `ready` is the time that the cluster
+//! took to start.
+//!
 //! # Invariants
 //!
 //! * The exit code is 0 only if every check passed.
@@ -191,11 +196,14 @@ async fn play(
 ) -> Result<DemoResult, Diagnostic> {
     let faults: BTreeSet<DemoFault> =
         args.faults.iter().copied().filter(|fault| *fault != DemoFault::None).collect_tree();
+    // `https` returns the HTTP addresses of all nodes. A `patient` client keeps trying while they refuse.
     let cluster = Cluster::new(processes.https()).timeout(job::TIMEOUT).patient();
+    // The poller records which nodes report that they lead, for each epoch.
     let watch = NodePoller::new((0..processes.len()).map(|index| processes.http(index)).collect());
     // Three futures run concurrently. `inject` submits the tasks and causes the faults, `collect` waits for the results
     // and publishes the progress, and `show` draws that progress.
     let (progress_sender, progress_receiver) = tokio_watch::channel(JobProgress::default());
+    // This channel carries the frame number and the task id of each submitted task to `collect`.
     let (tasks, recorded) = mpsc::channel(FRAMES as usize);
     let mut progress = progress_receiver.clone();
     let show = async {
@@ -236,6 +244,7 @@ async fn submit_and_inject(
     // otherwise be left for the pause.
     send_all(job.submit(FRAMES * 3 / 4).await?, &tasks).await;
     if faults.contains(&DemoFault::Kill) {
+        // `until` waits until this many frames are done.
         injector.until(FRAMES * 2 / 5).await?;
         failovers.push(injector.kill(screen).await?);
     }

@@ -1,5 +1,9 @@
 //! Runs the handler of a durable actor for the messages of a batch.
 //!
+//! The node that hosts an actor receives the first messages of its mailbox as a *batch*. `run_batch` gives them to
+//! `take_turn` one by one: a *turn* is the handling of one message. A `BatchRun` tracks the next message and the
+//! current state, and collects the outcomes. They return to the host's state machine in one *report*, `HostInput::Ran`.
+//!
 //! Every turn begins with the state as it is read from JSON. So an actor behaves the same with and without a failover.
 
 use std::panic::AssertUnwindSafe;
@@ -35,7 +39,9 @@ impl<A: DurableActor> ActorRunner for DurableRunner<A> {
     fn run(&mut self, batch: MessageBatch, jobs: &mut HostFutures) {
         let (id, client) = (ActorId::durable(A::KIND, batch.key.clone()), self.session.client.clone());
         let turns = run_batch(self.actor.clone(), client.clone().for_handler(), batch);
+        // Each running batch holds a receiver of this channel, so the host can tell when all batches have ended.
         let running = self.session.signals.turns.lock().subscribe();
+        // `scope` records in a task-local value which actor is running.
         let turns = own_turn::scope(id, client, turns).inspect(move |_| drop(running));
         self.session.spawn(jobs, turns.map(Ok));
     }
@@ -82,6 +88,7 @@ async fn take_turn<A: DurableActor>(
         (None, _) => A::State::default(),
     };
     let message = serde_json::from_slice(message).map_err(|error| UnreadableMessage(error.to_string()))?;
+    // The canonical form lets the end of this function detect whether the handler has changed the state.
     let canonical_before = Canonical::of(&state);
     let reply = actor.handle(&mut turn, message, &mut state).await.map_err(|error| error.0)?;
 

@@ -4,6 +4,10 @@
 //! The resulting `LockGuard` is a thin wrapper around a `HeldRight`, which knows until when the lock is valid.
 //! Elections, semaphores, barriers, groups and queues wrap it in the same way. The identifiers call such a primitive a
 //! `right`.
+//!
+//! A *claim* is the request as the cluster stores it, and belongs to a session. `PendingAcquire::take` makes one claim
+//! under a given session. If the caller has named no session, `take_with_shared_session` uses the session that the
+//! client shares among its claims, and repeats `take` if that session ends.
 
 use std::future::IntoFuture;
 use std::time::Duration;
@@ -63,6 +67,7 @@ impl HeldRight {
     }
 
     fn validity(&self) -> Validity {
+        // The grant is valid for as long as the session is, unless the claim has ended earlier.
         self.session.validity().of_claim(self.watched.has_ended())
     }
 
@@ -224,7 +229,8 @@ impl PendingAcquire {
     async fn take(&self, session: Session) -> Result<HeldRight, Error> {
         let (right, value, timeout) = (self.right.clone(), self.value.clone(), self.time_left());
         let request = ClaimRequest { right, session: session.id(), mode: self.mode, value, timeout };
-        // After an outage, the cluster may still grant a claim whose session has long expired by our clock.
+        // After an outage, the cluster may still grant a claim whose session has long expired by our clock. So the
+        // session is checked after the wait. The argument `false` says that the claim itself has not ended.
         match (ClaimHandle::take(&self.client, request).await, session.check_validity(false)) {
             (Ok((claim, grant)), Ok(_)) => Ok(HeldRight { watched: session.watch(claim.id()), claim, grant, session }),
             // The session has expired by our clock: `Silence` means that no renewal was confirmed in time.
@@ -251,6 +257,7 @@ impl PendingAcquire {
             };
             let id = session.id();
             match self.take(session).await {
+                // The session has expired during the wait, and the claim has had no effect, so it can be made again.
                 Err(Error::SessionExpired { maybe_applied: false }) => has_expired_in_wait = true,
                 // Another client has ended the shared session, and this client did not know it yet. Nothing was claimed.
                 Err(Error::NoSession(_)) if !has_replaced_ended_session => has_replaced_ended_session = true,

@@ -1,4 +1,8 @@
 //! Task effects: changes of keys and counters that are written together with the result of an attempt.
+//!
+//! An attempt has one `Effects`, and so has each workflow step whose code is running. A handler may call
+//! `cx.effects().put(…)` inside a step, and that change must be committed with the step. So `divert` registers the step
+//! while its code runs, and `gather`, which receives every new effect, asks `step_of_caller` where it belongs.
 
 use std::fmt;
 use std::panic::RefUnwindSafe;
@@ -164,7 +168,8 @@ impl Effects {
     fn step_of_caller(&self) -> Result<Option<Arc<Self>>, EffectError> {
         match self.steps.lock().as_slice() {
             [] => Ok(None),
-            // The caller is polled as part of the handler's own future, so `IN_STEP` tells exactly if it is in a step.
+            // Only the handler's own future has a `current_holder`. There, `IN_STEP` tells exactly if the caller is in
+            // a step.
             _ if Slot::current_holder().is_some() => Ok(IN_STEP.try_with(Arc::clone).ok()),
             [only] => Ok(Some(Arc::clone(only))),
             _ => Err(EffectError::Ambiguous),
@@ -178,9 +183,9 @@ impl Effects {
         }
         let mut gathered = self.gathered.lock();
         let gathered = gathered.as_mut().ok_or(EffectError::Ended)?;
-        let name = effect.name().len();
-        if name == 0 || name > MAX_KEY {
-            return Err(EffectError::Name { len: name, limit: MAX_KEY });
+        let name_len = effect.name().len();
+        if name_len == 0 || name_len > MAX_KEY {
+            return Err(EffectError::Name { len: name_len, limit: MAX_KEY });
         }
         // An earlier effect stays unless the new one changes the same key. Additions to counters have no key.
         let stays = |other: &TaskEffect| effect.key().is_none() || other.key() != effect.key();

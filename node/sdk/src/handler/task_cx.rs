@@ -1,9 +1,12 @@
 //! The context that a handler gets for one attempt.
 //!
 //! The worker creates a `TaskCx` when it starts an attempt, from the `RunOrder` that describes the attempt.
-//! Applications use the public methods. `TaskCxInternals` has the methods for our own code that runs handlers, and
-//! `StopSignal` is how that code tells a handler to stop. The *journal* is the attempt's view of the task's stored
-//! steps.
+//! Applications use the public methods. `TaskCxInternals` has the methods for our own code that runs handlers. The
+//! *journal* is the attempt's view of the task's stored steps, and its *reports* are its log, progress and checkpoint.
+//!
+//! `StopSignal` tells a handler to stop. The handler then has a grace period in which to return (see `grace`). That is
+//! the short `GRACE`, unless two conditions hold: the stop allows more time (`begin`), and the handler has asked for it
+//! (`need_time`). Then it is the longer `LAST_WORDS`.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -58,6 +61,7 @@ pub struct TaskCx {
     pub(crate) is_member: bool,
     has_steps: bool,
     is_child: bool,
+    /// True if the task is the undo task of a step, or replays such a task.
     undoes_step: bool,
     was_paused: bool,
     undone_step: Option<Box<UndoneStep>>,
@@ -70,7 +74,9 @@ pub struct TaskCx {
     /// The hashes of the uploads that are sent with the task's command.
     pub(crate) uploads: Vec<protocol::state::UploadHash>,
     restarts: u32,
+    /// The lease of the worker that runs the attempt.
     lease: Option<SharedLease>,
+    /// The signal that tells the handler to stop.
     ending: StopSignal,
     shared: Arc<SharedTaskCx>,
     client: Client,
@@ -143,10 +149,11 @@ impl TaskCx {
         let given_key = child_key.or_else(|| grant.once_key.clone());
         let key_or_default =
             |given: Option<&str>, task| given.map_or_else(|| default_key(&cluster, task), str::to_owned);
-        // The steps of a replay use the key of the original task. A suffix makes their keys new after an undo or a
-        // restart.
-        let step_key_prefix = run.options.resumes.as_ref().map(|first| {
-            let key = key_or_default(first.once_key.as_deref(), first.task);
+        // `resumes` names an earlier task whose step keys this task reuses, for example the original of a replay.
+        // `key_round` counts the earlier tasks with this key whose steps were undone. Undone work must be done again,
+        // and so must the work of a restarted task, so in both cases a suffix makes the keys of the steps new.
+        let step_key_prefix = run.options.resumes.as_ref().map(|earlier| {
+            let key = key_or_default(earlier.once_key.as_deref(), earlier.task);
             match run.options.key_round {
                 0 => key,
                 round => format!("{key}/redo-{round}"),
@@ -190,6 +197,7 @@ impl TaskCx {
             undoes_step: run.options.undoes_step,
             was_paused: run.options.was_paused,
             undone_step: run.options.undone_step.clone(),
+            // A timeout of zero means that there is no limit.
             time_limit: Some(grant.timeout).filter(|it| !it.is_zero()).and_then(|it| Instant::now().checked_add(it)),
             may_repeat: grant.delivery != Delivery::AtMostOnce,
             may_pass_on: run.options.may_be_passed_on(grant.session),
@@ -250,6 +258,7 @@ impl TaskCx {
 
     /// Returns true if the caller is the future of this attempt's handler, and not a task that it has spawned.
     pub(crate) fn is_in_handler(&self) -> bool {
+        // `current_holder` reads a task-local value, which a spawned Tokio task does not inherit.
         Slot::current_holder().is_some_and(|holder| (holder.task, holder.fence) == (self.task(), self.fence))
     }
 
@@ -426,6 +435,7 @@ impl TaskCx {
         let state = serde_json::to_vec(state)
             .map_err(|error| TaskError::fatal(format!("cannot convert the checkpoint to JSON: {error}")))?;
         if state.len() > CHECKPOINT_MAX {
+            // A `mistake` pauses a task with steps, and fails any other task permanently.
             let why = format!("the checkpoint has {} bytes, more than the {CHECKPOINT_MAX} allowed", state.len());
             return Err(TaskError::mistake(why));
         }

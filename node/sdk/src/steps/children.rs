@@ -1,7 +1,13 @@
 //! Children: the tasks that a step submits and waits for.
 //!
-//! The children of one step are the members of a job that belongs to the step. `upload` submits them, `stored` reads
-//! them back, `inputs` matches them with the inputs of this attempt, and `outcomes` decodes their results.
+//! `map` prepares many children and `call` prepares one. Both return a builder, and nothing is submitted until it is
+//! awaited. The children of one step are the members of a job that belongs to the step. The module `upload` submits
+//! them, `stored` reads them back, `inputs` matches them with the inputs of this attempt, and `outcomes` decodes their
+//! results. The word *upload* here means the submission of the children, and has nothing to do with files.
+//!
+//! A later attempt runs the handler again and reaches the same step, of which an earlier attempt may have submitted
+//! some or all children. So awaiting a builder opens the step (an `ActiveStep`), submits only the missing children
+//! (`submit`), and then waits for all of them.
 
 mod commands;
 mod fingerprint;
@@ -202,8 +208,10 @@ impl<'a, T: Send + 'a> Children<'a, T> {
     /// Submits the children that are missing. Returns the step, and the reader of their outcomes.
     async fn submit(self, active: &ActiveStep<'_>) -> (StepRecord, ChildOutcomeReader<T>) {
         let Self { mut upload, decode, is_reordered, .. } = self;
+        // `known` is the record that an earlier attempt has stored for this step, if there is one.
         let known = active.claim_record().await;
         let record = upload.complete(active, known).await;
+        // An error here halts the handler, and is not returned to it.
         let inputs = active.value_or_halt(upload.into_inputs()).await;
         (record, ChildOutcomeReader { inputs, decode, is_reordered })
     }
@@ -263,6 +271,7 @@ impl<'a, T: Send + 'a> Child<'a, T> {
         let submit = move |step: &'a StepCx| async move {
             let mut task = task?;
             task.spec.once_key.get_or_insert_with(|| key_of_detached(&task.spec.kind, step.once_key()));
+            // `record` submits task definitions, and returns their ids.
             let submitted = cx.client().record(vec![task]).await?;
             submitted.first().map(|it| it.task).ok_or_else(|| TaskError::retry("the cluster has recorded no task"))
         };

@@ -6,6 +6,9 @@
 //! While the disk hangs, the node also stops accepting tasks that run a program (*commands*), because they need files
 //! on that disk.
 //!
+//! `run` combines two checks. `NetworkCheck` looks at the links and at gossip. `SlownessCheck` looks at the store's
+//! commit times, and at how late this loop's own timer fires, which reveals an overloaded process.
+//!
 //! # Invariants
 //!
 //! * Durations are counted in checks, so a pause of this process raises no alarm about its disk or its peers.
@@ -66,16 +69,18 @@ impl SelfCheck {
                 network.update(&Observation { status: &status, view: &view, links: &links, troubles: &troubles });
             drop(view);
             let (disk, late_ms) = slowness.update(self.store.commit_times(), lateness);
-            // A node without the log delays no write, but its commands need the disk.
+            // A node without the log (`Part::Outside`) delays no write, so its slowness is no symptom. Only a hanging
+            // disk is, because commands need the disk.
             let has_log = status.part != Part::Outside;
             symptoms.disk = disk.filter(|disk| has_log || *disk == SlowDisk::Hangs);
             symptoms.late_ms = late_ms.filter(|_| has_log);
             if slowness.needs_probe() || (has_log && slowness.needs_commit()) {
-                // The store is idle, so only an empty commit can show the state of the disk. The next check sees its
-                // duration.
+                // The store is idle, and either has been for long or its last commit was slow. Only a new commit can
+                // show the state of the disk, so `sign` causes an empty one. The next check sees its duration.
                 drop(self.store.sign());
             }
-            if std::mem::replace(&mut stops_commands, slowness.stops_commands()) != stops_commands {
+            let stopped_commands_before = std::mem::replace(&mut stops_commands, slowness.stops_commands());
+            if stops_commands != stopped_commands_before {
                 // The worker stops offering these task types to the master. An empty list lifts that.
                 let kinds = if stops_commands { vec![exec::KIND.to_owned()] } else { Vec::new() };
                 (self.tell_worker)(Input::Withhold(kinds));
@@ -102,6 +107,7 @@ impl SelfCheck {
     /// Logs the beginning and the end of each symptom.
     fn log(&self, before: Symptoms, after: Symptoms) {
         let view = self.membership.members();
+        // `in_words` has a fixed position for each symptom, with its description if it is present.
         let words = |symptoms: Symptoms| symptoms.in_words(&name_in(&view, view.me.node), |node| name_in(&view, node));
         for change in words(before).into_iter().zip(words(after)) {
             match change {

@@ -1,8 +1,9 @@
 //! Protection against requests from other web sites.
 //!
-//! A web page can make a browser send requests to a port of this machine. But that page cannot forge the headers `Host`
-//! and `Origin`, so a foreign name in either of them is refused. The check of `Host` also stops an attacker whose own
-//! host name resolves to this machine.
+//! A node that requires no token trusts every request that reaches its loopback port. But any web page can make the
+//! user's browser send such a request. That page cannot forge the headers `Host` and `Origin`, so a name in either of
+//! them that is not a loopback name is refused. The check of `Host` also stops DNS rebinding, in which an attacker's
+//! own host name resolves to this machine.
 //!
 //! Browsers request images and scripts without `Origin`. For these, the header `Sec-Fetch-Site` shows if the requesting
 //! page belongs to another site. A link that a user follows is allowed, because the site with the link cannot read the
@@ -26,7 +27,7 @@ use crate::http::server::entrance::NextLayer;
 /// Passes a request on, or refuses it. The host and the origin are checked only if `is_guarded`, which is the case for
 /// a server that needs no token and is not `insecure`.
 pub(crate) async fn check(is_guarded: bool, request: Box<Request>, next: impl NextLayer) -> Response {
-    // RFC 9112, section 3.2.
+    // A request has at most one `Host`, and in HTTP/1.1 exactly one (RFC 9112, section 3.2).
     let hosts = request.headers().get_all(header::HOST).iter().count();
     if hosts > 1 || (hosts == 0 && request.version() == Version::HTTP_11) {
         let why = format!("the request has {hosts} `Host` headers");
@@ -58,6 +59,7 @@ fn check_host_and_origin(headers: &HeaderMap, uri: &Uri) -> Result<(), Diagnosti
         }
         return Ok(());
     };
+    // `PAGE` is the endpoint of the web UI.
     let is_web_ui_file = uri.path().strip_prefix(monitoring::PAGE.route.path).is_some_and(|rest| rest.starts_with('/'));
     if is_web_ui_file || headers.contains_key("x-same-origin") {
         return Ok(());

@@ -5,6 +5,11 @@
 //! produced these records. `seen.views` are the beliefs about the master, whereas a `TaskView` is a response that shows
 //! a task.
 //!
+//! A task is *acknowledged* once a client has received the response to its submission. For the check of
+//! linearizability, each call is converted into an *act*: an operation on a simple model, with the times of its start
+//! and end. A key is modelled as a *register*, a single value that is read and written. `protocol::linearizability`
+//! then searches for an order of the acts that explains all responses.
+//!
 //! # Invariants
 //!
 //! * The checks do not use the log. They test whether the responses are possible for a key, a task or a master.
@@ -46,6 +51,7 @@ pub struct History {
     /// The state of each acknowledged task when the history was requested; `None` if the cluster does not know the
     /// task.
     pub(super) tasks: BTreeMap<TaskId, Option<TaskView>>,
+    /// The names of the nodes, by their indexes.
     names: Vec<String>,
 }
 
@@ -110,6 +116,7 @@ impl History {
         let started: BTreeSet<_> = self.seen.starts.iter().map(|start| start.run.grant.attempt).collect();
         let mut ends: BTreeMap<TaskId, &TaskState> = BTreeMap::new();
         for view in self.task_views() {
+            // The positions of the `Done` events in the task's own list of events.
             let recorded: Vec<usize> =
                 (0..view.history.len()).filter(|line| matches!(view.history[*line].what, HistoryEvent::Done)).collect();
             assert!(
@@ -201,6 +208,7 @@ impl History {
         })
     }
 
+    /// Returns the acts on each key that behaves like a plain register.
     fn registers(&self) -> linearizability::ObservedHistory<String, RegisterAct> {
         let mut values = Values::default();
         let unchecked = UncheckedKeys::of(&self.seen);
@@ -213,6 +221,7 @@ impl History {
         registers
     }
 
+    /// Returns the acts on each task: the starts of its attempts, and the calls about it.
     fn task_acts(&self) -> linearizability::ObservedHistory<TaskId, TaskAct> {
         let mut acts = linearizability::ObservedHistory::default();
         let fences: BTreeMap<_, Fence> =
@@ -222,11 +231,11 @@ impl History {
             let act = TaskAct::Start { number: attempt.number, fence };
             acts.add(attempt.task, Timed { begin: start.at, end: Some(start.at), act });
         }
-        let mut made = BTreeSet::new();
+        let mut with_submission = BTreeSet::new();
         for call in &self.seen.calls {
-            for (task, act) in task_acts(call, |attempt| fences.get(&attempt).copied()) {
+            for (task, act) in acts_of_call(call, |attempt| fences.get(&attempt).copied()) {
                 if matches!(act, TaskAct::Submit(_)) {
-                    made.insert(task);
+                    with_submission.insert(task);
                 }
                 acts.add(task, timed(call, act));
             }
@@ -234,7 +243,7 @@ impl History {
         // These tasks were submitted by a call without a response, or by another client. Their delivery guarantee is
         // unknown, so each gets one possible submission for either guarantee.
         let without_submission: Vec<TaskId> =
-            acts.iter().map(|(task, _)| *task).filter(|task| !made.contains(task)).collect();
+            acts.iter().map(|(task, _)| *task).filter(|task| !with_submission.contains(task)).collect();
         for task in without_submission {
             for delivery in [Delivery::AtLeastOnce, Delivery::AtMostOnce] {
                 acts.add(task, Timed { begin: 0, end: None, act: TaskAct::Submit(delivery) });
@@ -374,8 +383,8 @@ impl UncheckedKeys {
     }
 }
 
-/// Converts a call into operations on tasks.
-fn task_acts(call: &CheckedCall, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(TaskId, TaskAct)> {
+/// Converts a call into acts on tasks. `fence` returns the fencing token of an attempt that was started.
+fn acts_of_call(call: &CheckedCall, fence: impl Fn(Attempt) -> Option<Fence>) -> Vec<(TaskId, TaskAct)> {
     match (&call.work, &call.answer) {
         (CallWork::Write(Operation::Submit(specs)), Some(Answer::Submitted(tasks))) => {
             // A submission whose idempotency key was known creates nothing, and only names the existing task.

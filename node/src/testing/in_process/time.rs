@@ -1,5 +1,8 @@
 //! Skips the time between the timers of a test cluster, so that a test of a workflow that sleeps for a month ends in
 //! seconds. `advance` alternates between waiting for the work that is due and skipping to the next timer.
+//!
+//! The master's `Outlook` tells which work is *due*, such as a task that can run, and when the next timer expires. Due
+//! work that makes no progress is *stuck*, and does not hold the time back.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant, SystemTime};
@@ -56,10 +59,13 @@ impl TestCluster {
         // moving the date again.
         let mut uncommitted = Duration::ZERO;
         while !remaining.is_zero() {
-            let step = outlook.next_timer.map_or(remaining, |next| next.min(remaining));
-            let step = if step > 2 * APPROACH { step - APPROACH } else { step };
-            let step = if uncommitted.is_zero() { step } else { uncommitted };
-            let (is_skipped, target) = (master.skip_time(step, step - uncommitted).await, outlook.time + step);
+            let until_timer = outlook.next_timer.map_or(remaining, |next| next.min(remaining));
+            // A long skip stops shortly before the timer (see `APPROACH`).
+            let planned = if until_timer > 2 * APPROACH { until_timer - APPROACH } else { until_timer };
+            let step = if uncommitted.is_zero() { planned } else { uncommitted };
+            let date_step = step - uncommitted;
+            let is_skipped = master.skip_time(step, date_step).await;
+            let target = outlook.time + step;
             (master, outlook) = self.finish_due_work(&mut stuck).await;
             if is_skipped && outlook.time >= target {
                 (remaining, uncommitted) = (remaining - step, Duration::ZERO);
@@ -78,6 +84,7 @@ impl TestCluster {
     /// Waits until no work is due, except for work that is stuck. Returns the master and its outlook: the cluster time,
     /// the due work, and the time until the next timer.
     async fn finish_due_work(&self, stuck: &mut BTreeSet<DueWork>) -> (StatusReader, Outlook) {
+        // `seen` is the due work of the last poll, and `changed` is the time at which that set last changed.
         let (began, mut changed, mut seen) = (Instant::now(), Instant::now(), BTreeSet::new());
         loop {
             let master = self.members[self.connected_master().await].running().expect("the master runs").probe();

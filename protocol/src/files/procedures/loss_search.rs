@@ -1,14 +1,19 @@
-//! The search for lost outputs: needed outputs that no running node and no store has.
+//! The search for lost outputs: needed outputs that no running node and no output store has.
+//!
+//! A *command* is a task that runs a program. A large output of a command is a file on the node that wrote it, with a
+//! copy on a voter or in the output store (here simply *the store*). The output is *needed* unless it may be evicted.
 //!
 //! The replicated state does not know where files are, so a loss must be found. A task becomes a *suspect* when a
 //! reader misses its output, when its file vanishes from this disk or is damaged, or in an *audit*. The master audits
 //! all finished commands after its election, and whenever the process of a node has ended.
 //!
-//! An audit only adds suspects. A separate, regular search checks each suspect again, and confirms or drops it. Here a
-//! *command* is a task that runs a program, and its output is *needed* unless it may be evicted.
+//! An audit only adds suspects. A separate, regular search checks each suspect again, and confirms or drops it.
 //!
-//! Both searches are a `LossSearch`. For each batch of tasks, it reads the voters, the records of the tasks, and the
-//! results that name their files. It then asks one node after another for the files that are still missing.
+//! Both searches are a `LossSearch`. It is a `Procedure`, a hand-written coroutine: each call returns the next request,
+//! and `resume` receives the response. For each batch of tasks, it reads the voters (`begin`), the records of the
+//! tasks, and the results that name their files (`resume`). It then asks one node after another for the files that are
+//! still missing (`ask_next_node`), and updates the suspects (`end_batch`). After a pause, `begin` starts the next
+//! batch.
 //!
 //! # Invariants
 //!
@@ -30,8 +35,9 @@ use crate::{Nanos, NodeId, TaskId};
 pub(in crate::files) struct LossSuspects {
     /// Each suspect, with true if its last check has confirmed the loss.
     tasks: BTreeMap<TaskId, bool>,
-    /// The processes of other nodes that ran at the start of the last complete audit, or at a later check that found no
-    /// audit due. When one of them has ended, the next audit is due. `None` until this master has completed an audit.
+    /// The running processes of other nodes that the last audit accounts for. When one of them has ended, its files may
+    /// be lost, so the next audit is due. Until then, `LossSearch::audit` adds the processes that have started since.
+    /// `None` until this master has completed an audit.
     audited: Option<BTreeSet<PeerProcess>>,
 }
 
@@ -76,7 +82,7 @@ pub(in crate::files) struct LossSearch {
     unknown: BTreeSet<FileId>,
     /// The nodes that have not been asked, each with true if it may have the files of other nodes.
     nodes: VecDeque<(NodeId, bool)>,
-    /// The requests to one node that have not ended.
+    /// The remaining requests to the node that is being asked. The first one is in flight.
     lookups: VecDeque<(NodeId, Vec<FileRef>)>,
 }
 
@@ -107,12 +113,14 @@ impl Procedure for LossSearch {
     }
 
     fn resume(&mut self, response: Response, cx: &mut StepContext<'_>) -> Next {
+        // While a lookup is in flight, the response belongs to it.
         if let Some((node, files)) = self.lookups.pop_front() {
-            let speaks_for_store = node == cx.node || cx.environment.store() == StoreStatus::Absent;
-            self.note_lookup(&files, response, speaks_for_store);
+            let relies_on_store_lookup = node == cx.node || cx.environment.store() == StoreStatus::Absent;
+            self.note_lookup(&files, response, relies_on_store_lookup);
             return self.ask_next_node(cx);
         }
         match (&mut self.scope, response) {
+            // The cluster version may be too old for nodes to exchange files, or the voters are not known yet.
             (_, Response::Voters(_)) if !cx.voters.exchanges_files() || cx.voters.others().is_none() => {
                 Next::fail("the places of files are not known")
             }
@@ -192,14 +200,15 @@ impl LossSearch {
 
     /// Notes a node's response. If the node has not responded, its remaining lookups are skipped.
     ///
-    /// `speaks_for_store` is true if this node relies on the responder's lookups in the store, so that a failed lookup
-    /// leaves the file's fate unknown. That holds for its own response, and for all responses if it has no store.
-    fn note_lookup(&mut self, files: &[FileRef], response: Response, speaks_for_store: bool) {
+    /// `relies_on_store_lookup` is true if this node relies on the responder's lookups in the store, so that a failed
+    /// lookup leaves the file's fate unknown. That holds for its own response, and for all responses if it has no
+    /// store.
+    fn note_lookup(&mut self, files: &[FileRef], response: Response, relies_on_store_lookup: bool) {
         let Response::Locations(locations) = response else { return self.lookups.clear() };
         for (sought, location) in files.iter().zip(locations) {
             match location {
                 FileLocation::Here | FileLocation::Stored => self.missing.retain(|(_, file)| file.id != sought.id),
-                FileLocation::Unknown if speaks_for_store => _ = self.unknown.insert(sought.id),
+                FileLocation::Unknown if relies_on_store_lookup => _ = self.unknown.insert(sought.id),
                 FileLocation::No | FileLocation::Unknown => {}
             }
         }

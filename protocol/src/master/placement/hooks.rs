@@ -4,6 +4,9 @@
 //! A hook is a task that the cluster submits after a failure, for example to send an alert. A worker that is not
 //! running a hook takes one ahead of all other tasks. Further hooks wait like other tasks, so a flood of failures takes
 //! at most one slot of each worker from more urgent work.
+//!
+//! `place` is called for both kinds of `HookSlot`. It visits the queue of each *class* of hooks, which are hooks with
+//! the same requirements. `Candidates` tracks the workers that can still take a task during this placement.
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
@@ -49,6 +52,7 @@ pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: 
     candidates.may_prefetch = cluster.live_tasks.isolated().next().is_none();
     let mut queues =
         Vec::from_iter(cluster.live_tasks.ready_hooks().filter(|(class, _)| slot.suits(class.requirements)));
+    // `ranks` yields the tasks of a queue in their order, so the queue with the most urgent hook comes first.
     queues.sort_by_cached_key(|(_, tasks)| tasks.ranks().next());
     let (mut placements, mut workers_with_new_hook) = (Vec::new(), BTreeSet::new());
     for (class, tasks) in queues {
@@ -59,6 +63,7 @@ pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: 
                 HookSlot::Next => find_next_slot(class, task, &mut candidates),
                 HookSlot::Extra => find_extra_slot(class, &workers_with_new_hook, &mut candidates),
             };
+            // A worker gets at most one new hook. If no worker is found, the rest of this queue is skipped.
             let Some(node) = found.filter(|&node| workers_with_new_hook.insert(node)) else { break };
             placements.push(TaskPlacement::take(&mut candidates, node, task, priority, class.requirements));
         }
@@ -66,6 +71,7 @@ pub(in crate::master) fn place(cluster: ClusterView<'_>, slot: HookSlot, limit: 
     placements
 }
 
+/// Chooses a worker as for any other task. Returns it only if a hook may go first there.
 fn find_next_slot<'a>(class: TaskClassRef<'a>, task: TaskId, candidates: &mut Candidates<'a>) -> Option<NodeId> {
     let node = pick(&mut WorkerSearch::new(class, candidates)?, task, std::iter::empty, candidates)?;
     let worker = &candidates.cluster_view().workers[&node];
@@ -75,6 +81,7 @@ fn find_next_slot<'a>(class: TaskClassRef<'a>, task: TaskId, candidates: &mut Ca
     (!worker.has_hook() && !is_turn_of_others).then_some(node)
 }
 
+/// Returns a worker whose extra slot is free, and that meets the hook's requirements.
 fn find_extra_slot<'a>(
     class: TaskClassRef<'a>,
     workers_with_new_hook: &BTreeSet<NodeId>,
@@ -89,6 +96,8 @@ fn find_extra_slot<'a>(
         candidates.open_extra_slot(node);
         candidates.admit(&task, node).is_ok()
     };
+    // The index only suggests workers: `narrowest` those that may meet the requirements, and `with_spare` those that
+    // may have enough free resources. `admits` decides.
     if requirements.resources.is_empty() {
         index.narrowest(requirements)?.workers().find(admits)
     } else {

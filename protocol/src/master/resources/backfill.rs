@@ -13,6 +13,10 @@
 //! start. No further attempt without a limit takes the reserved resources, so the time becomes known when the current
 //! ones have finished.
 //!
+//! The *devices* are the GPUs and the custom resources. The *ledger* is the master's list of a worker's attempts. A
+//! `ResourceForecast` is built from it, and `Earmark::update` derives the latest start from the forecast. For each
+//! other task, the master then calls `lets_pass`, and `count` if the task starts.
+//!
 //! # Invariants
 //!
 //! * The reserved amounts shrink only when the task asks for less, which happens when the margin that it must leave for
@@ -32,7 +36,8 @@ pub(in crate::master) struct Earmark {
     pub(in crate::master) kept: Resources,
     /// The time by which they are free, if it is known.
     pub(in crate::master) latest_start: Option<ClusterTime>,
-    /// The amounts that other tasks may hold beyond that time.
+    /// The amounts that other tasks may hold beyond that time. For example, if 10 CPUs are free by then and 8 are
+    /// reserved, the surplus is 2 CPUs.
     surplus: Resources,
     /// True while the task waits for the permits that it has claimed.
     pub(super) lacks_permits: bool,
@@ -60,8 +65,8 @@ impl Earmark {
         Self { task, kept, ..Self::default() }
     }
 
-    /// Recomputes the earmark after the worker's attempts or offer have changed. The `earlier` earmarks are served
-    /// first.
+    /// Recomputes the earmark after the worker's attempts or offer have changed. `asked` is what its task needs. The
+    /// `earlier` earmarks of this worker get their resources first.
     pub(in crate::master) fn update(&mut self, asked: &Resources, earlier: &[Self], forecast: &ResourceForecast<'_>) {
         let reserved_earlier: Resources = earlier.iter().filter(|it| !it.is_weak).map(|it| &it.kept).sum();
         let free = forecast.free(&forecast.used, &reserved_earlier);
@@ -69,6 +74,7 @@ impl Earmark {
         // that end in time can still use it.
         let is_foreseeable = free.covers_devices(asked) && forecast.earliest_with(asked, &reserved_earlier).is_some();
         let collected = if is_foreseeable { asked.clone() } else { collected_from(&free, asked) };
+        // The reservation grows to the collected amount, but never exceeds what the task asks for.
         for (name, amount) in asked.iter() {
             self.kept.set(name, self.kept.get(name).max(collected.get(name)).min(amount));
         }
@@ -76,8 +82,10 @@ impl Earmark {
         self.is_complete = !self.is_weak && free.covers(asked);
         let (time, free_then) = forecast.earliest_with(&self.kept, &reserved_earlier).unzip();
         self.latest_start = time;
-        // A waiting parent lends its CPUs to other tasks, so they count as free already. The forecast would count them
-        // again at the parent's end, so the present free amounts are used instead.
+        // The surplus is normally based on what is free at the latest start. There is one exception. A parent that
+        // waits for its children lends its CPUs to other tasks, so they count as free already, and the forecast would
+        // count them again at the parent's end. In that case, as with an unknown latest start, the present free amounts
+        // are used.
         self.surplus = free_then.filter(|_| forecast.offer.held_by_parents.cpus == 0).unwrap_or(free);
         self.surplus -= &self.kept;
     }
@@ -92,7 +100,8 @@ impl Earmark {
         self.is_in_time(end) || self.kept.iter().all(|(name, _)| asked.get(name) <= self.surplus.get(name))
     }
 
-    /// Counts an attempt that [`Self::lets_pass`] has allowed to start.
+    /// Counts an attempt that [`Self::lets_pass`] has allowed to start. It uses up surplus, unless it certainly ends by
+    /// the latest start.
     pub(in crate::master) fn count(&mut self, (end, asked): Booking<'_>) {
         if self.latest_start.is_none() || !self.is_in_time(end) {
             self.surplus -= asked;
@@ -119,6 +128,7 @@ impl<'a> ResourceForecast<'a> {
     pub(in crate::master) fn new(offer: &'a WorkerOffer, ledger: &'a WorkerLedger, placed: &[Booking<'a>]) -> Self {
         let end = |it: &LedgerEntry| if it.stage == LedgerStage::Stopping { Some(IMMEDIATELY) } else { it.ends_by() };
         let held = ledger.iter().filter(|it| it.has_resources()).map(|it| (end(it), &it.requirements.resources));
+        // Attempts without a time limit have no end, so the forecast never frees their resources.
         let mut ends: Vec<_> = held.chain(placed.iter().copied()).filter_map(|(end, it)| Some((end?, it))).collect();
         ends.sort_by_key(|&(end, _)| end);
         Self { offer, used: placed.iter().map(|it| it.1).chain([ledger.resources()]).sum(), ends }
@@ -126,6 +136,8 @@ impl<'a> ResourceForecast<'a> {
 
     /// Returns the first time at which these amounts are certainly free, and all that is free then.
     fn earliest_with(&self, asked: &Resources, reserved_earlier: &Resources) -> Option<(ClusterTime, Resources)> {
+        // The attempts are ended in the order of their time limits, until enough is free. Attempts with the same limit
+        // end together.
         let (mut time, mut used, mut ends) = (IMMEDIATELY, self.used.clone(), self.ends.chunk_by(|a, b| a.0 == b.0));
         while !self.free(&used, reserved_earlier).covers(asked) {
             for &(end, freed) in ends.next()? {

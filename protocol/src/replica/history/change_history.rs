@@ -1,7 +1,8 @@
 //! Recent changes of keys, for watches.
 //!
 //! A watch asks for the changes under a prefix after some revision, for example after 40. The state has only the
-//! present values, so each replica keeps the recent changes here, and `watches` answers from them.
+//! present values, so each replica keeps the recent changes here, and the module `watches` answers from them. One
+//! revision has several changes if it is a transaction.
 //!
 //! The history is derived from the log. It is not part of images and digests, and after a restart it begins where the
 //! snapshot ends. It drops the oldest changes first. A watch that needs them gets an error instead of a gap. A summary
@@ -58,9 +59,12 @@ impl ChangeHistory {
         is_half_full && self.changes[self.changes.len() / 2].revision > after
     }
 
-    /// Returns the changes for a watch, up to `newest`, the revision of the state. If the history lacks some of them,
-    /// or may lack some, the error is `floor`. If the changes of the next revision do not fit into a message, the error
-    /// is that revision.
+    /// Returns the changes for a watch, up to `newest`, the revision of the state. A large response ends early, between
+    /// two revisions, and its field `next` tells the watch where to continue.
+    ///
+    /// The error is a revision up to which the changes cannot be reported. It is `floor` if the history lacks some of
+    /// the changes, or may lack some. If the changes of the next revision do not fit into a message, it is that
+    /// revision.
     pub(in crate::replica) fn since(&self, watch: &Watch, newest: Revision) -> Result<Changes, Revision> {
         if watch.after < self.floor && self.dropped.may_concern(&watch.prefix, watch.after) {
             return Err(self.floor);
@@ -85,8 +89,10 @@ impl ChangeHistory {
             }
             response.changes.push(change.clone());
         }
-        // A ZooKeeper transaction that relaxes access control lists makes existing values visible to watches. It does
-        // not contain these values, so the size of the transaction does not bound the size of its changes.
+        // A single revision can exceed the size limit of a message (`MAX_ANSWER`). Suppose that a small ZooKeeper
+        // transaction relaxes the access control lists of many large keys. Each of them becomes visible to watches, as
+        // a change with its whole value. `bytes` overestimates the size, so the closer bound is computed only if
+        // needed.
         let is_too_large = bytes > MAX_ANSWER && response.changes.iter().map(encoded_len).sum::<usize>() > MAX_ANSWER;
         if is_too_large { Err(response.changes[0].revision) } else { Ok(response) }
     }

@@ -29,6 +29,7 @@ use crate::types::{ClusterTime, TaskId};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct ArchivedKeys {
     pub(super) rows: Table<ArchivedKey>,
+    /// The tasks, ordered by the expiry of their keys.
     expiring: OrdSet<(ClusterTime, TaskId)>,
 }
 
@@ -55,10 +56,11 @@ impl ArchivedKeys {
 }
 
 impl Tasks {
-    /// Keeps the idempotency key of a record that has just been removed, until `until`. In two cases, the key lasts
-    /// only as long as a duplicate submission may be in flight (`SPENT_KEEP`): a client library has generated it at
-    /// random, or the task runs at least once and `may_free_early` is true. The caller sets that for an acknowledged
-    /// task if memory is short (`lacks_room_for_key`).
+    /// Keeps the idempotency key of a record that has just been removed, until `until`.
+    ///
+    /// In two cases, the key lasts at most as long as a duplicate submission may be in flight (`SPENT_KEEP`). The first
+    /// is a key that a client library has generated at random (`is_drawn_key`). The second is an at-least-once task
+    /// with `may_free_early`, which the caller sets if the task is acknowledged and memory is short.
     pub(super) fn keep_archived_key(
         &mut self,
         record: &Record,
@@ -66,6 +68,7 @@ impl Tasks {
         may_free_early: bool,
         now: ClusterTime,
     ) {
+        // `taken_key` is the task's key, unless the key has been freed already.
         let (Some(key), spec) = (record.taken_key(), record.spec()) else { return };
         let is_brief = is_drawn_key(key, &spec.kind) || (may_free_early && spec.delivery == Delivery::AtLeastOnce);
         let until = if is_brief { until.min(now + SPENT_KEEP) } else { until };
@@ -74,7 +77,7 @@ impl Tasks {
         }
     }
 
-    /// Returns false if the key is invalid or in use.
+    /// Stores a key, and reserves it in the index that submissions consult. Returns false if it is invalid or in use.
     pub(super) fn add_archived_key(&mut self, task: TaskId, row: ArchivedKey) -> bool {
         let keys = &mut self.archive.keys;
         if self.records.once_keys().contains_key(&row.key)
@@ -110,7 +113,8 @@ impl Tasks {
     pub(in crate::tasks) fn acknowledge_archived(&mut self, task: TaskId, pressure: Pressure) -> bool {
         let catalog = &mut self.archive.catalog;
         let Some(place) = catalog.index.get(task).filter(|place| !place.is_acknowledged) else { return false };
-        // The index stores runs of consecutive task ids. This replaces the entry of one task with an acknowledged one.
+        // The catalog's index maps each archived task to its `Place`: its bundle, and whether it is acknowledged. It
+        // stores consecutive ids with the same place as one `Run`. This replaces the place of a single task.
         catalog.edit_runs(place.bundle, |index| {
             index.remove(Run::of(task, place));
             index.insert(Run::of(task, Place { is_acknowledged: true, ..place }));

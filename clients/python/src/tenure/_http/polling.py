@@ -41,6 +41,7 @@ def ready(steps: Steps[T]) -> Iterator[T]:
 
 async def ready_in(pool: Executor, steps: Steps[T]) -> AsyncIterator[T]:
     """Run the steps in the threads of a pool, and yield their values."""
+    # `step` is a list with the next value. It is empty at the end, because a future cannot carry `StopIteration`.
     while step := await asyncio.wrap_future(pool.submit(lambda: list(islice(steps, 1)))):
         if not isinstance(step[0], Pending):
             yield step[0]
@@ -56,13 +57,16 @@ def poll(
 ) -> Generator[Pending, None, Any]:
     """Read a document until it meets a condition or the deadline ``end`` has passed, and return it.
 
-    With ``soon``, the first request waits only for a moment.
+    ``end`` is a time of the monotonic clock. At that time, the last document is returned even if it does not meet the
+    condition. With ``soon``, the first request waits only for a moment. If the cluster becomes unavailable, requests
+    are retried for ``OUTAGE_TIMEOUT`` seconds.
     """
     failing_since: float | None = None
     while True:
         left = max(0.0, end - time.monotonic())
-        # Failures are retried only once the cluster has responded. So the very first request does not wait, and gets
-        # that response immediately.
+        # `wait` is the time for which the node may hold the request. An outage is tolerated only if this client has
+        # reached the cluster before (`has_responded`). So the client's very first request asks for no wait, and
+        # establishes that immediately.
         wait = min(left, MOMENT if soon else WAIT) if http.has_responded else 0.0
         target = f"{path}{'&' if '?' in path else '?'}wait={int(wait * 1000)}ms"
         try:

@@ -1,4 +1,9 @@
-"""The client that a test gets, through which it also reaches the cluster's nodes and workers."""
+"""The client that a test gets, through which it also reaches the cluster's nodes and workers.
+
+``Dev`` is the process ``tenure dev`` that runs the nodes. It can also run a copy of the *program* under test beside
+each node. The ``Timeline`` records the injected faults, and is printed if the test fails. A worker runs either in its
+own process (``start_worker``), where faults can hit it, or in threads of the test process (``_worker_in_threads``).
+"""
 
 from __future__ import annotations
 
@@ -89,6 +94,7 @@ class Cluster(Client):
         """
         deadline = time.monotonic() + timeout
         while not (status := task.status())["is_final"]:
+            # The workers of all attempts so far. The last one has the current attempt.
             names = [event.get("worker_name") for event in status["history"] if event["event"] == "assigned"]
             for worker in self.workers:
                 if status["state"] == "assigned" and names[-1:] == [worker.name] and worker._is_active():
@@ -128,9 +134,11 @@ class Cluster(Client):
                 stack.callback(worker._end)
 
     def _check_kinds(self, kinds: set[str]) -> None:
+        """Check that a new worker process has task types, and shares none with a worker in threads."""
         if not kinds:
             raise ValueError("the worker has no tasks; pass task functions or their modules")
         for worker in self.workers:
+            # Only a worker in threads has no settings.
             if worker._settings is None and (shared := kinds.intersection(worker._kinds)):
                 raise ValueError(
                     f"a worker in threads of the test process also runs `{min(shared)}`, so faults of another worker "

@@ -33,13 +33,13 @@ def running(nodes: int, directory: Path, environment: Mapping[str, str], program
     ``program`` holds the last arguments, which name a program to run beside the nodes.
     """
     command = [_binary(), "dev", "-n", str(nodes), "-o", "json", "--data", str(directory / "nodes")]
-    own = {**environment, "TENURE_CONTEXT": str(directory)}
+    dev_environment = {**environment, "TENURE_CONTEXT": str(directory)}
     if not program:
-        # A program may share files with its test through the temporary directory.
-        own["TMPDIR"] = str(directory)
+        # With a program, `TMPDIR` stays as it is, because the program may share files with its test there.
+        dev_environment["TMPDIR"] = str(directory)
     # The second set of flags is the fallback for an older binary.
     for flags in (["--control", *program], []):
-        with closing(Dev([*command, *flags], directory / "log", own)) as dev:
+        with closing(Dev([*command, *flags], directory / "log", dev_environment)) as dev:
             if dev.wait_until_ready():
                 yield dev
                 return
@@ -61,6 +61,7 @@ class Dev:
         self._log = log
         with open(log, "wb") as file:
             pipes: dict[str, Any] = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "bufsize": 0}
+            # `Tied` starts a child process that gets SIGTERM if this process dies.
             self._tied = Tied(command, signal.SIGTERM, stderr=file, env=environment, **pipes)
         self._lines = Lines(self._tied.process.stdout)
         self._order_lock = threading.Lock()
@@ -101,6 +102,8 @@ class Dev:
             except (OSError, ValueError):
                 raise TenureError(f"cannot {order}: the test cluster has ended", code="unreachable") from None
             self._unconfirmed += 1
+            # Replies come in the order of the orders. Any replies to interrupted orders are skipped, so the last reply
+            # is ours. A line with `event` is a notice, and confirms no order.
             while self._unconfirmed:
                 if not (line := self._lines.next(time.monotonic() + 3 * TIMEOUT)):
                     output = self._log.read_text(errors="replace")[-OUTPUT_MAX:]

@@ -115,6 +115,7 @@ def search(http: Transport, wanted: HistoryFilter, limit: int) -> History:
 def newest_with_key(http: Transport, key: str) -> str | None:
     """Return the id of the newest task with a key. The node searches a part of its history for each request."""
     query = {"key": key}
+    # `next` is the position at which the search continues. It is empty in the response that ends the search.
     while (found := http.send("GET", with_query("/v1/tasks:find", query)).json())["next"]:
         query["before"] = found["next"]
     id: str | None = found["id"]
@@ -129,6 +130,7 @@ def _time_parameter(when: datetime | timedelta | None) -> str | None:
 
 def _task(row: Mapping[str, Any]) -> PastTask:
     dates = {name: date_of(row.get(f"{name}_at")) for name in ("submitted", "started", "ended")}
+    # `record` fills the dataclass from the row, and the keyword arguments override fields of the row.
     return record(PastTask, {"has_children": False, **row}, **dates, duration=span_of(row.get("duration_ms")))
 
 

@@ -1,4 +1,9 @@
-"""Reads the complete output of a command. A long output is a file on a node, and the result has only its end."""
+"""Reads the complete output of a command. A long output is a file on a node, and the result has only its end.
+
+A *command* is a task that runs a program. Its result is a JSON *report*, which names such a file in ``stdout_file`` or
+``stderr_file``. A *view* is the JSON document of a task, as the HTTP API returns it. ``pieces`` reads one of the two
+streams in several requests, and ``whole_result`` uses it to put both streams into the result.
+"""
 
 from __future__ import annotations
 
@@ -35,6 +40,7 @@ class Absences:
             try:
                 piece = _piece(http, path)
             except NotFound as error:
+                # The file is also reported as not found while its node is unreachable.
                 now = time.monotonic()
                 if now - self._since.setdefault(node, now) >= ABSENCE_MAX:
                     raise

@@ -1,4 +1,9 @@
-"""One-time work: the cluster records one success."""
+"""One-time work: the cluster records one success.
+
+A *once* works like a lock that can store an outcome. A caller first looks for the outcome. If there is none, it claims
+the once, and gets a ``Guard`` as for a lock. It then does the work, and *settles* the once, which stores the outcome.
+``Primitive`` sends the HTTP requests that all coordination primitives share.
+"""
 
 from __future__ import annotations
 
@@ -88,6 +93,7 @@ class AsyncOnce:
 
         If the claim is about to be lost, the work is cancelled, and :class:`Lost` is raised.
         """
+        # If this coroutine is cancelled, `_release` releases a guard that the thread still receives.
         outcome = await in_own_thread(lambda: self._once._outcome_or_guard(wait, ttl), _release)
         if isinstance(outcome, Guard):
             async with AsyncGuard(outcome) as guard:
@@ -122,6 +128,7 @@ def _typed_outcome(outcome: bytes, work: Callable[[], object]) -> Any:
     """Return an outcome with the annotated types. The caller that has run the work gets the same as all others."""
     wanted: Any = Any
     with suppress(NameError, TypeError):
+        # `func` unwraps a `functools.partial`.
         wanted = get_type_hints(getattr(work, "func", work)).get("return", Any)
     return retyped(value_of(outcome), wanted)
 

@@ -76,6 +76,7 @@ class AsyncShardMembership:
         return AsyncShard(shard) if shard else None
 
     def _next(self, end: float) -> Shard | None:
+        """Wait in a thread until the monotonic time ``end``, in short intervals so that a cancellation is noticed."""
         while True:
             own_hangup()  # Raises if the coroutine that waits for this thread was cancelled.
             left = end - time.monotonic()
@@ -93,16 +94,19 @@ class AsyncShardMembership:
         errors: list[Exception] = []
         tasks: set[asyncio.Task[None]] = set()
 
-        async def hold(shard: AsyncShard) -> None:
+        async def work_on(shard: AsyncShard) -> None:
+            # `run_during` awaits the work. It cancels the work and raises `loss` if the time in `valid_for` is about to
+            # run out, or if the flag `_ended` shows that the shard has ended early.
             loss = Lost(f"shard {shard.number} may be lost, so its work was cancelled", code="lost")
             try:
-                await run_during(lambda: shard.valid_for, shard._shard._ended, work(shard), loss, shard)
+                await run_during(lambda: shard.valid_for, shard._shard._ended, work(shard), loss=loss, held=shard)
             except Exception as error:
                 errors.append(error)
-                await self.leave(0)
+                # This revokes all shards without waiting for them, which ends the `async for` below.
+                await self.leave(timeout=0)
 
         def start(shard: AsyncShard) -> None:
-            task = asyncio.ensure_future(hold(shard))
+            task = asyncio.ensure_future(work_on(shard))
             tasks.add(task)
             task.add_done_callback(tasks.discard)
             task.add_done_callback(lambda _: shard.release())  # Also if the task is cancelled before it begins.
@@ -115,9 +119,11 @@ class AsyncShardMembership:
                 task.cancel()
             raise
         finally:
-            await asyncio.gather(self.leave(0), *tasks, return_exceptions=True)
+            # Revoke the remaining shards, and wait until their work has returned.
+            await asyncio.gather(self.leave(timeout=0), *tasks, return_exceptions=True)
         if errors:
             raise errors[0]
+        # All work has returned. Wait for the releases, and raise `Lost` if the membership was lost.
         await self.leave()
         self._member._check()
 
@@ -158,6 +164,7 @@ class AsyncShard:
 
     async def wait_revoked(self, timeout: float | None = None) -> bool:
         """Wait until the shard is revoked or lost. Returns false after ``timeout`` seconds."""
+        # This waits for the flag, but no longer than the membership's lease lasts.
         await self._shard._revoked.wait_during_async(self._shard._member._valid_for, timeout)
         return self.is_revoked
 

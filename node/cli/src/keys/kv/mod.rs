@@ -1,4 +1,8 @@
 //! `tenure kv`: reads and writes keys.
+//!
+//! `put`, `cas` and `del` each build a request, and `write` adds the condition on the key's revision and sends it. `ls`
+//! and `txn` are in the module `many`. The `CommandFrame` carries the global flags: it provides the client of the
+//! cluster, and the printer for the output.
 
 mod many;
 mod watch;
@@ -156,6 +160,7 @@ async fn write(
         ExpectArg::Revision(0) => request.header("if-none-match", "*"),
         ExpectArg::Revision(revision) => request.header("if-match", &revision.to_string()),
     };
+    // The random idempotency key lets the client retry the write at another node without applying it twice.
     let answer: Document<WrittenKey> = frame.cluster()?.send(request.with_random_key()).await?.json()?;
     match frame.output.format() {
         Format::Json | Format::Jsonl => frame.output.json(answer),

@@ -1,7 +1,7 @@
 //! `tenure import zookeeper` and `tenure export zookeeper`: they copy a tree between ZooKeeper and a cluster.
 //!
-//! Both read a live tree znode by znode, so the copy is consistent only if no client writes meanwhile. Ephemeral znodes
-//! are left out, because sessions do not move.
+//! A *znode* is an entry of ZooKeeper's tree. Both commands read a live tree znode by znode, so the copy is consistent
+//! only if no client writes meanwhile. Ephemeral znodes are left out, because sessions do not move.
 //!
 //! A znode's *key* is its path without the leading slash, so the key of the root is empty.
 
@@ -88,6 +88,7 @@ struct CopySummary {
 pub(crate) async fn import(verb: Import, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let Import::Zookeeper { place, data, dry_run } = verb;
     let cluster = if dry_run { None } else { Some(frame.cluster()?) };
+    // ZooKeeper's protocol does not show which znodes are containers or have a TTL, so its data files are read.
     let kinds = kinds::read(&data)?;
     let copied = import::run(&mut place.connect().await?, &place.key, &kinds, cluster.as_ref()).await?;
     copied.show(if dry_run { "would import" } else { "imported" }, frame);
@@ -138,6 +139,7 @@ impl SubtreeArgs {
 }
 
 impl CopySummary {
+    /// Counts one copied znode, whose data has `bytes` bytes.
     fn count(&mut self, bytes: usize, is_container: bool, has_ttl: bool) {
         self.znodes += 1;
         self.bytes += bytes as u64;
@@ -169,7 +171,7 @@ fn key(path: &str) -> Result<String, String> {
     }
 }
 
-/// Returns the keys of the children of a key, without the znodes of the servers themselves.
+/// Returns the keys of the children of a key, given their names. Leaves out `/zookeeper`.
 fn keys_below<'a>(key: &'a str, names: &'a [String]) -> impl Iterator<Item = String> {
     let keys = names.iter().map(move |name| if key.is_empty() { name.clone() } else { format!("{key}/{name}") });
     keys.filter(|key| key != SYSTEM)

@@ -32,7 +32,7 @@ use self::loads::LoadOperation;
 use self::servers::Servers;
 use super::figure::{Figure, median};
 
-/// The name, the unit and the value of each row.
+/// The name, the unit and the value of each measurement of one system. A name occurs once for each round.
 type FigureRows = Vec<(String, &'static str, f64)>;
 
 /// Measures all figures.
@@ -82,11 +82,13 @@ async fn measure_requests(servers: &mut Servers, length: Duration) -> Result<Fig
 fn compare(both: &[FigureRows; 2]) -> Vec<Figure> {
     let mut figures: Vec<Figure> = Vec::new();
     for (index, (name, unit, _)) in both[0].iter().enumerate() {
+        // Each name is handled at its first occurrence.
         if both[0][..index].iter().any(|(earlier, ..)| earlier == name) {
             continue;
         }
-        let of = |rows: &FigureRows| median(rows.iter().filter(|row| row.0 == *name).map(|row| row.2).collect());
-        let [ours, theirs] = both.each_ref().map(of);
+        let median_of = |rows: &FigureRows| median(rows.iter().filter(|row| row.0 == *name).map(|row| row.2).collect());
+        let [ours, theirs] = both.each_ref().map(median_of);
+        // Less is better for a time, and more for a rate. A ratio above 1 always favours Tenure.
         let ratio = if *unit == "ms" { theirs / ours } else { ours / theirs };
         let values = [(SYSTEMS[0], ours, *unit), (SYSTEMS[1], theirs, unit), ("ratio", ratio, "")];
         figures.extend(values.map(|(part, value, unit)| Figure::new(format!("zookeeper.{name}.{part}"), value, unit)));

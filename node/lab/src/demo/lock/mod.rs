@@ -6,6 +6,9 @@
 //! steps of the two workers never overlap, so no lock and no fencing token can prevent the second effect. A record that
 //! is stored together with the effect can.
 //!
+//! The *effect* is the side effect of the task, which should happen once. The demo plays one *story*, a run of the
+//! task, for each of the `WAYS` to guard the effect. `StoryCluster` submits the task and freezes its worker.
+//!
 //! # Invariants
 //!
 //! * Effects are counted where they happen: as lines of a file outside the cluster, or as a counter in it.
@@ -31,6 +34,7 @@ struct Way {
     title: &'static str,
     /// The shell command of the effect. `$SINK` is a file, and `$TENURE_FENCE` is the fencing token of the lock.
     effect: &'static str,
+    /// The conclusion that the demo draws from this story.
     lesson: &'static str,
 }
 
@@ -89,7 +93,8 @@ pub(super) async fn play(
     // For comparison, the last way runs once more, with a worker that is frozen only after its report.
     let reported = cluster.reported(&WAYS[3]).await?;
     let effects: Vec<usize> = stories.iter().map(|story| story.effects).collect();
-    let pass = effects == EXPECTED && (reported.effects, reported.attempts.len()) == (1, 1);
+    let has_reported_task_run_once = reported.effects == 1 && reported.attempts.len() == 1;
+    let pass = effects == EXPECTED && has_reported_task_run_once;
     if output.is_json() {
         let runs: Vec<Value> = stories.iter().zip(&WAYS).map(|(story, way)| story.to_json(way)).collect();
         output.json(json!({

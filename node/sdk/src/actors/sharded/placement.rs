@@ -1,4 +1,8 @@
 //! Follows the *placement* of one type of sharded actor: which node holds each shard. The sender routes messages by it.
+//!
+//! The shards form a set in the replicated state, and each host holds its shards under a session. `follow` runs in a
+//! loop: `PlacementInputs::next` waits for a change of the set, and resolves each holder's session to an address.
+//! Meanwhile, `until_outdated` watches for the events after which the cached inputs must be discarded.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -58,6 +62,7 @@ struct PlacementInputs {
 impl PlacementInputs {
     /// Waits for a change of the set, and looks up the nodes of its new holders.
     async fn next(&mut self, client: &Client, set: &SetId) -> Result<ShardPlacement, Error> {
+        // `look` returns the set as soon as its revision differs from the known one.
         let set = look(client, set, self.revision).await?;
         let version = crate::compat::sharding::version_of_frames(client).await?;
         let holders = set.members.iter().filter(|member| !member.holding.grants.is_empty());
@@ -74,6 +79,7 @@ impl PlacementInputs {
 /// Waits until the cluster was replaced or upgraded. Both can happen without a change of the set's revision, so the
 /// wait for such a change would miss them.
 async fn until_outdated(client: &Client, cluster: Option<protocol::ClusterId>, version: Option<Version>) {
+    // Frames are the messages between senders and hosts. Their format depends on the cluster version.
     let uses_old_frames = version.is_some_and(|version| version < ShardPlacement::NEWEST_FRAMES_SINCE);
     if cluster.is_none() && !uses_old_frames {
         return std::future::pending().await;
@@ -98,4 +104,5 @@ async fn host_of(client: &Client, session: SessionId) -> Result<(SessionId, Opti
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
 
+/// The interval at which `until_outdated` checks the cluster's id and version.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

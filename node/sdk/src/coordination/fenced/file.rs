@@ -3,6 +3,9 @@
 //! A second file next to it (`stock.json.fence`) stores the highest token, which the code calls the fence, and writers
 //! lock it. A write first raises the fence and then replaces the file. So a crash between the two steps can leave a
 //! fence that is too high, but never one that is too low. The same holder can then write again.
+//!
+//! If the path is a symbolic link, there are two fence files: one next to the link, and one next to its target.
+//! `check_and_lock` locks both, and the higher fence counts. It is the first step of `open`, `write` and `append`.
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
@@ -52,6 +55,7 @@ impl File {
         let path = std::path::absolute(&path).map_err(failed("find", &path))?;
         let file = Self { path, fence: fence.into() };
         let (_, mut locks) = file.check_and_lock()?;
+        // If the stored fence was already ours, its writer may have died before the sync. `confirm` makes it durable.
         locks.iter_mut().try_for_each(FenceFile::confirm)?;
         Ok(file)
     }
@@ -73,6 +77,7 @@ impl File {
         // The new file has a unique name. If it replaces a file, it is private until it has the permissions of that
         // file. If not, it has the usual permissions of this process.
         let mode = if path.exists() { PRIVATE } else { USUAL };
+        // A `Draft` is a temporary file that `replace` renames to the final path.
         let mut new = Draft::beside(&path, mode).map_err(failed("create a file in", directory_of(&path)))?;
         let written = copy_permissions(new.file(), &path).and_then(|()| {
             new.write_all(content)?;
@@ -171,9 +176,9 @@ fn copy_permissions(new: &fs::File, old: &Path) -> io::Result<()> {
     let mine = new.metadata()?;
     let has_owner = old.uid() == mine.uid() || fchown(new, Some(old.uid()), None).is_ok();
     let has_group = old.gid() == mine.gid() || fchown(new, None, Some(old.gid())).is_ok();
-    // Without the same owner or group, the setuid and setgid bits are removed. Another group gets the permissions of
-    // all other users.
+    // Without the same owner or group, the setuid and setgid bits are removed.
     let mode = if has_owner && has_group { old.mode() } else { old.mode() & 0o777 };
+    // Another group gets only the permissions of all other users: their bits (0o007) replace the group's (0o070).
     let mode = if has_group { mode } else { mode & !0o070 | (mode & 0o007) << 3 };
     new.set_permissions(fs::Permissions::from_mode(mode & 0o7777))
 }

@@ -3,6 +3,10 @@
 //!
 //! A *note* is the metadata of an entry for which tar has no field, such as its exact modification time. A *plain*
 //! archive has no notes, so its hash depends only on the names, modes and content of the files.
+//!
+//! The caller creates a `PackList`, selects the notes with `with_times` or `returned_from`, lists the files with `add`,
+//! and calls `write`. Symbolic links are followed, so the archive has only files and directories. `Unpacked` describes
+//! the directory in which a command ran, as it was after the sent files had been unpacked there.
 
 use std::collections::HashMap;
 use std::fs::{self, File};
@@ -161,6 +165,7 @@ impl PackList {
             out.write_all(&note.map_or(Ok(headers), |note| entry.headers(Some(note)))?)?;
             entry.write_content(&mut TeeWriter(out, plain))?;
         }
+        // Two empty blocks end a tar archive. Returned files are followed by a description of the sent directories.
         TeeWriter(out, plain).write_all(&[0; 2 * BLOCK])?;
         if let EntryNotes::Returned(directory) = &self.notes {
             out.write_all(&sent_tree::trailer(&directory.trees)?)?;
@@ -174,6 +179,7 @@ impl PackList {
         let (mut firsts, mut groups) = (HashMap::new(), HashMap::new());
         for (position, entry) in (0_u64..).zip(&self.entries) {
             let first = *firsts.entry(entry.identity).or_insert(position);
+            // Only a file that occurs more than once forms a group.
             groups.extend((first != position).then_some((entry.identity, first)));
         }
         groups
@@ -276,9 +282,11 @@ impl PackEntry {
         let Some(bytes) = self.bytes else { return Ok(()) };
         let mut content = File::open(&self.source).map_err(with_path(&self.name))?.take(bytes);
         io::copy(&mut content, out)?;
+        // `limit` is the number of expected bytes that could not be read.
         if content.limit() > 0 || content.get_ref().metadata()?.len() != bytes {
             return Err(with_path(&self.name)(io::Error::other("it has changed while it was read")));
         }
+        // The content is padded with zeros to whole blocks.
         out.write_all(&[0; BLOCK][..(bytes.next_multiple_of(BLOCK as u64) - bytes) as usize])
     }
 }
@@ -316,8 +324,9 @@ impl Write for TeeWriter<'_> {
     }
 }
 
-/// Returns the sorted names in a directory, without staging directories and backups. It reads at most one name more
-/// than the limit, which is enough for [`PackList::push`] to refuse the directory.
+/// Returns the sorted names in a directory. It leaves out Tenure's own directories, in which unpacking stages new files
+/// and keeps replaced ones. It reads at most one name more than the limit, which is enough for [`PackList::push`] to
+/// refuse the directory.
 fn children(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let names = fs::read_dir(directory)?.take(ENTRIES_MAX + 1).map(|entry| Ok(entry?.file_name().into()));
     let mut names = names.collect::<io::Result<Vec<PathBuf>>>()?;

@@ -7,6 +7,10 @@
 //! The address of a link does not show if the node runs on this machine, because a node may listen on any address. So
 //! the process tries to connect to the watch socket of each node. The name of the socket exists only in this
 //! machine's kernel. For a node on another machine, the attempt costs one system call.
+//!
+//! There are two ways to be watched. A `WatchClient` has a thread (`keep_nodes_informed`) that sends all sessions of
+//! the process to all such nodes, and retries failed connections. `be_watched` registers a single session at a single
+//! node, without a thread.
 
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -126,6 +130,7 @@ impl SharedProcessWatch {
     /// Returns the sessions of this cluster that have not ended.
     fn live_sessions(&self, cluster: Option<ClusterId>) -> BTreeSet<SessionId> {
         let mut sessions = self.sessions.lock();
+        // A session that has ended has another validity than `Until`.
         sessions.retain(|_, (_, validity)| matches!(*validity.borrow(), Validity::Until(_)));
         sessions.iter().filter(|(_, (opened_in, _))| *opened_in == cluster).map(|(session, _)| *session).collect()
     }
@@ -160,6 +165,7 @@ fn keep_nodes_informed(shared: &Weak<SharedProcessWatch>) {
     }
 }
 
+/// Sends the sessions to one node. Connects first if necessary, unless there is no session to watch.
 fn tell(
     connections: &mut BTreeMap<NodeId, NodeSocket>,
     node: NodeId,

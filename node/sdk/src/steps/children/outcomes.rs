@@ -2,6 +2,11 @@
 //!
 //! When a step such as `map` or `call` has ended, each attempt reads its children from the cluster, matches them with
 //! the inputs that the handler has given, and decodes their results.
+//!
+//! An `ActiveStep` is the step that the handler is awaiting. If a result cannot be read, its methods `pause` and
+//! `pause_at_unreadable` pause the task, and return a future that never completes. Its method `value_or_halt` similarly
+//! halts the handler if a request to the cluster has failed. That is why such errors are missing from the return types
+//! here.
 
 use std::fmt;
 
@@ -84,12 +89,13 @@ impl<T: Send> ChildOutcomeReader<T> {
     /// input may differ between attempts, for example if it contains the current time.
     pub(in crate::steps) async fn only(&self, active: &ActiveStep<'_>, record: StepRecord) -> Result<T, TaskError> {
         let mut record = active.wait_for_outcome(record).await;
-        // The record may include a small child in two forms. `small_children` is preferred, because it always has the
-        // input.
+        // The step's record may embed the child in two fields, which saves a request. `only_child` is used only if
+        // `small_children` is empty, because `small_children` always has the child's input.
         let stored = match record.only_child.take().filter(|_| record.small_children.is_empty()) {
             Some(member) => StoredChildren::only(*member),
             None => stored_children(active, record).await,
         };
+        // `places_of` fails with a description of the stored child if it matches no input of this attempt.
         if let Err(child) = self.inputs.places_of(&stored.inputs) {
             let name = quoted(&active.name);
             active.cx.log(format!(
@@ -105,6 +111,7 @@ impl<T: Send> ChildOutcomeReader<T> {
         let (mut outcomes, mut commands) = (Vec::new(), Commands::new(active.cx.client()));
         for mut child in children {
             let task = child.id;
+            // If the child has run a command whose output is in files, this loads them into its result.
             if let Err(error) = commands.complete(&mut child).await {
                 let remedy = format!("start the node that has it, or use {}", active.rerun_advice());
                 return active
@@ -134,6 +141,7 @@ async fn stored_children(active: &ActiveStep<'_>, record: StepRecord) -> StoredC
         return StoredChildren::of(record.small_children);
     }
     let members = active.value_or_halt(stored::read(active.cx.client(), job, job.total).await).await;
+    // This caches the children for later attempts on this worker.
     active.cx.journal().keep_children(&record, &members);
     StoredChildren::of(members)
 }

@@ -6,6 +6,11 @@
 //! lines of limits (the queues of tasks that wait for a permit) alone form no cycle. It removes each vertex that can
 //! make progress, and then the vertices that waited only for those. Every vertex that is left leads to a cycle.
 //!
+//! A client may see only the tasks whose kinds begin with its *prefix*. `deadlocks` is the entry point. It gets the
+//! reduced graph from `stuck_graph`, finds its `cycles`, and describes those with a running task of the prefix
+//! (`deadlock_of`). If all cycles belong to other prefixes, it calls `behind_hidden_cycles`. A search is *cut* if it
+//! has reached one of its limits.
+//!
 //! # Invariants
 //!
 //! * The tasks of a reported cycle continue only if one of them gives up or is ended, or if a limit or a line changes
@@ -102,6 +107,7 @@ impl Tasks {
 
     /// Looks for a task of the prefix that leads to a cycle of other tasks. It need not have started.
     fn behind_hidden_cycles(&self, prefix: &str) -> Deadlocks {
+        // The search also starts at the tasks that need a permit or a `one_per` key, or that depend on another task.
         let mut starts = self.permits.limited_tasks().chain(self.plans.dependents()).map(Vertex::Task);
         let graph = self.stuck_graph(starts.by_ref().take(EDGES_MAX).collect());
         let mut stuck = graph.edges.keys();
@@ -131,6 +137,8 @@ impl Tasks {
             if !seen.insert(vertex) {
                 continue;
             }
+            // Returns the waiting tasks that occupy a limit or a job, plus the task with a reserved permit, and the
+            // capacity. An unlimited capacity is never used up.
             let held_by = |held: Vertex<'a>, claimant: Option<TaskId>, most: Option<u32>| {
                 let all = holders.get(&held).into_iter().flatten().copied().chain(claimant.map(Vertex::Task));
                 (Vec::from_iter(all), most.map_or(usize::MAX, |most| most as usize))
@@ -145,6 +153,7 @@ impl Tasks {
                 Vertex::Claimed(name, task) => held_by(Vertex::Limit(name), Some(task), concurrency_of(name)),
                 Vertex::Job(job) => held_by(vertex, None, self.jobs.max_running(job)),
             };
+            // A vertex with fewer edges than `needed` can make progress, so it stays out of the graph.
             if let Some(surplus) = to.len().checked_sub(needed) {
                 followed += to.len();
                 to_visit.extend(&to);
@@ -169,6 +178,7 @@ impl Tasks {
             .chain(self.awaited_children(task))
             .chain(self.jobs.awaited_tasks(task))
             .map(Vertex::Task);
+        // The task's job is an obstacle only if it has reached its limit.
         let job = self.jobs.reached_limit(task).and(self.jobs.of(task)).map(Vertex::Job);
         tasks.chain(self.permits.obstacles(task)).chain(job).collect()
     }
@@ -197,6 +207,8 @@ impl<'a> Graph<'a> {
         for (from, edges) in &self.edges {
             edges.to.iter().for_each(|to| waiters.entry(*to).or_default().push(*from));
         }
+        // A vertex without edges can make progress. Each such vertex uses up one surplus of its waiters, and a waiter
+        // without any surplus left can make progress, too.
         let mut free: Vec<_> = waiters.keys().copied().filter(|vertex| !self.edges.contains_key(vertex)).collect();
         while let Some(vertex) = free.pop() {
             for waiter in waiters.remove(&vertex).unwrap_or_default() {
@@ -221,6 +233,8 @@ impl<'a> Graph<'a> {
                 path.push(vertex);
                 vertex = *self.edges[&vertex].to.iter().find(|next| self.edges.contains_key(next))?;
             }
+            // The walk has reached a vertex that was seen before. That closes a new cycle only if the vertex is on this
+            // path.
             let begin = path.iter().position(|visited| *visited == vertex)?;
             Some(path.split_off(begin))
         })

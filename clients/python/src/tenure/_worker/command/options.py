@@ -22,9 +22,14 @@ def add_options(parser: argparse.ArgumentParser, *, prefers_processes: bool = Fa
         metavar="N",
         help=f"number of processes, or `auto` for one per core [default: {processes}]",
     )
-    add("--slots", type=_count, metavar="N", help=f"concurrent tasks per process, in threads [default: {slots}]")
+    add(
+        "--slots",
+        type=_positive_number,
+        metavar="N",
+        help=f"concurrent tasks per process, in threads [default: {slots}]",
+    )
     add("--reload", action="store_true", help="restart the processes when their Python files change; for development")
-    add("--max-tasks", type=_count, metavar="N", help="replace a process after this many tasks")
+    add("--max-tasks", type=_positive_number, metavar="N", help="replace a process after this many tasks")
     add(
         "--max-memory",
         type=_size,
@@ -33,7 +38,7 @@ def add_options(parser: argparse.ArgumentParser, *, prefers_processes: bool = Fa
     )
     add(
         "--stop-wait",
-        type=_amount,
+        type=_whole_number,
         default=STOP_WAIT,
         metavar="SECONDS",
         help="time that other tasks get to finish before their process is killed to stop a task [default: %(default)s]",
@@ -49,11 +54,11 @@ def add_options(parser: argparse.ArgumentParser, *, prefers_processes: bool = Fa
     )
     add("-q", "--quiet", action="store_true", help="do not log successful attempts")
     add = parser.add_argument_group("resources that the worker offers (totals for all of its processes)").add_argument
-    add("--cpus", type=_amount, metavar="N", help="number of CPUs")
+    add("--cpus", type=_whole_number, metavar="N", help="number of CPUs")
     add("--memory", type=_memory, metavar="SIZE", help="amount of memory, such as 32GiB")
     add(
         "--gpus",
-        type=_amount,
+        type=_whole_number,
         metavar="N",
         help="number of GPUs: the first N in CUDA_VISIBLE_DEVICES, or else 0 to N-1",
     )
@@ -68,30 +73,34 @@ def add_options(parser: argparse.ArgumentParser, *, prefers_processes: bool = Fa
     )
 
 
-def _count(text: str) -> int:
+def _positive_number(text: str) -> int:
     if not re.fullmatch(r"0*[1-9][0-9]{0,17}", text):
         raise argparse.ArgumentTypeError(f"{text!r} is not a whole number of at least 1")
     return int(text)
 
 
 def _processes(text: str) -> int:
-    return cores() if text == "auto" else _count(text)
+    return cores() if text == "auto" else _positive_number(text)
 
 
 def _size(text: str) -> int:
+    """Parse the size of ``--max-memory`` into bytes. ``MB`` is decimal, and ``MiB`` is binary."""
     found = re.fullmatch(r"([0-9]{1,12}(?:\.[0-9]+)?) ?([kmgt])(i?)b?", text.lower())
     if not found or not float(found[1]):
         raise argparse.ArgumentTypeError(f"{text!r} is not a size; use for example 500MB or 2GiB")
-    return int(float(found[1]) * (1024 if found[3] else 1000) ** (1 + "kmgt".index(found[2])))
+    base = 1024 if found[3] else 1000
+    exponent = 1 + "kmgt".index(found[2])
+    return int(float(found[1]) * base**exponent)
 
 
-def _amount(text: str) -> int:
+def _whole_number(text: str) -> int:
     if not re.fullmatch(r"[0-9]{1,18}", text):
         raise argparse.ArgumentTypeError(f"{text!r} is not a whole number")
     return int(text)
 
 
 def _memory(text: str) -> int:
+    """Parse the memory that a worker offers into bytes. Unlike in ``_size``, all units are binary."""
     try:
         return memory_of(text)
     except ValueError as error:
@@ -102,7 +111,7 @@ def _resource(text: str) -> tuple[str, int]:
     name, separator, amount = text.partition("=")
     if not name or not separator:
         raise argparse.ArgumentTypeError(f"{text!r} is not a resource; use for example licence=2")
-    return name, _memory(amount) if name == "memory" else _amount(amount)
+    return name, _memory(amount) if name == "memory" else _whole_number(amount)
 
 
 def _label(text: str) -> tuple[str, str]:
