@@ -17,6 +17,11 @@
 //! `CertificateAuthority`. A client that knows only the `CertificateAuthority`, as the clients of release 0.3.0 do, is
 //! served, too.
 //!
+//! The `Keyring` has the process's current `KeySet`, and replaces it when its files are reloaded. While the secret is
+//! being rotated, that set has the `DerivedKeys` of several secrets. The node issues certificates with the first, and
+//! `authorities` lists the CAs of all. If the set has `given` certificates, such as an organisation's, these are used
+//! instead.
+//!
 //! # Invariants
 //!
 //! * A certificate is replaced like the certificates of the links (see [`tls`](crate::tls)).
@@ -62,7 +67,7 @@ pub struct HttpsServer {
 struct IssuedAcceptor {
     keys: Arc<KeySet>,
     /// The time at which it was issued, in seconds since 1970.
-    at: u64,
+    issued_at: u64,
     acceptor: TlsAcceptor,
 }
 
@@ -116,19 +121,19 @@ impl HttpsServer {
         Ok(acceptor.accept(stream).await?.into())
     }
 
-    /// Returns the current certificates of the node, for another port.
+    /// Returns the current certificates of the node, so that another TLS server of the node can present them, too.
     pub(crate) fn certificates(&self) -> io::Result<Arc<dyn ResolvesServerCert>> {
         Ok(self.acceptor()?.config().cert_resolver.clone())
     }
 
     /// Returns the cached acceptor, or makes a new one if its certificates are due for renewal or the keys have
-    /// changed. Certificates that were `given` to the process take precedence over issuing its own.
+    /// changed. It issues certificates only if none were `given` to the process.
     fn acceptor(&self) -> io::Result<TlsAcceptor> {
         let (keys, now) = (self.keyring.keys(), unix_time());
         let mut issued = self.issued.lock();
         if let Some(issued) = &*issued
             && Arc::ptr_eq(&issued.keys, &keys)
-            && (issued.at..issued.at + RENEW_AFTER).contains(&now)
+            && (issued.issued_at..issued.issued_at + RENEW_AFTER).contains(&now)
         {
             return Ok(issued.acceptor.clone());
         }
@@ -140,7 +145,7 @@ impl HttpsServer {
             (None, _) => return Err(io::Error::other("this process has no certificate")),
         };
         let acceptor = TlsAcceptor::from(Arc::new(server_config(certificates).map_err(io::Error::other)?));
-        *issued = Some(IssuedAcceptor { keys, at: now, acceptor: acceptor.clone() });
+        *issued = Some(IssuedAcceptor { keys, issued_at: now, acceptor: acceptor.clone() });
         Ok(acceptor)
     }
 }
@@ -159,6 +164,7 @@ impl Certificates {
         names: &[String],
         now: u64,
     ) -> io::Result<Self> {
+        // The certificates are backdated, for clients whose clocks are behind.
         let (from, until) = (now.saturating_sub(CLOCK_ERROR), now + VALID);
         let mut usual = authority.issue_server(names, from, until).map_err(io::Error::other)?;
         usual.chain.push(browsers.endorse(authority).map_err(io::Error::other)?);

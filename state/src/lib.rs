@@ -18,6 +18,10 @@
 //!
 //! This crate has no clock, socket, file or thread, and knows nothing of the machines in `protocol` that replicate it.
 //!
+//! The quota is shared by tasks and by everything *beside* tasks. `bytes` is the real size of both. Results may push
+//! the tasks beyond the quota, so when other data asks for room, tasks are *charged* at most seven eighths of the space
+//! that the other data leaves free (`charged_bytes`). Tasks thus never take the last room for keys and locks.
+//!
 //! # Invariants
 //!
 //! * State, answers and changes depend only on the commands and their times (I12 in `docs/internals/rules.md`).
@@ -267,6 +271,8 @@ impl State {
             Query::Tasks { after, limit } => Answer::Tasks(self.tasks.page(*after, *limit)),
             Query::NewestTasks { before, limit } => Answer::Tasks(self.tasks.newest(*before, *limit)),
             Query::Get(key) => {
+                // Before version 4, a checkpoint was stored in a key. A read of such a key still returns the
+                // checkpoint.
                 let found = match compat::task_of_checkpoint(key) {
                     Some(task) => Ok(self.checkpoint(task)),
                     None => self.keys.read(key),
@@ -284,6 +290,7 @@ impl State {
             Query::Freeze { .. } | Query::FrozenChunk { .. } => {
                 Answer::Refused(Refused::Invalid("only a replica freezes its state".into()))
             }
+            // `OLDEST_NODE` is a special value of `AwaitNodes`, so that nodes of every release can decode it.
             Query::AwaitNodes { .. } if *query == Query::OLDEST_NODE => Answer::Nodes(self.oldest_node()),
             Query::Nodes | Query::AwaitNodes { .. } => Answer::Nodes(self.node_views()),
             Query::OutsideWorkers { after, limit } => Answer::OutsideWorkers(self.outside_page(*after, *limit)),
@@ -369,6 +376,7 @@ impl State {
             }
             Query::Waits(tasks) => Answer::Waits(self.waits(tasks)),
             Query::Held(query) => self.tasks.query_held(query),
+            // The history and the files of the archive are outside the state, so the state itself has neither.
             Query::TaskHistory(_) => Answer::TaskHistory(Box::new(HistoryPage::missing(GapCause::Off))),
             Query::Erasures { after } => Answer::Erasures(Box::new(self.erasures(*after))),
             Query::Uploads(keys) => Answer::Uploads(self.tasks.find_uploads(keys)),
@@ -396,8 +404,8 @@ impl State {
         self.joins.has(node)
     }
 
-    /// Returns the tasks that wait for their first attempt, with the paused kinds and drained workers. The copy is
-    /// cheap.
+    /// Returns the tasks that wait for their first attempt, together with what keeps the master from starting them: the
+    /// paused kinds, the drained workers, and the prefixes whose tasks get no attempts. The copy is cheap.
     #[must_use]
     pub fn waiting_tasks(&self) -> WaitingTasks {
         self.tasks.waiting().with(self.pauses.clone().with_halted(self.halted_prefixes()))
@@ -409,7 +417,8 @@ impl State {
         self.tasks.is_queued(task)
     }
 
-    /// Returns true if a task waits for a worker, and lets other tasks use its permits of limits meanwhile.
+    /// Returns true if a task waits for a worker, and meanwhile lets other tasks use the permits that it has from its
+    /// limits.
     #[must_use]
     pub fn is_on_standby(&self, task: TaskId) -> bool {
         self.tasks.is_on_standby(task)
@@ -443,7 +452,7 @@ impl State {
     /// and the client can retry it later.
     #[must_use]
     pub fn is_crowded(&self, operation: &Operation) -> bool {
-        // This closure serves only the deliberate bug in the last line.
+        // This closure serves only the last line: a deliberate bug, which tests switch on to see that it is detected.
         let has_room_for_any_task = || self.tasks.backlog() + (1 << 20) <= self.tasks.backlog_limit(self.quota);
         let lacks_room =
             |submission| !self.tasks.has_room(submission, self.quota) || self.waits_for_archive(submission);
@@ -453,7 +462,8 @@ impl State {
             || (is_on(Bug::FullForAll) && !has_room_for_any_task())
     }
 
-    /// Returns true if these tasks fit only after finished tasks have moved to the archive, and that is in progress.
+    /// Returns true if these tasks fit only after finished tasks have moved to the archive, and that move is in
+    /// progress or due. This applies to the cluster's quota, and to the quota of the tasks' prefix (their team).
     fn waits_for_archive(&self, submission: Submission<'_>) -> bool {
         let room = || self.quota.left(self.bytes()).min(self.share_of_tasks().left());
         let pressure = self.pressure();
@@ -485,8 +495,8 @@ impl State {
         self.clients.answer(session, seq).is_some()
     }
 
-    /// Returns true if a reply is stored that the client has already received, because its request is before
-    /// `first_incomplete`.
+    /// Returns true if the session still has stored replies that its client has already received. `first_incomplete` is
+    /// the number of the client's first request without a response, so the client has all earlier replies.
     #[must_use]
     pub fn keeps_before(&self, session: SessionId, first_incomplete: Seq) -> bool {
         self.clients.keeps_before(session, first_incomplete)
@@ -626,7 +636,7 @@ impl State {
         self.content_without_roster().wrapping_add(self.roster.digest())
     }
 
-    /// Returns that sum without the roster, which is the only part that does not store its hash.
+    /// Returns the sum of the hashes of all records except the roster, the only part that does not store its hash.
     fn content_without_roster(&self) -> u64 {
         [
             self.clients.digest(),

@@ -5,7 +5,9 @@
 //! node. If A fails, the worker *moves*: it continues at node B with the same session, and keeps its attempts. Its
 //! session counts these moves in the field that holds the incarnation of a node.
 //!
-//! A `NodeRun`, called `run` here, is the content of a session: one process of a node or of an external worker.
+//! The table `State::nodes` has the sessions of both nodes and external workers. The `holder` of each is a `NodeRun`,
+//! called `run` here, which describes one process. For an external worker, `run.node` is the worker's own id,
+//! `run.location()` is the node that it polls, and `run.outside` is set.
 //!
 //! # Invariants
 //!
@@ -57,7 +59,7 @@ pub struct OutsideView {
     pub worker: WorkerView,
     /// Its node and its process.
     pub outside: Outside,
-    /// True if an operator has drained it, or a node that it cannot leave.
+    /// True if an operator has drained the worker, or has drained its node and the worker cannot move.
     pub is_drained: bool,
 }
 
@@ -84,6 +86,7 @@ impl Program {
     /// without a master. A long lease already outlasts a failover, so it needs a smaller margin.
     #[must_use]
     pub fn session_ttl(&self, profile: &Profile) -> Duration {
+        // The margin is the profile's session timeout minus half the lease, but at least half that timeout.
         let margin = profile.session.saturating_sub(self.ttl / 2).max(profile.session / 2);
         self.ttl.saturating_add(margin)
     }
@@ -118,12 +121,14 @@ impl State {
         }
         let worker = run.node;
         let session = match self.nodes.of_node(worker) {
-            // `run.incarnation` is the number of moves. A lower one than the session's comes from an outdated request.
+            // `run.incarnation` is the number of moves in the request, and `moves` the number in the session. A request
+            // with fewer moves is outdated. `LAST_MOVE` marks a session from before a restore or a recovery.
             Some((session, moves)) if moves <= run.incarnation && moves != LAST_MOVE => {
                 self.tasks.move_attempts(session, run.location());
                 self.nodes.update(session, self.time, run, ttl);
                 session
             }
+            // Only a worker that has never moved may open a session.
             None if run.incarnation == Incarnation(0) => {
                 self.revision = self.revision.next();
                 self.nodes.open(self.revision, self.time, run, ttl)
@@ -152,7 +157,7 @@ impl State {
             .all(|run| run.offer.speaks() >= version || self.does_speak(run.location(), version))
     }
 
-    /// Returns true if an operator has drained this worker, or a node that it cannot leave.
+    /// Returns true if an operator has drained this worker, or has drained its node and the worker cannot move.
     pub(super) fn is_drained(&self, run: &NodeRun) -> bool {
         self.pauses.drains(run.node, run.outside.as_ref(), self.version)
     }
@@ -162,6 +167,7 @@ impl State {
         let mut nodes = self.bare_node_views();
         let indexes: BTreeMap<NodeId, usize> = nodes.iter().map(|node| node.node).zip(0..).collect_tree();
         // The answer must fit into a message, so kinds are left out if the workers have too many different ones.
+        // `most_offered` is the limit for the total size of the offers.
         let mut bytes_left = self.most_offered().saturating_sub(nodes.iter().map(|node| node.offer.size()).sum());
         for (id, Session { holder: run, .. }) in
             self.nodes.sessions().iter().filter(|(_, one)| one.holder.outside.is_some())
@@ -190,6 +196,7 @@ impl State {
         /// This many offers of the largest size fit into a message.
         const OTHERS_MAX: usize = 20;
 
+        // This query is only about the offers, so each view reports 0 assigned attempts.
         let sessions = self.nodes.sessions();
         if let Some((id, session)) = sessions.iter().find(|(_, it)| it.holder.offer.kinds.contains(kind)) {
             return vec![session.view(id, 0)];
@@ -228,6 +235,7 @@ impl State {
     /// Returns the attempts of an external worker, if it has a session.
     pub(super) fn outside_attempts(&self, worker: NodeId) -> Option<OutsideAttempts> {
         let (session, _) = self.nodes.of_node(worker).filter(|&(_, moves)| moves != LAST_MOVE)?;
+        // Return `None` if the session belongs to a node.
         self.nodes.sessions().get(session)?.holder.outside.as_ref()?;
         Some(OutsideAttempts { session, attempts: self.tasks.attempts_under(session) })
     }

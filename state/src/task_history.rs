@@ -2,6 +2,12 @@
 //!
 //! This file has only the types of its records, searches and answers. The crate `actors` writes and searches the files.
 //!
+//! When a task finishes, the replica emits an `EndedTask`, which `abridge` shortens to the `PastTask` that is stored. A
+//! `HistorySearch` is answered with a `HistoryPage`, which has a `HistoryGap` for each period that the node has missed.
+//!
+//! In a `numbered!` struct, the fields after `and` may be absent from the encoding. `6, V9 =>` gives the number of such
+//! a field, and the cluster version that introduced it.
+//!
 //! # Invariants
 //!
 //! * Each finished task has a serial number, which is the same on all nodes and one greater than the number of the task
@@ -207,15 +213,18 @@ impl EndedTask {
     /// the messages first.
     pub fn abridge(&mut self) -> &PastTask {
         let Self { task, output } = self;
-        let end_of = |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(ERROR_TAIL_MAX))..].to_owned();
+        let tail_of =
+            |text: &str| text[text.ceil_char_boundary(text.len().saturating_sub(ERROR_TAIL_MAX))..].to_owned();
         if !task.message.is_empty() {
             task.message = plain(&task.message).into_owned();
         }
+        // The error is the end of the failed attempt's output. Without output, it is the end of a message that is too
+        // long to be kept whole.
         if !output.is_empty() {
             let last = String::from_utf8_lossy(&output[output.len().saturating_sub(SEARCHED_OUTPUT_MAX)..]);
-            task.error = end_of(plain(&last).trim_ascii_end());
+            task.error = tail_of(plain(&last).trim_ascii_end());
         } else if task.message.len() > KEPT_PREFIX_MAX {
-            task.error = end_of(&task.message);
+            task.error = tail_of(&task.message);
         }
         task.message.truncate(task.message.floor_char_boundary(KEPT_PREFIX_MAX));
         task.input.truncate(KEPT_PREFIX_MAX);
@@ -227,13 +236,13 @@ impl HistorySearch {
     /// Returns true if a task meets the conditions.
     #[must_use]
     pub fn accepts(&self, task: &PastTask) -> bool {
-        let fits = |wanted: &Option<String>, name: Option<&String>| wanted.is_none() || wanted.as_ref() == name;
+        let matches_name = |wanted: &Option<String>, name: Option<&String>| wanted.is_none() || wanted.as_ref() == name;
         self.before.is_none_or(|before| task.serial < before)
             && self.task.is_none_or(|id| id == task.id)
-            && fits(&self.job, task.job.as_ref().map(|(name, _)| name))
-            && fits(&self.schedule, task.schedule.as_ref())
-            && fits(&self.key, task.key.as_ref())
-            && fits(&self.kind, Some(&task.kind))
+            && matches_name(&self.job, task.job.as_ref().map(|(name, _)| name))
+            && matches_name(&self.schedule, task.schedule.as_ref())
+            && matches_name(&self.key, task.key.as_ref())
+            && matches_name(&self.kind, Some(&task.kind))
             && task.kind.starts_with(&self.prefix)
             && (self.stages.is_empty() || self.stages.contains(&task.stage))
             && self.overlaps(task.ended, task.ended)
@@ -244,10 +253,11 @@ impl HistorySearch {
             && self.command.as_deref().is_none_or(|text| String::from_utf8_lossy(&task.input).contains(text))
     }
 
-    /// Returns true if the period of the search has one of the dates from `first` to `last`. An unknown date counts as
+    /// Returns true if the period of the search overlaps the period from `first` to `last`. An unknown date counts as
     /// earlier than all others.
     #[must_use]
     pub fn overlaps(&self, first: Option<UnixTime>, last: Option<UnixTime>) -> bool {
+        // `None` sorts before every date, so a search without `since` passes the first comparison.
         self.since <= last && (self.until.is_none() || first < self.until)
     }
 
@@ -257,6 +267,7 @@ impl HistorySearch {
     pub fn may_accept_ids(&self, first: TaskId, last: TaskId) -> bool {
         self.task.is_none_or(|id| (first..=last).contains(&id))
             && (self.tasks.is_empty() || self.tasks.range(first..).next().is_some_and(|id| *id <= last))
+            // A child, hook, undo task or replay has a greater id than its source.
             && self.sources.first().is_none_or(|oldest| *oldest < last)
     }
 

@@ -4,14 +4,21 @@
 //! the same code as for real links, in the `LinkTable` that holds the links of each node. Only the dialling is
 //! different: the hub connects each node to its *targets*, the addresses to which it wants a link.
 //!
+//! A link consists of one channel in each direction. A node writes to its channel through a `MemoryWire`. A *courier*,
+//! an async task, reads the channel, applies the delay and any partition (a *cut*), and passes the frames to the other
+//! node's table. Whenever a new link may have become possible, `reconcile` calls `dial` for every target of every node,
+//! and `dial` calls `connect` if that link is allowed and missing.
+//!
+//! A node receives `LinkEvent`s in its `Inbox`. `Down` says that a link has closed, and why. `Evidence` is evidence
+//! that the peer has died.
+//!
 //! # Invariants
 //!
 //! * A partition alone loses no frames. They wait until it heals, as in a socket, or until the links are closed after
 //!   ten seconds without data.
 //! * The links of a killed node end as if the kernel had closed them: its peers get `Down` with `ByPeer`, then
 //!   `Evidence`. Peers behind a partition get both when it heals, or only `Down` with `Idle` if that takes too long.
-//! * Lock order: the hub, then a table. Connections and couriers, the async tasks that carry frames, never take the
-//!   hub's lock while they hold another one.
+//! * Lock order: the hub, then a table. Connections and couriers never take the hub's lock while they hold another one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddr};
@@ -176,6 +183,8 @@ impl Hub {
         }
     }
 
+    /// Simulates one attempt of `node` to connect to a target. Nothing happens if no node is at that address, or if
+    /// there is a partition. Otherwise `node` learns which node it has `found` there, or why it was refused.
     fn dial(&self, network: &mut NetworkState, node: NodeId, target: DialTarget) {
         let Some(found) = network.members.iter().find(|(_, member)| member.addr == target.addr).map(|(node, _)| *node)
         else {
@@ -193,21 +202,26 @@ impl Hub {
         let incarnation = theirs.table.identity.incarnation;
         let is_linked =
             ours.table.link(found).is_some_and(|link| !link.is_closed() && link.peer.incarnation == incarnation);
+        // Only a node accepts links; a client process does not.
         if node != found && theirs.table.identity.role == LinkRole::Node && !is_linked {
             self.connect(ours, theirs);
         }
     }
 
+    /// Creates a link between two members, and starts its two couriers.
     fn connect(&self, a: &NetworkMember, b: &NetworkMember) {
         let (to_b, from_a) = mpsc::unbounded_channel();
         let (to_a, from_b) = mpsc::unbounded_channel();
+        // Each end identifies the link by a random number of its own, called its name.
         let (name_a, name_b) = (rand::random(), rand::random());
-        // The greater node counts as the dialler, so an older link is always replaced.
+        // When a table has two links to one peer, its choice between them depends on which side has dialled. With the
+        // greater node as the dialler, the older link is always replaced.
         let dialler = a.id().max(b.id());
         let wire_a = MemoryWire { hub: self.clone(), ends: (a.id(), b.id()), parcels: to_b };
         let wire_b = MemoryWire { hub: self.clone(), ends: (b.id(), a.id()), parcels: to_a };
         let link_a = a.table.admit(b.newcomer(name_a, name_b), next_generation(), Box::new(wire_a), dialler);
         let link_b = b.table.admit(a.newcomer(name_b, name_a), next_generation(), Box::new(wire_b), dialler);
+        // `admit` returns `None` if the table keeps its existing link.
         let (Some(link_a), Some(link_b)) = (link_a, link_b) else { return };
         // Report the link as up at both ends.
         link_a.raise();
@@ -236,7 +250,7 @@ impl Hub {
                 Parcel::Close => {
                     table.close(&link, Closed::ByPeer);
                     if link.ended_by() == Some(Closed::ByPeer) {
-                        self.probe(&table, link.peer);
+                        self.report_if_dead(&table, link.peer);
                     }
                     return;
                 }
@@ -255,7 +269,7 @@ impl Hub {
     }
 
     /// Reports evidence of death to the owner of `table` if no node is at the peer's address any more.
-    fn probe(&self, table: &LinkTable, peer: Peer) {
+    fn report_if_dead(&self, table: &LinkTable, peer: Peer) {
         let is_there = self.network.lock().members.values().any(|member| member.addr == peer.addr);
         if !is_there && peer.role == LinkRole::Node {
             table.report(LinkEvent::Evidence { node: peer.node, incarnation: peer.incarnation });
@@ -436,6 +450,7 @@ impl Wire for MemoryWire {
     }
 }
 
+/// Refuses a link if the nodes belong to different clusters, or if `target` expects another node than `found`.
 fn may_link(network: &NetworkState, node: NodeId, found: NodeId, target: DialTarget) -> Result<(), Refusal> {
     let (ours, theirs) = (&network.members[&node].table, &network.members[&found].table);
     if ours.identity.cluster_name != theirs.identity.cluster_name {

@@ -3,6 +3,9 @@
 //! It makes two independent examinations: `MachineMeasurements` covers this machine, and `ClusterResponses` the
 //! cluster. Their findings are printed in one report.
 //!
+//! The command takes the flags of `tenure node` (`StartArgs`), which describe the node that would run here. `Sources`
+//! tells which of these settings the user has given, as opposed to defaults.
+//!
 //! Each subject, such as the disk or the ports, has a module. The module first measures, and a function without side
 //! effects then judges the measured values.
 //!
@@ -61,7 +64,7 @@ const NOTES: &str =
 
 impl Args {
     /// Returns true if a flag or the environment describes the node on this machine.
-    fn names_machine(&self, sources: &Sources) -> bool {
+    fn describes_local_node(&self, sources: &Sources) -> bool {
         // Any flag counts, but only some environment variables do: clients set variables, too, such as the cluster's
         // name.
         let has_flag = sources.given.values().any(|(source, _)| matches!(source, SettingSource::Flag));
@@ -81,7 +84,7 @@ pub(crate) async fn run(args: Args, sources: &Sources, frame: &CommandFrame) -> 
     // A check sends up to three requests, one after the other.
     let client = frame.cluster()?.timeout(time_limit / 3);
     // If the user has only named nodes with `--node`, this machine is just a client, and is not checked.
-    let checks_this_machine = !frame.names_nodes() || args.names_machine(sources);
+    let checks_this_machine = !frame.names_nodes() || args.describes_local_node(sources);
     let machine = async {
         if checks_this_machine {
             Some(MachineMeasurements::measure(&args, sources, &client, time_limit).await)
@@ -120,8 +123,8 @@ fn expects_cluster(frame: &CommandFrame) -> bool {
     frame.names_nodes() || std::env::var_os("TENURE_NODES").is_some_and(|nodes| !nodes.is_empty()) || has_context()
 }
 
-/// Returns the finding about a cluster that does not respond. Before the first start, it is normal that no cluster
-/// responds.
+/// Returns the finding about a cluster that does not respond. That is a fault if the user expects a cluster. Otherwise
+/// it is normal that nothing listens, because the first node may not have started yet.
 fn unreached(error: &Diagnostic, client: &Cluster, expects_cluster: bool) -> Finding {
     let level = match error.code {
         _ if expects_cluster => FindingLevel::Fault,
@@ -139,9 +142,9 @@ struct MachineMeasurements {
     /// The refusal or the warnings of a node with these settings.
     settings: Option<Result<Vec<Diagnostic>, Diagnostic>>,
     /// True if the user has named the cluster.
-    has_cluster: bool,
+    is_cluster_named: bool,
     is_ephemeral: bool,
-    /// True if the data directory was named or exists.
+    /// True if the user has named the data directory, if it exists, or if it could not be examined in time.
     has_folder: bool,
     folder: Option<DirectoryState>,
     disk: Option<DiskMeasurements>,
@@ -155,9 +158,9 @@ impl MachineMeasurements {
     async fn measure(args: &Args, sources: &Sources, client: &Cluster, time_limit: Duration) -> Self {
         let node = &args.node;
         let (disk_path, folder_path) = (node.data.clone(), node.data.clone());
-        let settings_input = (node.clone(), sources.clone());
+        let (start_args, start_sources) = (node.clone(), sources.clone());
         // `rehearse` runs the checks of a node's start without starting the node.
-        let settings = tokio::task::spawn_blocking(move || settings_input.0.rehearse(&settings_input.1));
+        let settings = tokio::task::spawn_blocking(move || start_args.rehearse(&start_sources));
         // A file system that hangs blocks these threads, but not the others.
         let folder = tokio::task::spawn_blocking(move || DirectoryState::read(&folder_path));
         let disk = tokio::task::spawn_blocking(move || DiskMeasurements::measure(&disk_path));
@@ -180,7 +183,7 @@ impl MachineMeasurements {
         let folder = folder.ok().and_then(Result::ok);
         Self {
             settings: settings.ok().and_then(Result::ok),
-            has_cluster: sources.has("cluster"),
+            is_cluster_named: sources.has("cluster"),
             is_ephemeral: node.is_ephemeral(sources),
             has_folder: sources.has("data") || folder.as_ref().is_none_or(DirectoryState::exists),
             folder,
@@ -193,7 +196,7 @@ impl MachineMeasurements {
 
     /// Judges the values. `quota` is the quota of the cluster in bytes.
     fn judge(self, quota: u64, profile: &Profile) -> Vec<Finding> {
-        let has_node = self.ports.as_ref().is_some_and(|ports| ports.has_node);
+        let is_node_running = self.ports.as_ref().is_some_and(|ports| ports.has_node);
         let timed_out = |check, what: &str, remedy: &str| {
             vec![Finding::new(FindingLevel::Fault, check, what, "no result in time").should_be("known").remedy(remedy)]
         };
@@ -208,15 +211,16 @@ impl MachineMeasurements {
             .extend(self.certificates.unwrap_or_else(|| timed_out("secret", "secret and certificates", disk_remedy)));
         // If a node is already running, and the default directory neither exists nor was named, that node's directory
         // is elsewhere. The default directory is then not judged.
-        if !self.is_ephemeral && (self.has_folder || !has_node) {
-            let folder = self.folder.map(|folder| folder.judge(has_node));
+        if !self.is_ephemeral && (self.has_folder || !is_node_running) {
+            let folder = self.folder.map(|folder| folder.judge(is_node_running));
             let disk = self.disk.map(|disk| disk.judge(quota, profile));
             findings.extend(folder.unwrap_or_else(|| timed_out("data", "data folder", disk_remedy)));
             findings.extend(disk.unwrap_or_else(|| timed_out("writes", "disk of the data directory", disk_remedy)));
         }
-        // A running node may belong to a cluster with any name. So a cluster name that differs from the default is no
-        // fault. It is one only if the user has named the cluster.
-        let settings = self.settings.map(|result| settings::judge(result, has_node && !self.has_cluster, &findings));
+        // A node that already runs here may belong to a cluster of any name. So the name in its data directory must
+        // match only if the user has named a cluster.
+        let may_have_other_name = is_node_running && !self.is_cluster_named;
+        let settings = self.settings.map(|result| settings::judge(result, may_have_other_name, &findings));
         findings.extend(settings.unwrap_or_else(|| timed_out("settings", "settings", dns_remedy)));
         findings
     }
@@ -249,7 +253,7 @@ mod tests {
     fn a_check_that_hangs_is_a_fault_and_the_others_are_reported() {
         let machine = MachineMeasurements {
             settings: Some(Ok(Vec::new())),
-            has_cluster: false,
+            is_cluster_named: false,
             is_ephemeral: false,
             has_folder: true,
             folder: None,

@@ -4,6 +4,10 @@
 //! This code is needed only while a node of release 0.3.0 is in the cluster. From version 4 on, the log has the date,
 //! and the state decides about schedules.
 //!
+//! About once a second, the master's node reads the `Agenda` from the state. It says whether any task depends on a
+//! date, and lists the next tick of each active schedule, oldest first. The node then acts as an ordinary client: it
+//! writes the date if that is needed, and an operation for each tick that is due.
+//!
 //! # Invariants
 //!
 //! * It does no harm if two nodes both believe that they are the master, because the state accepts each tick once.
@@ -23,11 +27,12 @@ use tokio::sync::watch;
 
 /// Does this work whenever `node` is the master, until the node has stopped or the cluster has version 4.
 pub(crate) async fn run(client: Client, node: NodeId, mut mastership: watch::Receiver<KnownMaster>) {
-    while mastership.wait_for(|now| now.is_master(node)).await.is_ok() {
+    while mastership.wait_for(|known| known.is_master(node)).await.is_ok() {
         let mut ticker = ScheduleTicker { client: client.clone(), last_written: None, refused: HashMap::new() };
-        // The clock of the cluster may stand still between two terms of this node, so each term writes the date again.
+        // The state derives the date from cluster time, which stands still while there is no master. So each term as
+        // master gets a new ticker, which writes the date again.
         let epoch = mastership.borrow().epoch;
-        let is_same_term = |now: &KnownMaster| now.epoch == epoch && now.is_master(node);
+        let is_same_term = |known: &KnownMaster| known.epoch == epoch && known.is_master(node);
         while is_same_term(&mastership.borrow()) {
             if client.has_reached(Version::V4).await == Ok(true) {
                 return;
@@ -83,6 +88,7 @@ impl ScheduleTicker {
             }
         }
         let now = unix_time(SystemTime::now());
+        // Wake up at the earliest future tick, if that comes before the next regular check.
         let next = ticks.iter().map(|tick| tick.next).find(|next| *next > now);
         Ok(next.map_or(CHECK_INTERVAL, |next| Duration::from_millis(next.0 - now.0).min(CHECK_INTERVAL)))
     }
@@ -90,9 +96,10 @@ impl ScheduleTicker {
     /// Writes the date to the log, unless the cluster can still compute it from the date that was written last.
     async fn write_date(&mut self) -> Result<(), Error> {
         let date = unix_time(SystemTime::now());
-        if let Some((last_written, at)) = self.last_written {
-            let computed = last_written.0.saturating_add(u64::try_from(at.elapsed().as_millis()).unwrap_or(u64::MAX));
-            if computed.abs_diff(date.0) <= DATE_ERROR_MAX_MS && at.elapsed() < REWRITE_INTERVAL {
+        if let Some((last_date, written_at)) = self.last_written {
+            let computed =
+                last_date.0.saturating_add(u64::try_from(written_at.elapsed().as_millis()).unwrap_or(u64::MAX));
+            if computed.abs_diff(date.0) <= DATE_ERROR_MAX_MS && written_at.elapsed() < REWRITE_INTERVAL {
                 return Ok(());
             }
         }

@@ -5,6 +5,13 @@
 //! performs its requests. The [`history`] has a replication of its own (O7 in `docs/internals/rules.md`).
 //!
 //! Despite its name, `OutputStore` is this node's own directory of files. The shared output store is `Store`.
+//!
+//! `Files` is the shared object on which the submodules implement their methods. This file has its start and the common
+//! helpers. Three of its methods in `driver` reach the state machine: `machine()` locks it for a query, `step` gives it
+//! an input, and `call` gives it an input and waits for the reply.
+//!
+//! Other processes send their requests over the `exchange`, the connections for files. A `FileId` is the name of a
+//! file, and a `FileRef` adds its length and its hash.
 
 mod claims;
 mod driver;
@@ -68,12 +75,13 @@ pub(crate) struct Files {
     disk_calls: Arc<Semaphore>,
     /// Limits the parts from other nodes that wait for the disk, so that they leave threads for readers.
     incoming_writes: Semaphore,
-    /// The uploads that this node is fetching.
+    /// The uploads that this node is fetching. These claims are unrelated to the claims on locks.
     fetches: claims::Claims,
     checked_uploads: uploads::CheckedUploads,
-    /// Notified when this node has finished its attempt to hand over its outputs.
+    /// Notified when this node, before it leaves, has finished trying to copy its outputs to another place.
     outputs_handed_over: Notify,
-    /// True once this node, as a new voter, has stopped waiting for its first files.
+    /// True once this node, as a new voter, has stopped waiting for its copies of the history, the archive and the
+    /// other files.
     is_settled: AtomicBool,
 }
 
@@ -98,6 +106,7 @@ impl Files {
         thread.spawn("the replication of files", files.clone().drive(effects));
         thread.spawn("the first files of a voter", files.clone().await_first_files());
         thread.spawn("the filling of the history", files.history.clone().run());
+        // `conditions` lets a test control this process from outside.
         if conditions::are_possible() {
             thread.spawn("the sweeps that a test orders", files.clone().sweep_on_order());
         }
@@ -163,7 +172,8 @@ impl Files {
             let answer = delegate(weak.clone(), move |files| async move { files.answer(caller, question).await });
             async move { answer.await.unwrap_or_else(|| FileAnswer::Refused(STOPPED.into())) }
         });
-        // Clients and workers with a token cannot ask the voters themselves.
+        // This node's history may have gaps. Clients and workers with a token cannot ask the voters for the missing
+        // tasks, so this node completes each page for them.
         if let Some(history) = &self.history.handle {
             let weak = Arc::downgrade(self);
             history.complete_with(move |asker, search, page| complete_history(weak.clone(), Some(asker), search, page));
@@ -182,13 +192,13 @@ impl Files {
     }
 
     /// Runs a blocking disk operation on another thread.
-    async fn on_disk<T: Send + 'static>(&self, call: impl FnOnce(&OutputStore) -> T + Send + 'static) -> T {
+    async fn on_disk<T: Send + 'static>(&self, operation: impl FnOnce(&OutputStore) -> T + Send + 'static) -> T {
         let (outputs, permit) = (self.outputs.clone(), self.disk_calls.clone().acquire_owned().await);
-        let call = spawn_blocking(move || {
+        let running = spawn_blocking(move || {
             let _permit = permit;
-            call(&outputs)
+            operation(&outputs)
         });
-        match call.await.map_err(JoinError::try_into_panic) {
+        match running.await.map_err(JoinError::try_into_panic) {
             Ok(result) => return result,
             Err(Ok(panic)) => std::panic::resume_unwind(panic),
             Err(Err(_)) => {}
@@ -228,7 +238,7 @@ impl Files {
     }
 }
 
-/// Responds to a request about the stored outputs of any node.
+/// Responds to a request about the stored outputs of the node `holder`, which may be this node or another one.
 pub(crate) async fn ask_stored(files: Weak<Files>, holder: NodeId, question: StoredQuestion) -> StoredAnswer {
     let answer = delegate(files, move |files| async move { files.answer_stored(holder, question).await });
     answer.await.unwrap_or_else(|| StoredAnswer::Unavailable(STOPPED.into()))

@@ -5,6 +5,14 @@
 //! find a partner, or to put the file into the store. The `Intent` says how good a partner must be: for `Pair`, it only
 //! has to have the file. For `Leave`, it must have the file durably, because this node is leaving.
 //!
+//! Suppose that this node has stored a large output. `enter` adds it to the ledger, and schedules a retry. When another
+//! node has a copy, `pair` records that partner and cancels the retry. If the partner is lost, `dismiss` unpairs all
+//! its files, which get new retries. The ledger only keeps these records; the state machine asks it which files are
+//! `due`, and does the copying.
+//!
+//! A `FileId` is the name of a file, and a `FileRef` adds its length and its hash. A *log* is what an attempt has
+//! printed.
+//!
 //! # Invariants
 //!
 //! * A file without a partner has a scheduled retry.
@@ -39,7 +47,7 @@ pub(super) enum Partner {
 
 struct FileLedgerEntry {
     file: FileRef,
-    /// True if this node has seen the file in the result of its task.
+    /// True if the length and the hash come from the result of the file's task, and not only from another node.
     is_in_result: bool,
     partner: Option<Partner>,
     /// True if the partner has the file durably, so that this node may leave.
@@ -73,13 +81,13 @@ impl Ledger {
         self.entries.entry(file.id).and_modify(|entry| entry.is_in_result = true);
     }
 
-    /// Notes that a file needs no partner.
+    /// Removes a file that needs no partner any more, with its retry. A mark of damage stays.
     pub(super) fn release(&mut self, id: FileId) {
         self.entries.remove(&id);
         self.retries.remove(&id);
     }
 
-    /// Notes that a file is not on the disk.
+    /// Removes a file that is not on the disk any more, including any mark of damage.
     pub(super) fn forget(&mut self, id: FileId) {
         self.release(id);
         self.damaged.remove(&id);
@@ -105,7 +113,8 @@ impl Ledger {
         }
     }
 
-    /// Notes that a file cannot count on this partner.
+    /// Notes that this partner may have lost the file, and schedules a retry. Does nothing if the file has another
+    /// partner.
     pub(super) fn unpair(&mut self, id: FileId, partner: Partner, now: Nanos) {
         if let Some(entry) = self.entries.get_mut(&id).filter(|entry| entry.partner == Some(partner)) {
             (entry.partner, entry.is_durable) = (None, false);
@@ -113,7 +122,7 @@ impl Ledger {
         }
     }
 
-    /// Notes that no file can count on this process.
+    /// Unpairs all files whose partner is this process.
     pub(super) fn dismiss(&mut self, process: PeerProcess, now: Nanos) {
         self.processes.remove(&process);
         let partner = Partner::Node(process);
@@ -166,6 +175,7 @@ impl Ledger {
         self.entries.get(&id)?.partner
     }
 
+    /// Returns true if the file is in the shared output store.
     pub(super) fn is_stored(&self, id: FileId) -> bool {
         self.partner(id) == Some(Partner::Store)
     }

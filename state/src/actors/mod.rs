@@ -15,6 +15,10 @@
 //! A singleton has no stored state, so a message cannot run again. Its host takes messages out of the mailbox first,
 //! and passes them on afterwards.
 //!
+//! This file has the entry point, `change_actors`, with stage 1 and the quota checks. A message in a mailbox is a
+//! `Letter`, and its idempotency key is called `once`. A *dead letter* is a failed message that is kept for a retry. A
+//! `Step` is the context of the command that is being applied, whereas the `steps` of an action measure its size.
+//!
 //! # Invariants
 //!
 //! * A message leaves its mailbox once, and after the earlier ones (H4, H5 in `docs/internals/rules.md`).
@@ -72,13 +76,14 @@ impl State {
         let actor = |key: &Arc<str>| ActorId { kind: kind.clone(), key: key.clone() };
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match action {
+            // `received` lists earlier calls whose replies the caller has got, so that these can be deleted.
             ActorAction::Send { key, messages, received } => {
                 received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
                 self.send(&actor(key), messages, changes).map(|sent| Answer::Actors(ActorAnswer::Sent(sent)))
             }
             ActorAction::Report { session, reports } => {
-                let judged = reports.iter().map(|report| self.judge_report((kind, *session), report, changes));
-                Ok(Answer::Actors(ActorAnswer::Judged(judged.collect())))
+                let acceptances = reports.iter().map(|report| self.judge_report((kind, *session), report, changes));
+                Ok(Answer::Actors(ActorAnswer::Judged(acceptances.collect())))
             }
             ActorAction::Remove(key) => self.actors.remove(&actor(key), step).map(|()| Answer::Ok),
             ActorAction::RetryDead(ids) => {
@@ -111,8 +116,8 @@ impl State {
         messages.iter().try_for_each(|message| self.actors.check_method(actor, message))?;
         let fresh: Vec<_> = messages.iter().filter(|message| self.actors.earlier(actor, message).is_none()).collect();
         if !fresh.is_empty() {
-            // A singleton that fails to start still accepts messages, although its node leaves the set of hosts between
-            // its tries.
+            // An actor type has hosts if it has a set of shards. A singleton that fails to start still accepts
+            // messages, although its node leaves that set between its tries.
             if !self.rights.shards.sets().contains_key(&actor.kind)
                 && !self.actors.failed_starts.contains_key(&actor.kind)
             {
@@ -122,6 +127,8 @@ impl State {
                 return Ok(Sent::MailboxFull);
             }
             let bytes = fresh.iter().map(|message| weight(actor, message.size())).sum();
+            // Check the quota of the type's prefix first. `u64::MAX` leaves the cluster's own quota out of this check,
+            // because `check_room_for_messages` covers it.
             let room = self.room_for_name(&actor.kind.name, Growth::Request, u64::MAX);
             turns::check_room(bytes, room.bytes).map_err(|why| room.explain(why))?;
             self.check_room_for_messages(bytes)?;
@@ -143,6 +150,7 @@ impl State {
         if taken + 2 * bytes <= room {
             return Ok(());
         }
+        // The shift converts bytes to MiB. Below 1 MiB, the error does not blame the messages.
         Err(match taken >> 20 {
             0 => full(),
             mib => Refused::Quota(format!(
@@ -207,6 +215,8 @@ impl Actors {
         once.is_some() && !may_repeat
     }
 
+    /// Deletes an actor's state and timers, cancels its waits for task results and replies, and fails all messages in
+    /// its mailbox.
     fn remove(&mut self, actor: &ActorId, step: &mut Step<'_>) -> Result<(), Refused> {
         let had_waits = self.waits.cancel(actor);
         let has_work = self.waiting(actor) > 0 || self.timers_of(actor).next().is_some();
@@ -221,7 +231,7 @@ impl Actors {
 }
 
 impl ActorAction {
-    /// Returns the number of turns, effects or ids.
+    /// Returns the size of the action for the limit per request: its number of turns, effects or message ids.
     fn steps(&self) -> usize {
         match self {
             Self::Send { received: ids, .. } | Self::RetryDead(ids) | Self::RemoveDead(ids) => ids.len(),

@@ -1,5 +1,10 @@
 //! The ticks of schedules in cluster version 3, in which the master's node reads the [`Agenda`] and proposes each tick
 //! as a client.
+//!
+//! The node calls `NextTick::due` with its own clock to build a proposal, and the state applies it in
+//! `Schedules::tick`. Suppose that an hourly schedule's next tick is 09:00, and the time is 11:30. The proposal has
+//! `expected` 09:00 and `next` 12:00. Its `ticks` depend on the schedule's policy for missed ticks: 09:00, 10:00 and
+//! 11:00 with `Missed::All`, only 11:00 with `Missed::Once`, and none with `Missed::Skip`.
 
 use std::collections::VecDeque;
 
@@ -15,9 +20,9 @@ use crate::{MAX_TICKS, Missed, Overlap, Refused, ScheduleDefinition, ScheduleOpe
 pub struct NextTick {
     /// The name of the schedule.
     pub name: String,
-    /// Its dates.
+    /// The cron expression or the interval of the schedule.
     pub timing: Timing,
-    /// The effect of ticks that come late.
+    /// The schedule's policy for ticks that were missed.
     pub missed: Missed,
     /// The date of the tick.
     pub next: UnixTime,
@@ -45,16 +50,17 @@ impl NextTick {
         cron: impl Fn(&str, &str, UnixTime) -> Option<UnixTime>,
     ) -> Option<ScheduleOperation> {
         let expected = self.next;
-        let tick = |ticks, next| ScheduleOperation::Tick { name: self.name.clone(), expected, ticks, next };
+        let proposal = |ticks, next| ScheduleOperation::Tick { name: self.name.clone(), expected, ticks, next };
         let tick_after = |date| self.timing.after(date, &cron);
         if expected > now {
-            let latest = UnixTime(now.0.saturating_add(AHEAD_MS));
-            // The stored tick is too far ahead if the schedule has an earlier tick that is also more than three hours
-            // away.
-            let is_ahead = expected > latest && tick_after(latest)? < expected;
-            return if is_ahead { Some(tick(Vec::new(), tick_after(now)?)) } else { None };
+            let three_hours_ahead = UnixTime(now.0.saturating_add(AHEAD_MS));
+            // A distant tick is normal for a yearly schedule, for example. The stored tick is wrong only if it skips an
+            // earlier tick that is itself more than three hours away.
+            let is_ahead = expected > three_hours_ahead && tick_after(three_hours_ahead)? < expected;
+            return if is_ahead { Some(proposal(Vec::new(), tick_after(now)?)) } else { None };
         }
         let week_ago = UnixTime(now.0.saturating_sub(WEEK_MS));
+        // Collect the due ticks: `expected`, and the ticks of the last week. Only the newest `MAX_TICKS` are kept.
         let mut ticks = VecDeque::from([expected]);
         let mut next = tick_after(self.timing.skip_to(week_ago, expected))?;
         while next <= now {
@@ -70,7 +76,7 @@ impl NextTick {
             Missed::All => ticks.into_iter().filter(|tick| *tick >= week_ago).collect(),
             Missed::Once | Missed::Skip => last.into_iter().collect(),
         };
-        Some(tick(ticks, next))
+        Some(proposal(ticks, next))
     }
 }
 
@@ -84,6 +90,7 @@ impl Schedules {
         submitter: &mut TickSubmitter<'_, '_>,
     ) -> Result<Vec<Submitted>, Refused> {
         let mut record = self.record(name)?;
+        // A deliberate bug, which tests switch on to see that it is detected.
         let ticks_twice = is_on(Bug::TicksTwice);
         if record.is_paused || (record.next != expected && !ticks_twice) {
             return Err(Refused::Conflict { current: Revision(0) });
@@ -95,12 +102,14 @@ impl Schedules {
         let mut submitted = Vec::new();
         for (index, &tick) in ticks.iter().enumerate() {
             let overlap = match record.schedule.overlap {
-                // The earlier task belongs to another missed tick, and has had no time to run.
+                // The previous run was submitted by this same loop, and has had no time to finish. Skipping would drop
+                // every missed tick but the first, so this run is queued behind it.
                 Overlap::Skip if !submitted.is_empty() => Overlap::Queue,
                 overlap => overlap,
             };
             match record.submit(name, tick, overlap, submitter) {
                 Ok(Some(task)) => submitted.push(task),
+                // The previous run has not finished, and the schedule skips overlapping runs.
                 Ok(None) => record.skipped += 1,
                 // The cluster has become full. This tick and those after it remain due.
                 Err(_) if index > 0 => {
@@ -116,7 +125,7 @@ impl Schedules {
         Ok(submitted)
     }
 
-    /// Returns the first ticks of all schedules that are not paused.
+    /// Returns the next tick of each schedule that is not paused, oldest first, and at most `MAX_TICKS` of them.
     pub(crate) fn next_ticks(&self) -> Vec<NextTick> {
         let first = self.ticks.iter().take(MAX_TICKS).filter_map(|(next, name)| {
             let ScheduleDefinition { timing, missed, .. } = &self.records.get(name)?.schedule;

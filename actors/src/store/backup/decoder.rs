@@ -23,8 +23,8 @@ pub struct Decoder {
     piece_start: u64,
     /// The hash of the bytes that were taken.
     hash: Sha256,
-    /// The number of the next piece.
-    next: u32,
+    /// The number of the next piece. It is an input of the piece's checksum.
+    next_number: u32,
     stage: DecoderStage,
     accepts_later_formats: bool,
     /// The data format that the file names after its magic bytes.
@@ -35,11 +35,13 @@ pub struct Decoder {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum DecoderStage {
     #[default]
-    Head,
+    /// The magic bytes and the data format.
+    Magic,
     Description,
+    /// A chunk of the state, a part of an archive file, or the end.
     Chunks,
     /// The backup is complete.
-    Nothing,
+    Complete,
 }
 
 impl Decoder {
@@ -72,14 +74,14 @@ impl Decoder {
     }
 
     fn take_piece(&mut self) -> Result<Option<Piece>, BackupError> {
-        if self.stage == DecoderStage::Head && !self.read_head()? {
+        if self.stage == DecoderStage::Magic && !self.read_magic()? {
             return Ok(None);
         }
         self.piece_start = self.taken;
-        if self.stage == DecoderStage::Nothing {
+        if self.stage == DecoderStage::Complete {
             return if self.buffer.is_empty() { Ok(None) } else { Err(self.damaged("there are bytes after the end")) };
         }
-        // The header of a piece is its length and its checksum, in four bytes each.
+        // The header of a piece has `HEAD` bytes: four for its length, and four for its checksum.
         let Some(&[a, b, c, d, sum @ ..]) = self.buffer.first_chunk::<HEAD>() else { return Ok(None) };
         let (len, sum) = (u32::from_le_bytes([a, b, c, d]) as usize, u32::from_le_bytes(sum));
         if len > PIECE_MAX {
@@ -88,28 +90,29 @@ impl Decoder {
         if self.buffer.len() < HEAD + len {
             return Ok(None);
         }
-        let part = self.buffer.split_to(HEAD + len);
-        let found = checksum(self.next, &part[HEAD..]);
+        let framed = self.buffer.split_to(HEAD + len);
+        let found = checksum(self.next_number, &framed[HEAD..]);
         if found != sum {
             return Err(self.damaged(format!("checksum {found:08x}, expected {sum:08x}")));
         }
-        let piece = match wire::decode(&part[HEAD..], PIECE_MAX) {
+        let piece = match wire::decode(&framed[HEAD..], PIECE_MAX) {
             Ok(piece) => piece,
+            // Only a decoder from `for_copy` gets here. The checksum was right, so the piece is unknown but intact.
             Err(_) if self.format > NEWEST_FORMAT => Piece::Chunk(Bytes::new()),
             Err(why) => return Err(self.damaged(why.to_string())),
         };
         self.stage = match (self.stage, &piece) {
             (DecoderStage::Description, Piece::Description(_))
             | (DecoderStage::Chunks, Piece::Chunk(_) | Piece::Archive(_)) => DecoderStage::Chunks,
-            (DecoderStage::Chunks, Piece::End(sum)) if *sum == <[u8; 32]>::from(self.hash.clone().finalize()) => {
-                DecoderStage::Nothing
+            (DecoderStage::Chunks, Piece::End(sha256)) if *sha256 == <[u8; 32]>::from(self.hash.clone().finalize()) => {
+                DecoderStage::Complete
             }
             (DecoderStage::Chunks, Piece::End(_)) => return Err(self.damaged("the SHA-256 of the file is another one")),
             _ => return Err(self.damaged("a piece is in the wrong place")),
         };
-        self.hash.update(&part);
-        self.taken += part.len() as u64;
-        self.next += 1;
+        self.hash.update(&framed);
+        self.taken += framed.len() as u64;
+        self.next_number += 1;
         Ok(Some(piece))
     }
 
@@ -120,7 +123,7 @@ impl Decoder {
     /// [`BackupError::Incomplete`] if the end is missing.
     pub fn finish(&self) -> Result<u64, BackupError> {
         let position = self.len();
-        if self.stage == DecoderStage::Nothing { Ok(position) } else { Err(BackupError::Incomplete { position }) }
+        if self.stage == DecoderStage::Complete { Ok(position) } else { Err(BackupError::Incomplete { position }) }
     }
 
     /// Returns the number of bytes that were added.
@@ -140,13 +143,14 @@ impl Decoder {
     }
 
     /// Reads the magic and the format. Returns false if they have not arrived yet.
-    fn read_head(&mut self) -> Result<bool, BackupError> {
+    fn read_magic(&mut self) -> Result<bool, BackupError> {
         let magic_len = self.buffer.len().min(MAGIC.len());
         if self.buffer[..magic_len] != MAGIC[..magic_len] {
             return Err(BackupError::Foreign);
         }
         let Some(&format) = self.buffer[magic_len..].first_chunk::<4>() else { return Ok(false) };
         let found = u32::from_le_bytes(format);
+        // This build reads the formats from `FORMAT` to `NEWEST_FORMAT`.
         if found < FORMAT || (found > NEWEST_FORMAT && !self.accepts_later_formats) {
             return Err(BackupError::Format { found, known: NEWEST_FORMAT });
         }

@@ -3,11 +3,18 @@
 A worker finds a function by its task type (``kind``), which defaults to the function's name. So this module records
 where each function is defined, and warns or raises an error if two different functions have the same task type.
 
-Other decorators may stand above ``@tenure.task``. A worker must run them, too, so the task looks up its own name in its
-module to find the outermost wrapper (``_as_defined``).
+Suppose that ``billing.send`` and ``mail.send`` are both tasks of the type ``send``. A worker that has one of them would
+also run the tasks that were meant for the other. Three checks look for such clashes, and compare the ``_Origin`` of the
+functions, the place of their definition:
 
-``_Origin`` compares two functions with the same task type. If they are in different modules (``is_namesake``),
-submitting both under their default name is an error. If they merely compete (``is_rival``), that causes a warning.
+* ``by_kind`` refuses to give one worker two different functions for a task type.
+* ``_claim_kind`` runs when a task is submitted. It raises an error if a function from another module was submitted to
+  the same cluster under the same default name. It only warns if the other function is merely defined.
+* ``_warn_if_displaced`` warns if a worker in this process already runs the task type with another function.
+
+Other decorators may be written above ``@tenure.task``, such as ``@traced``. The function's name in its module then
+refers to their wrapper, and a worker must call that wrapper. ``_as_defined`` finds the wrapper from the task, and
+``task_of`` finds the task from the wrapper. Both return a copy of the task that calls the wrapper.
 """
 
 from __future__ import annotations
@@ -54,7 +61,7 @@ Hook = TypeVar("Hook", bound=Callable[[], object])
 class TaskFunction(Generic[P, R_co]):
     """A function that workers can run as a task. Calling it directly runs it in the current process."""
 
-    #: Marks this wrapper as one that passes its arguments on unchanged. ``is_transparent`` reads the mark.
+    #: Tells the code that inspects decorators (``is_transparent``) that this wrapper passes its arguments on unchanged.
     _is_transparent = True
 
     @takes(options=TaskOptions)
@@ -72,7 +79,8 @@ class TaskFunction(Generic[P, R_co]):
         #: The task type. It defaults to the function's name.
         self.kind = name or function.__name__
         self._declared = given(options)
-        # A wrong value fails at the definition. A hook is described later, because that calls `on_submit`.
+        # Convert the options to request fields only to validate them, so that a wrong value fails at the definition.
+        # The failure hook is converted later, because that calls the `on_submit` callbacks.
         fields_of(self._declared)
         self.retries: int | None = self._declared.get("retries")
         self.timeout = options.get("timeout")
@@ -94,7 +102,8 @@ class TaskFunction(Generic[P, R_co]):
         self._has_chosen_kind = name is not None
         #: True if a worker of this process runs the function.
         self._owns_kind = False
-        #: These unwrap the arguments and the result for hooks, if a framework wraps them.
+        #: A framework such as Django may wrap the arguments and the result in data of its own. It then sets these two
+        #: functions, which unwrap the values for hooks.
         self._shown_call: Callable[[Any, Any], tuple[Sequence[Any], Mapping[str, Any]]] | None = None
         self._shown_result: Callable[[Any], Any] | None = None
         if name is None or self._origin.has_path:
@@ -173,7 +182,10 @@ class TaskFunction(Generic[P, R_co]):
         return {**self._declared, "retries": self.retries, "timeout": self.timeout}
 
     def _defaults(self) -> dict[str, Any]:
-        """Return the fields that a worker declares for tasks that were submitted by their name."""
+        """Return the defaults that a worker announces for tasks that were submitted by their type's name.
+
+        Only the options in ``DECLARED`` can be announced: the retry policy and the timeout.
+        """
         return fields_of({name: value for name, value in self._options().items() if name in DECLARED})
 
     def _left_to_submitter(self) -> list[str]:
@@ -200,7 +212,10 @@ class TaskFunction(Generic[P, R_co]):
         return decorated
 
     def _claim_kind(self, nodes: tuple[str, ...]) -> None:
-        """Refuse a task for this cluster if its workers cannot tell this function from another one."""
+        """Raise an error or warn if the workers of a cluster could confuse this function with another one.
+
+        ``nodes`` has the addresses of the cluster, and serves only to identify it.
+        """
         self._warn_if_displaced()
         if self._owns_kind:
             return
@@ -226,6 +241,7 @@ class TaskFunction(Generic[P, R_co]):
         return not is_same_code(self._marked, other._marked) and not self._origin.is_same(other._origin)
 
     def _arguments(self, payload: bytes, header: Header | None = None) -> tuple[list[Any], dict[str, Any]]:
+        """Decode the input of a task into positional and keyword arguments. Invalid input fails the task."""
         try:
             return self._parameters.decode(payload, header)
         except (ValueError, RecursionError) as error:
@@ -324,7 +340,8 @@ def task_of(value: object) -> TaskFunction[Any, Any] | None:
     for inner in wrapped_by(value, TaskFunction):
         if inner is value:
             return inner
-        # Any other function that merely uses a task must not take over its kind.
+        # A function that merely refers to a task is not a wrapper of it. A wrapper either has the task's name in its
+        # module, or, if the module lacks that name, carries the task's attributes from `functools.wraps`.
         outer = inner._in_module()
         if outer is value or (outer is None and inspect.getattr_static(value, "_origin", None) is inner._origin):
             return inner._within(value)
@@ -395,7 +412,7 @@ class _Origin:
 
     @property
     def has_path(self) -> bool:
-        """True unless the function was made in a call, which another process may not repeat."""
+        """True if the function can be imported by name, unlike a ``<lambda>`` or a function in ``<locals>``."""
         return "<" not in self.name
 
     def is_rival(self, other: _Origin) -> bool:
@@ -437,7 +454,7 @@ START_HOOKS: list[Callable[[], object]] = []
 #: The functions of each :class:`tenure.Worker` that has not ended, by the id of the worker and by kind.
 SERVED: dict[int, Mapping[str, TaskFunction[Any, Any]]] = {}
 
-#: The origins of the functions by kind, and then by module and name.
+#: The origins of the defined task functions by task type, and then by module and name.
 _DEFINED: dict[str, dict[tuple[str, str], _Origin]] = {}
 
 #: The origin of the first function that was submitted under its own name, by cluster and kind.

@@ -29,7 +29,7 @@ from ._submission.project import Project
 from ._testing import POLL, TIMEOUT, dev
 from ._testing.chaos import InjectedFault
 from ._testing.cluster import Cluster
-from ._testing.cluster import running as _running  # noqa: F401
+from ._testing.cluster import running as _running  # noqa: F401 - for the tests of this package
 from ._testing.faults import Faults
 from ._testing.functions import Tasks, functions_in, offer_for
 from ._testing.workers import ClusterWorker
@@ -82,16 +82,19 @@ def cluster(
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="tenure-")))
         # No test may reach the cluster that the environment names.
         base_environment = {name: value for name, value in os.environ.items() if not name.startswith("TENURE_")}
+        # The nodes are started by a `tenure dev` process.
         started = stack.enter_context(dev.running(nodes, directory, base_environment, flags))
         stack.enter_context(
             _environment({"TENURE_NODES": ",".join(started.addresses), "TENURE_CONTEXT": str(directory)})
         )
         client = stack.enter_context(Cluster(started, functions))
         _wait_for_version(client)
+        # From here on, a client that names no cluster connects to this one.
         stack.enter_context(mock.patch.object(Transport, "test_place", client._http.place))
         if tasks and workers is None:
             offer = offer_for(functions, resources)
             stack.enter_context(client._worker_in_threads(functions, slots=slots, processes=processes, **offer))
+        # The stack unwinds in reverse order, so the faults end before the worker and the cluster stop.
         stack.callback(client._end_faults)
         for _ in range(workers or 0):
             client.start_worker(slots=slots, processes=processes, resources=resources)
@@ -138,9 +141,10 @@ def run(call: Call[T], *, attempts: int = ATTEMPTS) -> T:
 
 async def run_async(call: Call[T], *, attempts: int = ATTEMPTS) -> T:
     """The ``async`` variant of :func:`run`. ``async`` functions run in this event loop, and others in a thread."""
-    new = describe(call)
+    # `describe` returns the task as it would be submitted to a cluster, with its input and its options.
+    new_task = describe(call)
     with without_cluster(runner := LocalRunner(attempts)):
-        result: T = await runner.wait(lambda finish: runner.task(call, new, finish).run())
+        result: T = await runner.wait(lambda finish: runner.task(call, new_task, finish).run())
         return result
 
 
@@ -151,6 +155,7 @@ def immediate() -> Iterator[None]:
     They return when the task has finished. Its handle has the status and the result, and an error of the task is logged
     instead of being raised. Options that need a cluster, such as ``key``, ``start`` and ``timeout``, have no effect.
     """
+    # A runner runs tasks in this process. A Django project may bring its own.
     with using_runner(Project.current.runner() or LocalRunner()):
         yield
 
@@ -159,6 +164,7 @@ def immediate() -> Iterator[None]:
 def signals(values: Mapping[str, Any] | None = None, /, **named: Any) -> Iterator[None]:
     """Provide these signals to every workflow that runs without a cluster in the block. Other signals time out."""
     given = {**(values or {}), **named}
+    # `PLAIN` has one signal for each name, as opposed to the queued signals of `sent`.
     with mock.patch.dict(inbox.PLAIN, {name: Signal(name, dumps(value)) for name, value in given.items()}):
         yield
 
@@ -208,6 +214,7 @@ def _wait_for_version(client: Client) -> None:
 
 @contextmanager
 def _environment(values: Mapping[str, str]) -> Iterator[None]:
+    """Set these environment variables, and hide the credentials of any real cluster, until the block ends."""
     with mock.patch.dict(os.environ, values):
         for name in ("TENURE_TOKEN", "TENURE_CA"):
             os.environ.pop(name, None)

@@ -2,7 +2,8 @@
 //!
 //! Suppose that a proxy in front of the nodes answers the read of a key with its login page and the status 200. The
 //! client must not return that page as the value. A status says nothing about its sender. So the client looks for marks
-//! that the nodes of all releases send: the schema of a document, the type of a problem, or the header of a raw value.
+//! that the nodes of all releases send. A JSON document names its schema, an error (a *problem* document) has a `type`
+//! of a known form, and raw bytes, such as the value of a key, come with a header of ours.
 //! `proxies.py` in the Python package does the same.
 
 use axum::http::response::Parts;
@@ -20,6 +21,7 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
     let body_contains = |mark: &str| body.windows(mark.len()).any(|part| part == mark.as_bytes());
     let content_type = header_text(head, header::CONTENT_TYPE).unwrap_or_default();
     match head.status.as_u16() {
+        // The client asks for uncompressed responses, so a compressed one has been changed by a proxy.
         _ if content_encoding(head).is_some() => false,
         // The readiness route is the only one at which a node itself responds with 503 and plain text.
         // In that text, `[-]` marks a failed check, and `[+]` a passed one.
@@ -42,7 +44,8 @@ pub(super) fn is_from_node(request: &Request, head: &Parts, body: &[u8]) -> bool
     }
 }
 
-/// Returns the meaning of a response that is not from a node.
+/// Tells the client what to do after a response that is not from a node: try again `Later`, treat the address as
+/// `Unreached`, or give up (`Final`).
 pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> NodeFailure {
     // `sent` is true if the proxy may have passed the request on to a node.
     let unreached = |sent| Unreached::new(in_words(head), sent);
@@ -52,11 +55,13 @@ pub(super) fn failure(node: &str, head: &Parts, body: &[u8]) -> NodeFailure {
     };
     match head.status.as_u16() {
         429 => NodeFailure::Later(refused(Code::Busy)),
+        // The proxy demands a login or refuses access, so it has not passed the request on.
         401 | 403 | 407 | 511 => NodeFailure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(false) }),
+        // The proxy has timed out or failed, possibly after it passed the request on.
         408 | 500.. => {
             NodeFailure::Unreached(Unreached { is_late: head.status == StatusCode::GATEWAY_TIMEOUT, ..unreached(true) })
         }
-        // The request is too large, so it says nothing about this address.
+        // The request is too large for the proxy. That is no fault of this address.
         413 | 414 | 431 => NodeFailure::Final(refused(Code::Internal)),
         // A proxy may also respond like this after it has passed the request on, and lost the node.
         _ => NodeFailure::Unreached(Unreached { remedy: Some(REMEDY), ..unreached(true) }),

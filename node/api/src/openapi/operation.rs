@@ -1,5 +1,12 @@
 //! The OpenAPI description of one endpoint. The block after a declaration in `endpoints!` calls the methods of
 //! [`OpenApiOperation`].
+//!
+//! `new` adds the parameters of the path, `declare` adds what follows from the endpoint's types, the block adds further
+//! details, and `finish` returns the JSON. The *declared response* is the response type in the declaration. An argument
+//! named `about` is the description for readers of the document.
+//!
+//! Some declarations serve several types of coordination primitive, such as locks and semaphores. Each type gets its
+//! own operation, in which `{kinds}` becomes the path segment (`locks`), and `{kind}` the name of the type (`lock`).
 
 use std::time::Duration;
 
@@ -19,7 +26,9 @@ pub(crate) struct OpenApiOperation<'a> {
     kind: Option<RightKind>,
     /// Returns the schema of the declared response.
     answer: fn(&mut SchemaGenerator) -> Schema,
+    /// Collects the schemas of request bodies for the whole document.
     requests: &'a mut SchemaGenerator,
+    /// Collects the schemas of responses for the whole document.
     answers: &'a mut SchemaGenerator,
 }
 
@@ -40,8 +49,10 @@ impl<'a> OpenApiOperation<'a> {
                 parameters.push(json!({"$ref": "#/components/parameters/stale"}));
             }
         }
+        let is_browser = false;
         // An empty `security` list marks an endpoint that needs no token.
-        let json = if route.admits(route.method, path, false) { json!({"security": []}) } else { json!({}) };
+        let json = if route.admits(route.method, path, is_browser) { json!({"security": []}) } else { json!({}) };
+        // `declare` replaces this `answer`, which is a placeholder that panics if it is called.
         Self { json, parameters, kind, answer: RawResponse::json_schema, requests, answers }
     }
 
@@ -69,6 +80,7 @@ impl<'a> OpenApiOperation<'a> {
         self
     }
 
+    /// Adds a parameter of the query string.
     pub(crate) fn query(&mut self, name: &str, form: ParameterStyle, about: &str) -> &mut Self {
         self.push(parameter("query", name, form, about.trim()))
     }
@@ -80,7 +92,8 @@ impl<'a> OpenApiOperation<'a> {
         self
     }
 
-    /// Lists the parameters of the query in another order than its fields. Generated clients depend on the order.
+    /// Puts the named query parameters in this order, instead of the order of the query type's fields. Generated
+    /// clients depend on the order.
     pub(crate) fn order(&mut self, names: &[&str]) -> &mut Self {
         let first = names.iter().map(|name| self.index(name)).min().unwrap_or_default();
         let rank = |parameter: &Value| names.iter().position(|name| parameter["name"] == *name).unwrap_or(names.len());
@@ -155,6 +168,7 @@ impl<'a> OpenApiOperation<'a> {
         self
     }
 
+    /// Adds a JSON schema to the response with this status. Several schemas are combined with `anyOf`.
     fn json_answer(&mut self, status: u16, about: &str, new: Value) -> &mut Self {
         let schema = &mut self.response(status, about)["content"][JSON]["schema"];
         *schema = match schema.take() {
@@ -280,6 +294,7 @@ pub(super) fn parameter(place: &str, name: &str, form: ParameterStyle, about: &s
     json!({"name": name, "in": place, "description": about, "schema": form.schema()})
 }
 
+/// Describes a parameter of the path. Its meaning may depend on the resource, which is the segment after `/v1/`.
 fn path_parameter(path: &str, name: &str) -> Value {
     let (form, about) = match (name, path.split('/').nth(2)) {
         ("id", Some("tasks")) => (ParameterStyle::Id('t'), "The id of the task."),

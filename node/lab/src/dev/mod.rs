@@ -6,6 +6,10 @@
 //! The user can name a program to test. One *copy* of it then runs beside each node. The `Testbed` owns the nodes and
 //! the copies, injects the faults, and prints them through its *timeline*.
 //!
+//! `run` starts the processes, waits for the newest cluster version, starts the copies, and prints the cluster. It then
+//! stays in `supervise`, while `reports::masters` prints each change of master. Finally it stops the copies, and then
+//! the nodes. Faults come from a random *schedule* with `--chaos`, or from stdin with `--control`.
+//!
 //! # Invariants
 //!
 //! * A context file names this cluster as long as it runs, so that a second terminal needs no flags.
@@ -127,9 +131,9 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         exit = interrupts.next() => return Ok(exit),
     }
     // While this flag is set, the events of the timeline also go to stdout as JSON. Only `--control` sets it.
-    let is_followed = Arc::default();
-    let mut testbed = testbed(processes, &args, frame, &is_followed).await?;
-    let result = async {
+    let prints_json_events = Arc::default();
+    let mut testbed = testbed(processes, &args, frame, &prints_json_events).await?;
+    let run_cluster = async {
         tokio::select! {
             biased;
             started = args.program.start(&mut testbed) => started?,
@@ -141,13 +145,15 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         print_cluster(&mut testbed, status, begin.elapsed(), output).await;
         let nodes = Vec::from_iter((0..testbed.processes.len()).map(|index| testbed.processes.http(index)));
         tokio::select! {
-            ended = supervise(&mut testbed, &args, &is_followed, output) => ended.map(|()| Exit::OK),
+            ended = supervise(&mut testbed, &args, &prints_json_events, output) => ended.map(|()| Exit::OK),
             never = reports::masters(&nodes, epoch, &context, output) => match never {},
             exit = interrupts.next() => Ok(exit),
         }
     };
-    let result = result.await;
+    let result = run_cluster.await;
+    // Remove the context file, so that other terminals stop using this cluster.
     Context::remove_own();
+    // `timeout` and a closed terminal send their signal twice. The duplicate must not cut the shutdown short.
     interrupts.skip_repeats().await;
     match result {
         Ok(Exit::OK) => output.note(format!("{} the schedule has ended without a failure", output.symbol("✓"))),
@@ -175,12 +181,12 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     }
 }
 
-/// Puts the nodes under supervision.
+/// Wraps the running nodes in a `Testbed`. It gets a client of the cluster only if faults will be injected.
 async fn testbed(
     processes: Processes,
     args: &Args,
     frame: &CommandFrame,
-    is_followed: &Arc<AtomicBool>,
+    prints_json_events: &Arc<AtomicBool>,
 ) -> Result<Testbed, Diagnostic> {
     let profile = match args.profile.as_str() {
         "dev" => Profile::DEV,
@@ -193,9 +199,11 @@ async fn testbed(
     let client = client.transpose().map_err(|error| Diagnostic::new(Code::Fatal, error.to_string()))?;
     let timeout = frame.timeout.unwrap_or(RECOVERY_TIMEOUT);
     let rules = Rules { profile, timeout, fails_on_panic: false, restarts_nodes: !args.no_restart };
-    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), is_followed.clone())).await)
+    Ok(Testbed::new(processes, client, rules, reports::timeline(frame.output.clone(), prints_json_events.clone()))
+        .await)
 }
 
+/// Writes the context file with the nodes' HTTP addresses, by which commands in other terminals find the cluster.
 fn save_context(cluster: &str, processes: &Processes, output: &Output) -> Context {
     let context = Context::new(cluster, processes.https());
     if let Err(why) = context.save() {
@@ -210,7 +218,7 @@ fn save_context(cluster: &str, processes: &Processes, output: &Output) -> Contex
 async fn supervise(
     testbed: &mut Testbed,
     args: &Args,
-    is_followed: &AtomicBool,
+    prints_json_events: &AtomicBool,
     output: &Output,
 ) -> Result<(), Diagnostic> {
     if let Some(faults) = args.chaos.clone() {
@@ -220,7 +228,7 @@ async fn supervise(
         return testbed.shut_down_copies().await;
     }
     if args.control {
-        control::run(testbed, is_followed, output).await;
+        control::run(testbed, prints_json_events, output).await;
     }
     testbed.wait(Duration::MAX).await
 }
@@ -344,6 +352,7 @@ const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 /// Time that the nodes have for a graceful shutdown.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Interval between two checks for the master.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
 
 /// Number of tries to find a master, in case it has stepped down just after the cluster was ready.

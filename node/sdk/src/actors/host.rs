@@ -4,9 +4,16 @@
 //! hosts with it. The cluster divides the type's shards among these sessions, and each node runs the actors of its
 //! shards. A node that shuts down first *drains*: it hands its shards over to the other hosts.
 //!
-//! A `HostSession` is one such session, and variables call it `member`. The state machine of a host gives *orders*,
-//! which an `ActorRunner` carries out with the application's code. The cancellation tokens in `HostLifecycle` serve as
-//! one-time signals: for example, `joined.cancel()` announces that the node has joined, and cancels nothing.
+//! `ActorHosts::start` spawns `host_until_leaving` for each type. That loop calls `join`, which opens a `HostSession`
+//! (variables call it `member`), and then `serve`, until the session ends. For durable actors and singletons, `serve`
+//! calls `drive`, which runs the state machine `ActorHost`. The machine gives *orders*: fetch messages from the
+//! mailboxes, run a batch of them, report its turns to the cluster. An `ActorRunner` carries out those orders that
+//! need the application's code. Sharded actors bring their own loop.
+//!
+//! A graceful shutdown has two phases. In `quiesce`, the actors finish the work that they have, and the singletons
+//! stop. In `drain`, the node gives up its shards. Both talk to the hosting tasks through a `HostLifecycle`, whose
+//! cancellation tokens serve as one-time signals: `joined.cancel()` announces that the node has joined, and cancels
+//! nothing.
 //!
 //! # Invariants
 //!
@@ -78,7 +85,8 @@ pub(super) trait ActorRunner: Send {
     }
 }
 
-/// The *jobs* of a host: its requests and handlers in progress. An error ends the host.
+/// The requests and handlers that a host has in progress. This file calls them *jobs*; they are unrelated to the jobs
+/// of tasks. An error in one of them ends the host.
 pub(super) type HostFutures = JoinSet<Result<(), Error>>;
 
 /// The inputs for the host, which are the results of its `HostFutures`. Their number is bounded, because each one
@@ -143,7 +151,8 @@ impl ActorHosts {
     pub fn start(client: &Client, node: &str, kinds: impl IntoIterator<Item = Hosted>) -> Self {
         let (mut hosts, mut singletons) = (Self::default(), Vec::new());
         for hosted in kinds {
-            let signals = Arc::new(HostLifecycle { is_durable: is_fenced(&hosted.kind), ..HostLifecycle::default() });
+            let signals =
+                Arc::new(HostLifecycle { is_durable: is_durable_kind(&hosted.kind), ..HostLifecycle::default() });
             if hosted.kind.purpose == SetPurpose::Singleton {
                 singletons.push((hosted.kind.clone(), signals.running.subscribe()));
                 hosts.singletons.push(signals.clone());
@@ -151,6 +160,7 @@ impl ActorHosts {
             hosts.kinds.push(signals.clone());
             hosts.tasks.spawn(hosted.host_until_leaving(client.clone(), node.into(), signals));
         }
+        // The first node to start gets all singletons. `spread` later gives some of them up to other nodes.
         if singletons.len() > 1 {
             let spread = spread::run(client.clone(), node.into(), singletons);
             hosts.tasks.spawn(hosts.singletons[0].leaving.clone().run_until_cancelled_owned(spread).map(drop));
@@ -177,14 +187,16 @@ impl ActorHosts {
     /// singletons, and a singleton's `post_stop` may call sharded actors. Cancellation safe.
     pub async fn quiesce<F: Future>(&self, flush: impl Fn() -> F) {
         let mut limit = self.kinds.iter().map(|kind| *kind.quiescing_max.lock()).max().unwrap_or_default();
+        // Only sharded actors set a limit. Without them, there is something to wait for only if a running turn of a
+        // durable actor may still call a singleton.
         if limit.is_zero() && !self.singletons.is_empty() && self.kinds.iter().any(|kind| kind.is_durable) {
-            limit = PRESENT_TURNS_MAX;
+            limit = RUNNING_TURNS_MAX;
         }
         let steps = async {
             self.kinds.iter().for_each(|kind| kind.quiescing.send_modify(|is_quiescing| *is_quiescing = true));
             future::join_all(self.kinds.iter().map(|kind| kind.quiescing.closed())).await;
             flush().await;
-            future::join_all(self.kinds.iter().map(|kind| kind.present_turns())).await;
+            future::join_all(self.kinds.iter().map(|kind| kind.await_running_turns())).await;
             flush().await;
             self.singletons.iter().for_each(|kind| kind.leaving.cancel());
             future::join_all(self.singletons.iter().map(|kind| kind.ended.cancelled())).await;
@@ -200,16 +212,17 @@ impl ActorHosts {
     ///
     /// The durable actors leave last, after at most half of `time`, because a `post_stop` may save its state in one.
     pub async fn drain(mut self, time: Duration, no_quorum: impl Future) {
-        let first = Vec::from_iter(self.kinds.iter().filter(|kind| !kind.is_durable));
-        first.iter().for_each(|kind| kind.leaving.cancel());
-        let first_ended = future::join_all(first.iter().map(|kind| kind.ended.cancelled()));
+        let non_durable = Vec::from_iter(self.kinds.iter().filter(|kind| !kind.is_durable));
+        non_durable.iter().for_each(|kind| kind.leaving.cancel());
+        let non_durable_ended = future::join_all(non_durable.iter().map(|kind| kind.ended.cancelled()));
         let left = future::join_all(self.kinds.iter().map(|kind| kind.left.cancelled()));
         let leave = async {
-            let _ = tokio::time::timeout(time / 2, first_ended).await;
+            let _ = tokio::time::timeout(time / 2, non_durable_ended).await;
             self.kinds.iter().for_each(|kind| kind.leaving.cancel());
+            // This wait may go beyond `time`, so that the cluster does not take the exit for a crash.
             let _ = tokio::time::timeout(LEAVE_MAX, left).await;
         };
-        let close = async {
+        let on_lost_quorum = async {
             no_quorum.await;
             self.kinds.iter().for_each(|kind| kind.leaving.cancel());
             self.kinds.iter().for_each(|kind| kind.no_quorum.cancel());
@@ -218,23 +231,25 @@ impl ActorHosts {
         tokio::select! {
             () = async { while self.tasks.join_next().await.is_some() {} } => {}
             _ = future::join(tokio::time::sleep(time), leave) => {}
-            () = close => {}
+            () = on_lost_quorum => {}
         }
         self.tasks.shutdown().await;
     }
 }
 
-/// Returns true if the cluster rejects everything that a former host of this type does. Its session may then safely end
-/// early.
-fn is_fenced(kind: &SetId) -> bool {
+/// Returns true for a type of durable actor. The cluster rejects everything that a former host of such a type does, so
+/// the host's session may safely end early.
+fn is_durable_kind(kind: &SetId) -> bool {
     kind.purpose == SetPurpose::Actors
 }
 
 impl HostLifecycle {
     /// Waits for the turns that are running, and not for those that begin meanwhile.
-    async fn present_turns(&self) {
-        let present = std::mem::take(&mut *self.turns.lock());
-        present.closed().await;
+    async fn await_running_turns(&self) {
+        // Later turns subscribe to the fresh channel that `take` leaves behind. The old channel closes when the last of
+        // the running turns has dropped its receiver.
+        let running_turns = std::mem::take(&mut *self.turns.lock());
+        running_turns.closed().await;
     }
 }
 
@@ -251,7 +266,7 @@ impl Hosted {
         version: u32,
         runner: impl Fn(HostSession) -> Box<dyn ActorRunner> + Send + Sync + 'static,
     ) -> Self {
-        let (shards, fast_release) = (kind.purpose.count().unwrap_or(1), is_fenced(&kind));
+        let (shards, fast_release) = (kind.purpose.count().unwrap_or(1), is_durable_kind(&kind));
         Self { kind, version, shards, fast_release, driver: SessionDriver::Log(Arc::new(runner)) }
     }
 
@@ -287,7 +302,7 @@ impl Hosted {
         let _ended = ended.clone().drop_guard();
         // Dropping this guard signals `left`. Singletons and sharded actors have no turns to hand over, so for them it
         // is dropped immediately.
-        let _left = Some(left.clone().drop_guard()).filter(|_| is_fenced(&self.kind));
+        let _left = Some(left.clone().drop_guard()).filter(|_| is_durable_kind(&self.kind));
         let mut pause = BACKOFF.first;
         loop {
             let began = Instant::now();
@@ -339,6 +354,8 @@ impl Hosted {
 
     /// Hosts the kind under one session, and returns the reason for the end. [`Error::NotFound`] follows a drain.
     async fn serve(&self, member: HostSession, inputs: HostInputReceiver) -> Error {
+        // Two jobs run beside the host. The first asks the cluster to drain this member when the node shuts down. The
+        // second ends the host when the session is lost.
         let mut jobs = HostFutures::new();
         let (draining_member, leaving, session) =
             (member.clone(), member.signals.leaving.clone(), member.session.clone());
@@ -372,7 +389,7 @@ impl Hosted {
             }
         };
         member.signals.running.send_replace(None);
-        if is_fenced(&self.kind) {
+        if is_durable_kind(&self.kind) {
             // After a time without a quorum, the session would live on in the cluster, and keep its shards.
             member.client.backend().end(member.session.id());
         }
@@ -420,6 +437,8 @@ impl HostSession {
         mut jobs: HostFutures,
         mut inputs: HostInputReceiver,
     ) -> Error {
+        // `arrived` has the inputs that were received in the previous iteration. `Left` means that the session is not
+        // in the set of hosts any more.
         let (signals, mut arrived) = (&self.signals, Vec::new());
         loop {
             if arrived.contains(&HostInput::Left) && signals.leaving.is_cancelled() {
@@ -440,7 +459,8 @@ impl HostSession {
                 Err(why) = join_all(&mut jobs) => return why,
                 _ = inputs.recv_many(&mut arrived, usize::MAX) => {}
             }
-            // The other handlers of the same fetch may be about to end. Their reports then share one write.
+            // A batch has just finished (`Ran`), and others are still in progress. Yield once, so that those that are
+            // about to finish can do so. All of them are then reported in one write.
             if matches!(arrived.last(), Some(HostInput::Ran { .. })) && host.batches() > arrived.len() {
                 tokio::task::yield_now().await;
                 arrived.extend(std::iter::from_fn(|| inputs.try_recv().ok()));
@@ -507,7 +527,7 @@ pub(super) async fn join_all(jobs: &mut HostFutures) -> Result<(), Error> {
 const LEAVE_MAX: Duration = Duration::from_secs(2);
 
 /// The longest time for which the singletons of a node without sharded actors wait for running turns.
-const PRESENT_TURNS_MAX: Duration = Duration::from_secs(30);
+const RUNNING_TURNS_MAX: Duration = Duration::from_secs(30);
 
 /// The shortest pause between two checks of the state of this node.
 const CATCH_UP_POLL: Duration = Duration::from_millis(2);

@@ -7,6 +7,15 @@
 //! A node *speaks* a version if its build supports that version. The version of the cluster rises only when all nodes
 //! speak the new one.
 //!
+//! So there are two numbers: the cluster version, and the version that the oldest node speaks, which may be higher. The
+//! client caches the first one in `client.memo.version`, a `SeenVersion`.
+//!
+//! * `adapt` is the entry point for a request. It passes the request on, rewrites it for an older cluster, waits for
+//!   the version, or refuses the request.
+//! * `supported_version` finds out what the cluster understands, and does not wait for a rise.
+//! * `await_version` waits for a rise within the client's timeout, and `await_upgrade` waits without a limit.
+//! * `read_own_log` and `query_versions` update the cache, from the local replica and from the cluster.
+//!
 //! # Invariants
 //!
 //! * A version never falls, so the client asks only while the one that it remembers is too low.
@@ -58,6 +67,7 @@ pub(super) async fn adapt(client: &Client, work: CallWork, timeout: Duration) ->
     let consistency = if let CallWork::Read(_, consistency) = &work { *consistency } else { Consistency::Linearizable };
     let supported = supported_version(&client, needed, consistency).await?;
     let seen = client.memo.version.get();
+    // `seen` is the real cluster version, if it is known. `supported` may only be the version of the oldest build.
     let reached = seen.unwrap_or(supported);
     if let CallWork::Write(operation) = &work
         && reached < needed
@@ -99,6 +109,7 @@ pub(super) async fn supported_version(
     if seen.covers(wanted) || read_own_log(client).await {
         return Ok(seen.get().unwrap_or_default());
     }
+    // `since` is the version that introduced a query. The cluster is known to be new enough to be asked directly.
     if seen.covers(Query::Version.since()) {
         seen.note(client.send(CallWork::Read(Query::Version, consistency), client.timeout).await?.try_into()?);
         return Ok(seen.get().unwrap_or_default());
@@ -110,14 +121,15 @@ pub(super) async fn supported_version(
 /// Waits until the cluster has this version. Fails immediately if a node's build is too old for it.
 pub(super) async fn await_version(client: &Client, version: Version) -> Result<(), Error> {
     let (began, has_risen) = (Instant::now(), || client.memo.version.covers(version));
+    // Check the cache, and check it again after updating it from the local replica, if there is one.
     while !(has_risen() || (read_own_log(client).await && has_risen())) {
         let left = client.timeout.saturating_sub(began.elapsed());
-        let supported = query_versions(&client.clone().timeout(left), Consistency::Linearizable).await?;
+        let oldest_build = query_versions(&client.clone().timeout(left), Consistency::Linearizable).await?;
         if has_risen() {
             break;
         }
         // The last quarter of the time is left for the request itself.
-        if supported < version || began.elapsed() >= client.timeout / 4 * 3 {
+        if oldest_build < version || began.elapsed() >= client.timeout / 4 * 3 {
             return Err(version_too_low(version));
         }
         polling::pause(began.elapsed(), RISE_POLL_MIN).await;
@@ -128,12 +140,12 @@ pub(super) async fn await_version(client: &Client, version: Version) -> Result<(
 impl Client {
     /// Waits until the cluster has this version, however long its upgrade takes. Calls `on_wait` once if it is older.
     pub(crate) async fn await_upgrade(&self, version: Version, on_wait: impl Fn(Error) + Send) -> Result<(), Error> {
-        let (began, mut is_noted) = (Instant::now(), false);
+        let (began, mut has_called_on_wait) = (Instant::now(), false);
         loop {
             match self.has_reached(version).await {
                 Ok(true) => return Ok(()),
-                Ok(false) if !is_noted => {
-                    is_noted = true;
+                Ok(false) if !has_called_on_wait => {
+                    has_called_on_wait = true;
                     on_wait(version_too_low(version));
                 }
                 Err(error) if !error.is_retryable() => return Err(error),
@@ -149,7 +161,8 @@ async fn read_own_log(client: &Client) -> bool {
     client.backend.version().await.inspect(|version| client.memo.version.note(*version)).is_some()
 }
 
-/// Notes the version of the cluster if its nodes can tell it. Returns the newest version that all of them speak.
+/// Asks the cluster for the version that its oldest node speaks, and returns it. If that node is new enough, also asks
+/// for the cluster version, and caches it.
 pub(super) fn query_versions(client: &Client, consistency: Consistency) -> BoxFuture<'_, Result<Version, Error>> {
     async move {
         let began = Instant::now();

@@ -1,11 +1,15 @@
 //! Adapts the requests of workflows to older clusters, which do not know all actions on steps, or all reasons for which
 //! an attempt can be suspended.
 //!
+//! A `StepAction` is a request that changes a step, for example by storing its value. A `Suspension` is the reason for
+//! which an attempt ends early, so that its task can wait or pause.
+//!
 //! A *patch* is a step that records whether a workflow uses a changed part of its code. To *withdraw* a wait for a
 //! signal is to tell the cluster that the handler does not await it, so that the signal stays available to other waits.
 //!
-//! The functions come in two kinds. `fitting` and `why_unsupported` ask for the cluster version once. Those that use
-//! `knows` retry for as long as the cluster is unavailable, which ends only when their attempt is dropped.
+//! The functions differ in how long they wait. `fitting` and `why_unsupported` ask for the cluster version once. Those
+//! that use `knows` retry for as long as the cluster is unavailable, or until their attempt is dropped. `await_pauses`
+//! even waits for an upgrade.
 
 use std::time::Duration;
 
@@ -50,7 +54,7 @@ pub(crate) async fn lowered(client: &Client, suspension: Suspension) -> Suspensi
     if since <= Version::V8 || knows(client, since).await { suspension } else { suspension.lowered() }
 }
 
-/// Returns true if the cluster knows pauses. Tries for as long as the attempt runs.
+/// Returns true if the cluster can pause a task. Tries for as long as the attempt runs.
 pub(crate) async fn knows_pauses(client: &Client) -> bool {
     knows(client, Version::V8).await
 }
@@ -60,14 +64,16 @@ pub(crate) async fn knows_withdrawals(client: &Client) -> bool {
     knows(client, Version::V11).await
 }
 
-/// Returns true if the cluster stores the losers of a race. Tries for as long as the attempt runs.
+/// Returns true if the cluster can record which steps have lost a race against a concurrent step. Tries for as long as
+/// the attempt runs.
 pub(crate) async fn knows_wins(client: &Client) -> bool {
     knows(client, Version::V11).await
 }
 
-/// Waits until the cluster knows pauses. An older master would fail the task permanently, or could not read the report.
+/// Waits until the cluster can pause a task. An older master would fail the task permanently, or could not read the
+/// worker's report of the pause. Calls `on_wait` once if the cluster is too old.
 pub(crate) async fn await_pauses(client: &Client, on_wait: impl Fn(Error) + Send) {
-    // After an error, the master decides.
+    // If the version cannot be read, the caller continues, and the master decides what becomes of the task.
     let _ = client.await_upgrade(Version::V8, on_wait).await;
 }
 

@@ -1,4 +1,14 @@
 //! Reads the state of a coordination primitive (a `right`), once or after every change.
+//!
+//! A primitive such as a semaphore may have more holders than fit into one response. They are read in pages, in the
+//! order of their fencing tokens; `Fence(0)` asks for the first page.
+//!
+//! | | first or single page | all holders |
+//! |---|---|---|
+//! | immediately | `page` | `look` |
+//! | after a change | `changed_page` | `changed` |
+//!
+//! `views` combines `look` and `changed` into a stream.
 
 use std::time::Duration;
 
@@ -29,6 +39,7 @@ pub async fn page(client: &Client, right: &RightId, after: Fence) -> Result<Righ
 /// Waits until a primitive has changed since `after`, and returns it with the first page of its holders. Cancellation
 /// safe.
 pub async fn changed_page(client: &Client, right: &RightId, after: Revision) -> Result<RightView, Error> {
+    // `long` sends a long poll, and repeats it while the cluster has no quorum.
     Ok(long(client, Query::AwaitRight { right: right.clone(), after }).await?.try_into()?)
 }
 
@@ -36,6 +47,8 @@ pub async fn changed_page(client: &Client, right: &RightId, after: Revision) -> 
 /// after changes. Some states may be skipped. After the first state, the stream waits through an outage. It ends after
 /// any other error.
 pub(crate) fn views(client: Client, right: RightId) -> impl Stream<Item = Result<RightView, Error>> + Send {
+    // The state is `None` after an error, which ends the stream. `last_seen` has the cluster and the revision of the
+    // previous view, and is `None` before the first one.
     futures_util::stream::unfold(Some((client, right, None)), |state| async move {
         let (client, right, last_seen) = state?;
         let view = match last_seen {

@@ -2,6 +2,10 @@
 //!
 //! The methods of `Client` are the API for applications. The free functions below them use the complete form of a
 //! schedule, with all options of its task, and also serve the HTTP server.
+//!
+//! A `Schedule` is the short form, and a `ScheduleDefinition` the complete one. When they are read back with their name
+//! and their status, they are a `ScheduleView` and `ScheduleDetails`. The client computes the first scheduled time
+//! (*tick*), and sends it along as `next`.
 
 use std::time::SystemTime;
 
@@ -135,8 +139,9 @@ pub async fn define(client: &Client, name: String, schedule: ScheduleDefinition)
 pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, Error> {
     let ScheduleDetails { name, edition, schedule, .. } = edited;
     let (next, schedule) = (first_tick(client, &schedule.timing)?, Box::new(schedule));
-    // The edition identifies the version that was read. Without one, the request is sent only to get an accurate error:
-    // the cluster is too old, or the token hides a part of the schedule.
+    // The edition identifies the version that was read, and the cluster refuses the write if it is outdated. It is
+    // missing if the cluster is too old, or if the caller's token hides a part of the schedule. The request is then
+    // sent anyway, because its error tells these two cases apart.
     match client
         .change_schedule(ScheduleOperation::Replace { name, edition: edition.unwrap_or_default(), schedule, next })
         .await
@@ -149,7 +154,7 @@ pub async fn replace(client: &Client, edited: ScheduleDetails) -> Result<bool, E
     }
 }
 
-/// Returns some schedules.
+/// Returns the schedules in this range. A cluster that is too old for the query is read with earlier queries.
 pub async fn read(client: &Client, range: ScheduleRange) -> Result<Vec<ScheduleDetails>, Error> {
     match client.read_if_known(Query::ScheduleDetails(range.clone())).await? {
         Some(found) => Ok(found),

@@ -4,6 +4,10 @@
 //! immediately. A message waits for a host only if its type has stored data, or while the master is so new that the
 //! hosts may still be joining.
 //!
+//! `call` responds with the actor's reply, and `send` as soon as the message is in the mailbox. Both build a `Call` in
+//! `prepare`, which sends the message when it is awaited. `state.answer` awaits a request to the cluster, and converts
+//! its error for HTTP.
+//!
 //! # Invariants
 //!
 //! * A failed turn is reported in an ordinary response, like a failed task. An error means that the client has not
@@ -43,6 +47,7 @@ async fn call(
     // With this header, a turn that fails frees the idempotency key, so that a repeated call runs again.
     let frees_key = headers.get(messages::FREE_KEY).is_some_and(|value| value == "1");
     let call = prepare(&state, &headers, path, body, ActorKind::call).await?.frees_key(frees_key);
+    // Move a failure of the actor into the inner result, so that `state.answer` does not treat it as an error.
     let turn = async {
         match call.await {
             Err(Error::Actor(failure)) => Ok(Err(failure)),
@@ -82,6 +87,7 @@ async fn prepare<R>(
     allow_sending(actor.clone())?;
     state.answer(require_kind(state, &client, &actor.kind)).await?;
     let call = begin(&client.actors(&actor.kind.name), &actor.key, message.to_string());
+    // Each `fold` applies its option to the call if the request has it.
     let call = once.into_iter().fold(call, Call::once);
     let call = keep_ms.map(Duration::from_millis).into_iter().fold(call, Call::keep);
     Ok(call.timeout(client.call_timeout().saturating_sub(began.elapsed())))
@@ -103,7 +109,8 @@ async fn require_kind(state: &HttpState, client: &Client, kind: &SetId) -> Resul
         return Ok(());
     }
     while !is_known(client, kind).await? {
-        // The last quarter of the time is left for the message.
+        // Give up if the master has been in office long enough for all hosts to have joined. Also give up after three
+        // quarters of the time limit, because the rest is needed for the message.
         if state.masters.steady_for() >= HOSTS_JOIN || began.elapsed() >= client.call_timeout() * 3 / 4 {
             return Err(Error::NoHost(kind.name.to_string()));
         }
@@ -112,7 +119,9 @@ async fn require_kind(state: &HttpState, client: &Client, kind: &SetId) -> Resul
     Ok(())
 }
 
+/// Returns true if the cluster lists this actor type.
 async fn is_known(client: &Client, kind: &SetId) -> Result<bool, Error> {
+    // List at most one type with this name as its prefix. An exact match sorts first.
     let range = SetRange { prefix: kind.name.to_string(), ..SetRange::new(kind.purpose, "", 1) };
     let found: Vec<ActorKindView> = client.read(Query::Actors(ActorQuery::Kinds(range))).await?.try_into()?;
     Ok(found.first().is_some_and(|first| first.name == kind.name))

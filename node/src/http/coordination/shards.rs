@@ -1,6 +1,13 @@
 //! The routes under `/v1/shards`. A named set has a fixed number of shards. Sessions join the set as its members, and
 //! the cluster divides the shards among them.
 //!
+//! A member holds each of its shards under a *grant* with a fencing token, and releases shards by naming these tokens.
+//! Its `Holding`, in HTTP its *membership*, is the list of its grants. A member's path has the name of the set and the
+//! id of the session.
+//!
+//! `show` reads a whole set, and `read_member` one membership. Both can be long polls: with `after` and `wait`, they
+//! respond when the revision differs from `after`. All changes go through `change`.
+//!
 //! # Invariants
 //!
 //! * Every change of a member can be repeated. A repeated request to leave finds that the session is not a member, so
@@ -26,7 +33,7 @@ use crate::http::server::routes::{HandlerResult, Routes};
 pub(crate) fn routes(routes: &mut Routes) {
     routes.add(shards::LIST, list);
     routes.add(shards::GET, show);
-    routes.add(shards::GET_MEMBER, follow);
+    routes.add(shards::GET_MEMBER, read_member);
     routes.add(shards::JOIN, join);
     routes.add(shards::LEAVE, |state, headers, path, ()| change(state, headers, path, ShardAction::Leave));
     routes.add(shards::RELEASE, release);
@@ -47,7 +54,7 @@ async fn show(state: HttpState, headers: HeaderMap, name: Name, query: ShardsQue
     Ok(ShardSet { schema: Schema, name, revision: set.revision.0, count: set.count, members })
 }
 
-async fn follow(
+async fn read_member(
     state: HttpState,
     headers: HeaderMap,
     path: (Name, Name),
@@ -91,6 +98,8 @@ async fn change(
 }
 
 /// Waits for a change, if the query asks for that. If there is none in time, returns the present state.
+///
+/// `read(None)` must respond immediately, and `read(Some(revision))` after a change since that revision.
 async fn poll<T, F: Future<Output = Result<T, Error>>>(
     state: &HttpState,
     headers: &HeaderMap,
@@ -122,6 +131,7 @@ impl AddressedMember {
     async fn write(&self, action: ShardAction) -> Result<(), Error> {
         let operation = ShardOperation { set: self.set.clone(), session: self.session, action };
         match self.client.write(Operation::Shards(operation)).await {
+            // `NotFound` means that the session is not a member; see the invariant above.
             Ok(_) | Err(Error::NotFound) => Ok(()),
             Err(error) => Err(error),
         }
@@ -133,7 +143,8 @@ impl AddressedMember {
         let query = Query::Shards(ShardQuery::Holding { set, session, known: known.unwrap_or_default() });
         let answer = if known.is_some() { long(&self.client, query).await } else { self.client.read(query).await };
         let holding: Option<Holding> = answer?.try_into()?;
-        let (is_member, Holding { revision, grants, .. }) = (holding.is_some(), holding.unwrap_or_default());
+        let is_member = holding.is_some();
+        let Holding { revision, grants, .. } = holding.unwrap_or_default();
         Ok(ShardMembership {
             schema: Schema,
             name: self.set.name.to_string(),

@@ -2,6 +2,10 @@
 //!
 //! `check` only validates them and resolves the addresses, so `tenure doctor` can use it, too. `plan` calls `check`,
 //! binds the ports for clients, and returns the `LaunchPlan` from which the node is started.
+//!
+//! Several checks keep unencrypted traffic on this machine. Links and gossip may leave it only if the node has the
+//! cluster's secret (from which its `Keyring` is derived), has joined with a token, or is explicitly `insecure`. The
+//! HTTP port may be open to other machines only with the secret or with `insecure`.
 
 use std::net::{SocketAddr, ToSocketAddrs};
 use std::path::Path;
@@ -54,10 +58,13 @@ impl Builder {
         let zookeeper = self.zookeeper.take().zip(zookeeper);
         let zookeeper = zookeeper.map(|(port, address)| self.bind_zookeeper(port, address)).transpose()?;
         let outputs = Arc::new(OutputStore::new(self.data_directory().map(Path::to_owned)));
+        // `exec` is set if the node may run commands. With `Wrapping::Own`, each command runs under a helper process
+        // that ends it if the node dies.
         if let Some(wrapping) = &self.exec {
             let own_http = http.as_ref().and_then(protection::HttpSettings::reached_at);
             let data = self.data_directory().map(Path::to_owned);
-            let handler = ExecHandler::new(matches!(wrapping, Wrapping::Own), own_http, data)
+            let wraps_commands = matches!(wrapping, Wrapping::Own);
+            let handler = ExecHandler::new(wraps_commands, own_http, data)
                 .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot prepare to run commands: {error}")))?;
             let handler = handler.on_node(&offer.label).storing_in(outputs.clone());
             self.handlers.register_raw(exec::KIND.to_owned(), handler);
@@ -98,9 +105,9 @@ impl Builder {
     pub(super) fn check(&mut self) -> Result<Checked, Diagnostic> {
         self.check_limits()?;
         self.expand_paths()?;
-        let is_worker = self.is_worker()?;
+        let uses_join_token = self.uses_join_token()?;
         let keyring = secret_files::open(&self.cluster, self.secret.clone(), self.certificates.clone())?;
-        let may_leave = keyring.is_some() || is_worker || self.is_insecure;
+        let may_leave = keyring.is_some() || uses_join_token || self.is_insecure;
         let listen = resolve("listen", &self.listen)?;
         let advertise = self.advertise.as_deref().map(|address| resolve("advertise", address)).transpose()?;
         let reachable_at = advertise.unwrap_or(listen);
@@ -114,7 +121,11 @@ impl Builder {
         self.check_join_list(reachable_at)?;
         // Without a join list, the node would have to create a cluster, which needs its vote. The exception is an
         // existing data directory, which may hold a cluster or an earlier join list.
-        if self.never_votes && self.join.is_empty() && !is_worker && !self.data_directory().is_some_and(Path::exists) {
+        if self.never_votes
+            && self.join.is_empty()
+            && !uses_join_token
+            && !self.data_directory().is_some_and(Path::exists)
+        {
             return Err(config_error("a node with --never-vote cannot create a cluster".to_owned())
                 .hint("name the voters of its cluster with --join"));
         }
@@ -130,6 +141,7 @@ impl Builder {
         Ok(Checked { listen, http, zookeeper, may_leave, advertise, advertise_http, keyring, offer, gpu_ids, store })
     }
 
+    /// Checks the names, counts and sizes in the settings, and the timeouts of the profile.
     fn check_limits(&self) -> Result<(), Diagnostic> {
         parse::cluster(&self.cluster).map_err(config_error)?;
         self.handlers.check()?;
@@ -161,6 +173,7 @@ impl Builder {
         self.profile.validate().map_err(|why| config_error(format!("inconsistent profile: {why}")))
     }
 
+    /// Replaces a leading `~` in every configured path with the home directory.
     fn expand_paths(&mut self) -> Result<(), Diagnostic> {
         let directory = if let Storage::Folder(directory) = &mut self.storage { Some(directory) } else { None };
         let tls = self.certificates.iter_mut().flat_map(|tls| [&mut tls.certificate, &mut tls.key, &mut tls.authority]);
@@ -195,7 +208,8 @@ impl Builder {
         self.join.iter().filter_map(|address| address.parse().ok()).try_for_each(|seed| unprotected("seed", seed))
     }
 
-    /// Refuses a list that names a node twice, if this node would create a cluster from it.
+    /// Refuses a join list that has an address twice, if this node would bootstrap a cluster from it. That is the case
+    /// if the node is on the list itself, and has no log yet.
     fn check_join_list(&self, reachable_at: SocketAddr) -> Result<(), Diagnostic> {
         let own = [self.advertise.clone().unwrap_or_else(|| self.listen.clone()), reachable_at.to_string()];
         let is_listed = self.join.iter().any(|address| own.contains(address));
@@ -208,6 +222,8 @@ impl Builder {
         }
     }
 
+    /// Builds the offer that the node's worker announces to the master. The label `name` becomes the name of the node,
+    /// which the offer stores in its field `label`.
     fn offer(&self, resources: Resources) -> Result<WorkerOffer, Diagnostic> {
         let mut labels = self.labels.clone();
         let label = labels.remove("name").unwrap_or_default();
@@ -239,8 +255,9 @@ impl Builder {
         }
     }
 
-    /// Returns true if this node joins with a token, or has done so before.
-    fn is_worker(&self) -> Result<bool, Diagnostic> {
+    /// Returns true if this node joins with a token, or has done so before. Refuses such a node if it also has a
+    /// secret.
+    fn uses_join_token(&self) -> Result<bool, Diagnostic> {
         let directory = self.data_directory().filter(|directory| joining::is_worker(directory));
         match (&self.secret, directory, &self.join_token) {
             (Some(_), _, Some(_)) => {
@@ -269,7 +286,8 @@ impl Builder {
             )
             .hint("name one with --zookeeper-tls-cert and --zookeeper-tls-key, or give the node a --secret"));
         }
-        port.bind(address, self.needs_token || !(address.ip().is_loopback() || self.is_insecure))
+        let needs_token = self.needs_token || !(address.ip().is_loopback() || self.is_insecure);
+        port.bind(address, needs_token)
     }
 
     /// Returns the HTTP address, if the node serves HTTP.
@@ -292,7 +310,7 @@ impl Builder {
         self.is_insecure || self.secret.is_some()
     }
 
-    /// Returns the hosts in the settings.
+    /// Returns the addresses and host names in the settings, for which the node's certificate must be valid.
     fn hosts(&self) -> protection::HostNames {
         let own = [Some(&self.listen), self.advertise.as_ref(), self.http.as_ref(), self.advertise_http.as_ref()];
         let addresses = own.into_iter().flatten().chain(&self.join).map(String::as_str);
@@ -349,13 +367,13 @@ fn check_distinct(settings: &[(&str, Option<SocketAddr>)]) -> Result<(), Diagnos
 /// Returns an error message if the cluster would refuse this offer.
 fn check_offer_limits(offer: &WorkerOffer) -> Result<(), String> {
     let (labels, kinds) = (offer.labels.len(), offer.kinds.len());
-    let most = offer.max_labels();
+    let max_labels = offer.max_labels();
     if let Some(key) = offer.zone_label.as_deref().filter(|key| key.len() > ZONE_LABEL_MAX) {
         return Err(format!("the zone label `{}` is longer than {ZONE_LABEL_MAX} bytes", excerpt(key)));
     }
-    if labels > most {
+    if labels > max_labels {
         let beside = if offer.resources.is_empty() { "" } else { " beside these resources" };
-        return Err(format!("{labels} labels are more than the {most} allowed{beside}"));
+        return Err(format!("{labels} labels are more than the {max_labels} allowed{beside}"));
     }
     if kinds > MAX_KINDS {
         return Err(format!("{kinds} kinds of task are more than the {MAX_KINDS} allowed"));

@@ -6,6 +6,13 @@
 //! A worker's *offer* lists its task kinds, its labels and its resources. With few queues, the master simply visits all
 //! of them. With many, it derives *prefixes* from the offers, each of which is a kind and a first label, and visits
 //! only the queues whose requirements begin with one of them. Some functions call a prefix a *beginning*.
+//!
+//! Suppose that a worker offers the kind `resize` and the label `zone=a`. Its prefixes include (`resize`, no label) and
+//! (`resize`, `zone=a`), so the queues for `zone=b` are never visited. `beginnings` computes the prefixes, and `visit`
+//! returns the queues of one prefix. These functions only find candidates; `check` decides whether a worker fits.
+//!
+//! Thousands of queues may be *alike*, which means that they differ only in their tenant or job. Such queues are
+//! adjacent, and form a *run*. `visit` returns only a part of a long run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,6 +24,7 @@ use crate::waits::Unfit;
 use crate::{Depth, PackedOptions, Resources, TaskDefinition, TaskSpec, WorkerOffer};
 
 /// The requirements of a task: a worker needs a handler for its kind, its labels and enough resources.
+// The order of the fields is the sort order of the queues, on which the searches below rely.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Requirements {
     /// The task kind.
@@ -138,6 +146,7 @@ impl Requirements {
 
     /// Refuses an offer with which a worker can never run such a task.
     pub fn check(&self, offer: &WorkerOffer) -> Result<(), Unfit> {
+        // `unless` returns its reason as an error if the condition is false.
         Unfit::KIND.unless(offer.kinds.contains(&self.kind))?;
         Unfit::LABEL.unless(self.labels.iter().all(|(name, value)| offer.has_label(name, value)))?;
         Unfit::TOO_SMALL.unless(offer.resources.covers(&self.resources))
@@ -145,6 +154,8 @@ impl Requirements {
 
     /// Returns the labels under which a search finds a worker with this offer. A label may occur twice.
     pub fn offered_labels(offer: &WorkerOffer) -> impl Iterator<Item = (&str, &str)> {
+        // `label_group` maps all labels that begin with `tenure.` to the single key `OWN_LABELS`, under which every
+        // worker is found. A worker's name counts as the label `name`.
         offer.labels.iter().map(label_group).chain([("name", offer.label.as_str()), OWN_LABELS])
     }
 
@@ -218,7 +229,8 @@ impl Requirements {
             let earlier = list(run_start.clone()).take_while(|(requirements, _)| **requirements < from_tenant);
             let (mut tenants, mut previous_tenant) = (0, None);
             let is_within_limit = |&(requirements, _): &(&'a Self, T)| {
-                tenants += usize::from(previous_tenant.replace(&requirements.tenant) != Some(&requirements.tenant));
+                let is_new_tenant = previous_tenant.replace(&requirements.tenant) != Some(&requirements.tenant);
+                tenants += usize::from(is_new_tenant);
                 tenants <= Self::TENANTS_VISITED
             };
             visited.extend(later.chain(earlier).take_while(is_within_limit).map(|(_, entry)| entry));
@@ -237,7 +249,8 @@ impl Requirements {
     ) -> Option<&'a Self> {
         let (mut last, mut run_start) = (None, 0);
         for (requirements, entry) in list.take_while(|(requirements, _)| requirements.begins_with(beginning)) {
-            if !last.replace(requirements).is_some_and(|last| last.is_like(requirements)) {
+            let continues_run = last.replace(requirements).is_some_and(|last| last.is_like(requirements));
+            if !continues_run {
                 run_start = taken.len();
             }
             taken.push(entry);

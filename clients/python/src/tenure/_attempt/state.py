@@ -2,6 +2,9 @@
 
 The *host* of an attempt is the code that runs it, such as a worker or a test. A framework such as Django may wrap the
 arguments and the result in data of its own, called an *envelope*. Hooks are *shown* the values without it.
+
+Each public ``Attempt`` has a ``State``, which the rest of the package reaches through ``state_of``. A new ``State`` has
+an empty ``Assignment``, until the host calls ``assign``.
 """
 
 from __future__ import annotations
@@ -49,12 +52,16 @@ class State:
     """The parts of one attempt. They share a lock."""
 
     def __init__(self, host: Host) -> None:
+        # A forked process gets a lock of its own.
         lock = PerProcess(threading.Lock)
         self.host = host
         self.assignment = _UNASSIGNED
         self.steps = Steps(lock)
+        #: The changes to keys and counters that are committed with the result or with a step.
         self.effects = Effects(lock, self.steps)
+        #: The waits for other tasks that are in progress, during which the worker lends the attempt's slot.
         self.waits = Waits(lock)
+        #: The exception that replaces the function's outcome, if any, and the time that the function has left.
         self.ending = Ending(lock)
         self.result: Any = None
         #: True once the worker has reported the outcome.
@@ -73,11 +80,17 @@ class State:
 
     @property
     def pauses_at_mistakes(self) -> bool:
-        """True if a :class:`Mistake` pauses the task instead of failing it, because a failure could undo steps."""
+        """True if a :class:`Mistake` pauses the task instead of failing it, because a failure could undo steps.
+
+        A ``Mistake`` is raised when the program has reached a limit or broken a rule.
+        """
         return self.steps.are_stored or self.assignment.is_in_workflow
 
     def arguments(self) -> tuple[list[Any], dict[str, Any]]:
-        """Return the arguments, or raise :class:`Fatal`. They are decoded lazily, as a hook may prepare for that."""
+        """Return the positional and the keyword arguments, or raise :class:`Fatal` if the input does not fit.
+
+        They are decoded at the first call, so that a hook can first set up what the decoding needs.
+        """
         if self._arguments is None:
             function = self.assignment.function
             self._arguments = function._arguments(*self.assignment.input) if function else ([], {})

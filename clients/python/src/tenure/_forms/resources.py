@@ -20,7 +20,10 @@ def amounts_of(resources: Resources) -> dict[str, int]:
 
 
 def resources_field(resources: Resources) -> dict[str, Any]:
-    """Return the field with the amounts above zero. Without any, there is no field, which older nodes accept."""
+    """Return the ``resources`` field of a request, with the amounts above zero.
+
+    If there are none, the field is left out, so that older nodes, which do not know it, accept the request.
+    """
     amounts = {name: amount for name, amount in amounts_of(resources).items() if amount}
     return {"resources": amounts} if amounts else {}
 
@@ -29,6 +32,7 @@ def memory_of(text: str) -> int:
     """Return a size in bytes. All units are binary, as in Docker and Slurm."""
     if text == "0":
         return 0
+    # A number, and a unit in any case: `8g`, `8GB` and `8 GiB` all mean the same.
     found = re.fullmatch(r"([0-9]{1,15}(?:\.[0-9]{1,15})?) ?([kmgt])i?b?", text.lower())
     if not found:
         raise ValueError(f"{text!r} is not a size of memory; use for example 512MiB or 8GiB")

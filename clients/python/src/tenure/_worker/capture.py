@@ -3,6 +3,10 @@
 This runs in each child process of a worker. Several functions may print there at the same time, and each line belongs
 in the log of its own attempt. The *supervisor* is the parent process, which talks to the cluster.
 
+``redirect`` replaces stdout and stderr with a ``_Stream``. Each write looks up the calling attempt in the context
+variable ``CURRENT``, and goes over the ``Channel`` to the supervisor, for which the fencing token identifies the
+attempt. ``add_logging`` covers the records of ``logging`` that would not reach these streams.
+
 Output of C code and of other programs goes to the pipes of the process, which the supervisor reads, too.
 """
 
@@ -60,7 +64,8 @@ class _AttemptHandler(logging.Handler):
         except (TypeError, ValueError):  # The arguments do not fit the message.
             self.handleError(record)
             return
-        # If the application has handlers of its own, such as a file, the record goes only to the attempt's log.
+        # Without other handlers, write to stderr, which reaches both the attempt's log and the worker's own output. If
+        # the application has handlers of its own, such as a file, add the record only to the attempt's log.
         if not others:
             sys.stderr.write(f"{line}\n")
         elif attempt := CURRENT.get(None):
@@ -84,6 +89,7 @@ class _Stream(io.RawIOBase):
     def __init__(self, channel: Channel, descriptor: int) -> None:
         self._channel = channel
         self._descriptor = descriptor
+        # The identity of this process, by which `write` notices a fork.
         self._process = process()
         self.name = "<stdout>" if descriptor == 1 else "<stderr>"
 
@@ -99,7 +105,8 @@ class _Stream(io.RawIOBase):
             part = whole[first : first + READ_MAX]
             # A forked process must not use the channel of its parent, so it writes to the pipe.
             if process() == self._process:
-                self._channel.send(Output(attempt.fence if attempt else 0, part, self._descriptor))
+                fence = attempt.fence if attempt else 0  # Zero marks output that belongs to no known attempt.
+                self._channel.send(Output(fence, part, self._descriptor))
             else:
                 write_all(self._descriptor, part)
         return len(whole)

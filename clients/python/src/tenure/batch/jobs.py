@@ -1,4 +1,15 @@
-"""Jobs: named sets of numbered tasks, which keep running after the program that added them has exited."""
+"""Jobs: named sets of numbered tasks, which keep running after the program that added them has exited.
+
+The first ``add`` of a handle creates or resumes the job (``_open``), and every ``add`` uploads its tasks in parts
+(``_upload``). The job is *open*, and accepts tasks, until it is closed or stops early. Requests carry the
+job's id as soon as it is known, so that a handle never acts on a later job with the same name.
+
+``_end`` and ``_results`` are generators of the type ``Steps``, which is unrelated to the steps of workflows. They yield
+their values, and a placeholder while they are still polling. ``ready`` filters the placeholders out.
+
+The caller may itself be a task. A ``Wait`` then lends its slot to other tasks, and ``wait.name`` tells the cluster
+which task it is waiting for. ``soon`` keeps the first poll short, so that this task is known early.
+"""
 
 from __future__ import annotations
 
@@ -94,6 +105,7 @@ class Job:
         check_options(options, AddOptions)
         nodes = self._http.place.nodes
         settings, dependencies = uploads.describe_settings(options, nodes), uploads.describe_dependencies(options)
+        # The hook and the dependencies belong to the job, so they are removed from the options of its tasks.
         task_options = given({**options, "on_failure": None, "after": None, "after_any": None})
         signature, closes = uploads.signature_of(task_options), options.get("close", False)
         calls = map(self._note_function, uploads.calls_of(kind, inputs))
@@ -101,10 +113,12 @@ class Job:
         if "on_failure" in settings["set"]:  # It replaces the hook of the decorator.
             tasks = ({name: value for name, value in task.items() if name != "on_failure"} for task in tasks)
         with self._adding:
-            found = None
+            opened = None
             if self._signature is None:
+                # The cluster reserves quota from the size of the first tasks. They are taken out of the iterator, and
+                # put back in front of it below.
                 sample, total = uploads.sample_of(tasks, options)
-                found = self._open(signature, {"settings": settings["set"], **dependencies}, sample, total)
+                opened = self._open(signature, {"settings": settings["set"], **dependencies}, sample, total)
                 tasks, self._dependencies = chain(sample, tasks), dependencies
             elif signature != self._signature:
                 raise ValueError(f"all tasks of the job `{self.name}` need the options of its first `add`")
@@ -113,13 +127,14 @@ class Job:
             elif dependencies not in ({}, self._dependencies):
                 raise ValueError(f"only the first `add` can name the jobs for which the job `{self.name}` waits")
             numbers = self._upload(self._added + 1, tasks)
-            # The job may end as soon as it is closed, so it needs its hook first.
+            # `settings` has the two parts "set" and "clear". It is sent before "close", because the job may end as soon
+            # as it is closed, and must have its hook by then.
             if any(settings.values()):
                 self._post("settings", settings)
             if closes:
                 self._post("close", {"total": numbers.stop - 1})
-            if found and found.has_ended:
-                logging.getLogger("tenure").warning(HAD_ENDED, self.name, found.state)
+            if opened and opened.has_ended:
+                logging.getLogger("tenure").warning(HAD_ENDED, self.name, opened.state)
             self._added += len(numbers)
             return numbers
 
@@ -242,6 +257,7 @@ class Job:
         return existed
 
     def _note_function(self, call: Call[Any]) -> Call[Any]:
+        """Remember the function of a call, so that its results can be decoded. Return the call unchanged."""
         if function := function_of(call.kind):
             self._functions[function.kind] = function
         return call
@@ -255,16 +271,16 @@ class Job:
 
     def _upload(self, first: int, tasks: Iterable[NewTask]) -> range:
         """Add tasks in several requests, numbered from ``first``, and return their numbers."""
-        end = first
+        next_number = first
         for part in uploads.parts_of(tasks):
             try:
-                self._post("tasks", {"first": end, "tasks": part})
+                self._post("tasks", {"first": next_number, "tasks": part})
             except Conflict:
                 # An earlier version of this package may have added the same tasks in another encoding.
-                if not any(self._accepts(end, form) for form in uploads.earlier_forms(part)):
+                if not any(self._accepts(next_number, form) for form in uploads.earlier_forms(part)):
                     raise
-            end += len(part)
-        return range(first, end)
+            next_number += len(part)
+        return range(first, next_number)
 
     def _accepts(self, first: int, tasks: list[NewTask]) -> bool:
         """Send tasks, and return false if the job has other ones with these numbers."""
@@ -322,7 +338,7 @@ class Job:
             raise TenureError(f"the job `{self.name}` has ended before it had all its tasks", code="ended", hint=hint)
 
     def _prepare_wait(self) -> None:
-        """Fetch the id of the job, and refuse a wait that only this handle could end."""
+        """Fetch the id of the job, and refuse to wait for a job that this handle has opened but not closed."""
         if self._id is None:
             self.status()
         if self._signature and self._is_open:

@@ -1,4 +1,8 @@
 //! `tenure node ls` and `tenure members`: the nodes, as the contacted node sees them.
+//!
+//! The module `fleet` has the filters that the lists of nodes and workers share. Its `RowSelection` holds the rows that
+//! remain, and may shorten a long list for a person at a terminal. A `Document<Member>` is a parsed row together with
+//! its original JSON.
 
 mod watch;
 
@@ -56,6 +60,8 @@ fn show(selection: &RowSelection<'_, Document<Member>>, output: &Output) {
     selection.show("node", output, |members| show_rows(members, output));
 }
 
+/// Prints the rows in the chosen format. A table is followed by notes about drained nodes, and about nodes on which a
+/// task type keeps failing.
 fn show_rows(members: &[&Document<Member>], output: &Output) {
     match output.format() {
         Format::Json | Format::Jsonl => members.iter().for_each(|member| output.json(member)),
@@ -90,6 +96,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                         member.node.clone(),
                         or_dash(member.build.as_ref()),
                         or_dash(member.link.as_ref()),
+                        // The outer `None` means unknown, and the inner one that the node serves no HTTP.
                         or_dash(member.http.clone().flatten()),
                         role,
                         output.paint(paint, &format!("{} {state}", output.symbol(symbol))),
@@ -116,6 +123,7 @@ fn show_rows(members: &[&Document<Member>], output: &Output) {
                 ));
             }
             for member in members {
+                // The outer `None` means that the node has no session, and the inner one that nothing fails there.
                 if let Some(Some(failing)) = &member.failing {
                     output.note(format!("{} {}", member.label, failure(failing)));
                 }

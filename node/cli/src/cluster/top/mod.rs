@@ -1,6 +1,10 @@
 //! `tenure top`: a view of the cluster that stays up to date.
 //!
-//! One future reads the cluster repeatedly, and another one draws. So the keyboard works even while no node responds.
+//! On a terminal, `follow` reads the cluster repeatedly, and sends updates to `live`, which draws them and handles the
+//! keyboard. So the keys work even while no node responds. Without a terminal, the view is printed once.
+//!
+//! Each read gives `NodeDocuments`, the nodes' JSON responses. They are parsed into a `ClusterSnapshot`, which is
+//! unrelated to the snapshots of the log. The `TopView` turns that into lines, and holds the user's selection.
 
 mod snapshot;
 mod view;
@@ -69,16 +73,17 @@ pub(crate) async fn run(frame: &CommandFrame) -> Result<Exit, Diagnostic> {
 
 /// Shows the view until the user ends it.
 async fn live(first: ClusterSnapshot, cluster: Cluster, output: &Output) -> Result<Exit, Diagnostic> {
-    let broken = |error: io::Error| Diagnostic::new(Code::Internal, format!("cannot use the terminal: {error}"));
+    let terminal_error =
+        |error: io::Error| Diagnostic::new(Code::Internal, format!("cannot use the terminal: {error}"));
     let mut interrupted = pin!(interrupted());
     let mut resized = signal(SignalKind::window_change()).ok();
     let (sender, mut incoming) = mpsc::channel(16);
     let mut following = pin!(follow(cluster.clone().also(first.addresses()), sender.clone()));
     let mut view = TopView::new(first);
-    let screen = LiveScreen::open().map_err(broken)?;
+    let screen = LiveScreen::open().map_err(terminal_error)?;
     let mut keys = live_screen::keys();
     loop {
-        screen.draw(&view.lines(Some(live_screen::rows()), output)).map_err(broken)?;
+        screen.draw(&view.lines(Some(live_screen::rows()), output)).map_err(terminal_error)?;
         let key = tokio::select! {
             exit = &mut interrupted => return Ok(exit),
             never = &mut following => match never {},
@@ -91,6 +96,7 @@ async fn live(first: ClusterSnapshot, cluster: Cluster, output: &Output) -> Resu
         };
         match key {
             None | Some(KeyPress::Char('q')) => return Ok(Exit::OK),
+            // Enter asks the cluster to explain the state of the selected task.
             Some(KeyPress::Enter) if !view.is_explaining() => {
                 if let Some(task) = view.selected().and_then(|task| parse::task(task).ok()) {
                     let nodes = cluster.clone().also(view.snapshot().addresses());
@@ -112,6 +118,7 @@ async fn follow(mut cluster: Cluster, updates: mpsc::Sender<ViewUpdate>) -> Infa
                 if cluster.nodes().len() < NODES_MAX {
                     cluster = cluster.also(snapshot.addresses());
                 }
+                // A large cluster is read less often.
                 pause = fleet::pause(PAUSE, snapshot.members.len());
                 ViewUpdate::Snapshot(Box::new(snapshot))
             }
@@ -120,6 +127,7 @@ async fn follow(mut cluster: Cluster, updates: mpsc::Sender<ViewUpdate>) -> Infa
         let epoch = if let ViewUpdate::Snapshot(snapshot) = &next { Some(snapshot.status.epoch) } else { None };
         // Sending cannot fail, because `live` holds the receiver for as long as it polls this future.
         let _ = updates.send(next).await;
+        // The age of an epoch needs a separate request, so it is fetched only once for each epoch.
         if let Some(epoch) = epoch.filter(|_| epoch != known_epoch) {
             known_epoch = Some(epoch);
             if let Some(age) = epoch_age(&cluster, epoch).await {

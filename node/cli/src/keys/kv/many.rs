@@ -1,4 +1,4 @@
-//! Subcommands for many keys: listing them, and changing them in one transaction.
+//! The subcommands of `tenure kv` for many keys: listing them, and changing them in one transaction.
 
 use std::path::Path;
 
@@ -38,13 +38,16 @@ pub(super) async fn list(args: Ls, frame: &CommandFrame) -> Result<Exit, Diagnos
     let has_values = matches!(output.format(), Format::Wide | Format::Json | Format::Jsonl);
     // Without `-o wide`, a table has only the names.
     let columns: &[&str] = if has_values { &["KEY", "REVISION", "SESSION", "VALUE"] } else { &[] };
+    // The list is printed page by page. In JSON, its rows are in the field `keys`.
     let mut list = output.list("keys", columns);
     let (cluster, prefix, after) = (frame.cluster()?, Some(args.prefix), Some(args.after));
     let query = KeysQuery { prefix, after, keys_only: !has_values, ..KeysQuery::default() };
     let mut pages = cluster.pages(kv::LIST.rows(), query, args.limit);
     while let Some(page) = pages.next().await? {
+        // The two closures give the name of a key, and its cells in a table.
         list.page(&page.keys, |key| &key.key, |key| row(key));
     }
+    // The JSON document has no other fields.
     list.end(json!({}));
     Ok(Exit::OK)
 }
@@ -71,10 +74,12 @@ fn level_row(entry: &LevelEntry) -> Vec<String> {
 
 /// Carries out a transaction from a file. Exits with 6 if the conditions did not hold.
 pub(super) async fn transact(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
+    // The source is always the file, never a value on the command line.
     let source = ByteSource::of(None, Some(file), ShortForms::None).expect("a file was named");
     let body = source.read_within(api::types::BODY_MAX)?;
     let request =
         kv::TRANSACT.at(()).bytes(parse::text_of_file(&body).into_owned()).header("content-type", "application/json");
+    // The random key is an idempotency key, which lets the client retry the request safely.
     let response: Document<TransactionAnswer<Value>> =
         frame.cluster()?.send(request.with_random_key()).await?.json()?;
     let conditions_held = response.held;
@@ -82,8 +87,8 @@ pub(super) async fn transact(file: &Path, frame: &CommandFrame) -> Result<Exit, 
         Format::Json | Format::Jsonl => frame.output.json(response),
         Format::Name => frame.output.line(response.revision.to_string()),
         Format::Table | Format::Wide => {
-            let held = if conditions_held { "the conditions held" } else { "a condition did not hold" };
-            frame.output.line(format!("{held}; revision {}", response.revision));
+            let verdict = if conditions_held { "the conditions held" } else { "a condition did not hold" };
+            frame.output.line(format!("{verdict}; revision {}", response.revision));
             response.results.iter().for_each(|result| frame.output.line(escaping::json(&result.to_string())));
         }
     }

@@ -11,6 +11,10 @@
 //! each line of the `Input`. The `Collector` waits for these tasks through the `ResultWaiter`, and passes their results
 //! to the `LinePrinter` in order. The `PrintBacklog` holds the submitter back if it gets too far ahead.
 //!
+//! The run opens a session (`WaitingSession`), and attaches its tasks to it. That is how the nodes notice that the run
+//! was killed. A task is *open* from its submission until the run has its result. The run then *acknowledges* the task,
+//! which tells the cluster that the result has been delivered.
+//!
 //! # Invariants
 //!
 //! * A line becomes one task, even if its submission is repeated. The idempotency key of the task names the session of
@@ -176,6 +180,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let hook = args.hook.task_for(&task, &args.input.command_options)?;
     let input = Input::open(args.input, &frame.output)?;
     let task = NewTask { kind: input.kind().into(), on_failure: hook.map(Box::new), ..task };
+    // `settings` is the template for the task of each line: the user's options, with the defaults of `map`.
     let mut settings = settings(task, &frame.output)?;
     if is_dry_run {
         return input.dry_run();
@@ -198,21 +203,25 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let base_cluster = frame.cluster()?;
     // If this process is itself the command of a task, its worker learns that it waits for other tasks.
     let mut waiting = WaitGuard::begin();
-    // Only here is an unreachable cluster an error. Later, the run waits for it.
+    // Find out which optional fields of a command the cluster's workers accept. Only here is an unreachable cluster an
+    // error. Later, the run waits for it.
     let input = match KnownFields::of(&base_cluster).await {
         Err(error) if error.code == Code::Unreachable => return Err(error),
-        // JSON output shows only the part of a large output that is in the result, so it needs the full-size results.
+        // In a short result, a large stdout is cut to its last lines, because it is also stored as a file. JSON output
+        // prints only what is in the result, so it needs results of the full size.
         Ok(known) if known.short_result && !frame.output.is_json() => input.with_short_results(),
         _ => input,
     };
     let output = frame.output.clone();
     // The run waits for a cluster without a quorum for at least as long as its tasks survive an outage.
     let timeout = TIMEOUT + Duration::from_millis(settings.survive_outage_ms.unwrap_or_default());
+    // A `patient` client retries until its timeout, even if every node refuses the connection. `noting` tells the user
+    // when no node has responded for some seconds.
     let cluster = base_cluster.clone().timeout(timeout).patient().noting(move |note| output.note(note));
     let printer = LinePrinter::new(&args.results, frame, Some(timeout))?;
     let quota = base_cluster.clone().timeout(QUOTA_TIMEOUT).fetch(status::QUOTA.at(())).await;
-    // `watched` is a client without the long timeout, for reading the progress.
-    let (watched, progress) = (base_cluster.clone(), RefCell::new(None));
+    // `side_client` serves the background work. It reads the progress without the long timeout.
+    let (side_client, progress) = (base_cluster.clone(), RefCell::new(None));
     let submitter = LineSubmitter {
         presence: WaitingSession::new(base_cluster, "map", timeout).for_task(&settings),
         uploader: Uploader::new(cluster.clone(), None, input.packed(), &frame.output),
@@ -223,14 +232,15 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         shortage: QuotaNotes::new(frame.output.clone()),
         stopping: CancellationToken::new(),
     };
-    let mut read = input.read();
-    let (tasks, recorded) = mpsc::unbounded_channel();
+    let mut input_items = input.read();
+    // This channel carries each submitted line, with the id of its task, from the submitter to the collector.
+    let (recorded_sender, recorded) = mpsc::unbounded_channel();
     // Submit the lines and print their results concurrently, until the work is done, a signal arrives or the timeout
     // expires. Then cancel any unfinished tasks, and send the last acknowledgements.
     let ended = {
-        let mut submit = pin!(submitter.submit_all(&mut read, tasks).fuse());
+        let mut submit = pin!(submitter.submit_all(&mut input_items, recorded_sender).fuse());
         let folder = printer.folder.as_ref().map(|folder| folder.path.clone());
-        let acknowledgements = Acknowledgements::new(watched.clone().timeout(timeout).patient(), folder);
+        let acknowledgements = Acknowledgements::new(side_client.clone().timeout(timeout).patient(), folder);
         let waiter =
             ResultWaiter { submitter: &submitter, printer: &printer, ends: EndWatcher::new(cluster), acknowledgements };
         let (waits, output) = (FuturesUnordered::new(), &frame.output);
@@ -243,23 +253,28 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
             copied: CopiedPrefix::default(),
             failures_left: args.max_failures.map(NonZeroU64::get),
         };
-        let both = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
+        let submit_and_print = async { tokio::try_join!(&mut submit, collector.print_all(&progress)).map(drop) };
         let mut interrupts = Interrupts::listen();
         // A Ctrl-C after the first signal ends the process even during the clean-up. `unread` resolves when the reader
         // of stdout has closed the pipe.
         exit_if_insisted();
         let ended = tokio::select! {
-            result = both => MapEnd::Finished(result),
+            result = submit_and_print => MapEnd::Finished(result),
             exit = interrupts.next() => MapEnd::Interrupted(exit),
             exit = unread() => MapEnd::Interrupted(exit),
             () = expiry(frame.timeout) => MapEnd::Expired,
-            () = progress::follow(watched, &submitter.open, &progress, &frame.output) => unreachable!("it never ends"),
+            // These three run in the background. They read the progress, tell this process's own worker (if any) which
+            // task it waits for, and send acknowledgements.
+            () = progress::follow(side_client, &submitter.open, &progress, &frame.output) => {
+                unreachable!("it never ends")
+            }
             () = progress::name_first(&submitter.open, &mut waiting) => unreachable!("it never ends"),
             () = waiter.acknowledgements.keep_sending() => unreachable!("it never ends"),
         };
         let clean_up = async {
             if !matches!(ended, MapEnd::Finished(Ok(()))) {
-                collector.stop(submit, !matches!(ended, MapEnd::Interrupted(Exit::UNREAD))).await;
+                let is_stdout_open = !matches!(ended, MapEnd::Interrupted(Exit::UNREAD));
+                collector.stop(submit, is_stdout_open).await;
             }
             waiter.acknowledgements.finish().await;
         };
@@ -271,7 +286,9 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         ended
     };
     submitter.presence.end().await;
-    printer.warn_of_other_files(1);
+    // Warn if the results directory also has files of other runs.
+    let first_line = 1;
+    printer.warn_of_other_files(first_line);
     match ended {
         MapEnd::Finished(Ok(())) => Ok(counts.finish(&frame.output)),
         MapEnd::Finished(Err(error)) => Err(counts.add_to_error(error)),

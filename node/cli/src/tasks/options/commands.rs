@@ -1,6 +1,12 @@
 //! The flags for commands that `submit`, `map` and `schedule add` have in common.
 //!
 //! A *command* here is the program that a task runs. These flags become parts of the task's input, an `ExecPayload`.
+//!
+//! The payload is built in two stages: `order` needs only the command line, and `complete` adds what depends on the
+//! task and the cluster. A `Word` is an `OsString` that can be written as JSON.
+//!
+//! A payload names its working directory in one of two ways. A `folder` is required, so the command runs only on a node
+//! that has it. A `preferred_folder` is used if the node has it.
 
 use std::collections::BTreeMap;
 use std::ffi::{OsStr, OsString};
@@ -50,6 +56,7 @@ impl CommandOptions {
         knows_preferred_folder: bool,
     ) -> Result<ExecPayload, Diagnostic> {
         let program = command.first().map(Path::new);
+        // `./backup.sh` and `bin/backup` depend on the working directory. `tar` and `/bin/tar` do not.
         let is_in_directory = program.is_some_and(|program| program.is_relative() && program.components().count() > 1);
         let payload =
             ExecPayload { command: command.into_iter().map(Word).collect(), env: self.env(), ..ExecPayload::default() };
@@ -79,15 +86,16 @@ impl CommandOptions {
         self.folder.is_some().then(|| self.folder()).transpose()
     }
 
-    /// Returns the named variables. Of two values for one name, the last one counts, as in a shell.
+    /// Returns the variables of `--env`. Of two values for one name, the last one counts, as in a shell.
     pub(crate) fn env(&self) -> BTreeMap<String, Word> {
         self.env.iter().cloned().collect_tree()
     }
 
-    /// Returns the variables including the exported ones, for a task that requests these resources.
+    /// Returns the variables of `--env`. With `--export-all`, it adds the variables of this process that are also valid
+    /// on another machine, which depends on the resources that the task requests.
     pub(crate) fn whole_env(&self, resources: &BTreeMap<String, u64>) -> BTreeMap<String, Word> {
-        let own = self.export_all.then(std::env::vars_os).into_iter().flatten();
-        exported::portable(own, resources).chain(self.env.iter().cloned()).collect_tree()
+        let process_env = self.export_all.then(std::env::vars_os).into_iter().flatten();
+        exported::portable(process_env, resources).chain(self.env.iter().cloned()).collect_tree()
     }
 }
 
@@ -124,6 +132,7 @@ pub(crate) fn real_folder(Word(folder): &Word) -> Option<Word> {
     (real != Path::new(folder)).then(|| Word(real.into()))
 }
 
+/// Parses a value of `--env`: `NAME=VALUE`, or `NAME` alone for its value in this process.
 fn variable(text: &OsStr) -> Result<(String, Word), String> {
     let mut parts = text.as_bytes().splitn(2, |byte| *byte == b'=').map(OsStr::from_bytes);
     let name = parts.next().and_then(OsStr::to_str).filter(|name| !name.is_empty()).ok_or("use NAME=VALUE or NAME")?;

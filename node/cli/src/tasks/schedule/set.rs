@@ -1,4 +1,10 @@
 //! `tenure schedule set`: changes some settings of a schedule.
+//!
+//! The request has only the settings to `set` and to `clear`, and the node merges them into the stored schedule. The
+//! command reads the schedule first, because some defaults depend on it, and so that it can print what has changed.
+//!
+//! Most flags are shared with `schedule add`. `Choices` has the options of the schedule and of its task.
+//! `CommandOptions` has the directory, the environment and the files of a task that runs a command.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -77,6 +83,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     show(&new, frame);
     let changes = changes::shown(&old, &new);
     changes.iter().for_each(|change| frame.output.note(format!("changed {change}")));
+    // `--send` replaces the whole list of sent paths, which may surprise a user who wanted to add one.
     let dropped = Vec::from_iter(old.send.iter().filter(|name| !new.send.contains(name)).cloned());
     if !dropped.is_empty() && !args.command_options.files.send.is_empty() {
         let (name, dropped) = (&args.name, listed(&dropped));
@@ -120,14 +127,14 @@ impl Args {
         if !options.files.returned.is_empty() && old.returned.is_empty() && has_default_keep {
             set.options.get_or_insert_default().keep_ms.get_or_insert(millis(RETURNED_KEEP));
         }
+        // The variables of `--env`, and with `--export-all` also the variables of this process.
         let env = options.whole_env(&self.choices.options.task()?.resources);
         // A schedule of another task type needs a complete new payload. One that already runs a command gets only the
         // parts that change.
         if has_command && old.kind != exec::KIND {
-            let task = command_task(
-                &files.add_to(exec::ExecPayload { env, ..options.order(self.command.clone(), true)? }),
-                &Default::default(),
-            );
+            let knows_preferred_folder = true;
+            let payload = exec::ExecPayload { env, ..options.order(self.command.clone(), knows_preferred_folder)? };
+            let task = command_task(&files.add_to(payload), &Default::default());
             (set.kind, set.payload) = (Some(task.kind), task.payload);
         } else if has_command || *options != CommandOptions::default() {
             let (command, folder) =
@@ -143,6 +150,7 @@ impl Args {
 impl Choices {
     /// Returns the settings for the flags that this command shares with `schedule add`.
     fn settings(&self) -> Result<ScheduleSettings, Diagnostic> {
+        // Convert the flags as `schedule add` would, and then pick the settings out of the result.
         let NewSchedule { overlap, missed, task, on_failure, .. } =
             self.schedule(self.options.task()?, &CommandOptions::default())?;
         if task.start_at.is_some() {
@@ -183,7 +191,7 @@ impl Choices {
 fn without_default(flag: clap::Arg) -> clap::Arg {
     let help = flag.get_help().map(ToString::to_string).unwrap_or_default();
     match help.split_once(" [default: ") {
-        // A new hook replaces the old one, so it has the defaults.
+        // The flags of the hook keep their defaults, because a new hook replaces the old one as a whole.
         Some((text, _)) if !flag.get_id().as_str().starts_with("on_failure") => flag.help(text.to_owned()),
         _ => flag,
     }

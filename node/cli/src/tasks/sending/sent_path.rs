@@ -2,6 +2,11 @@
 //!
 //! `--send PATH` packs the path into a tar file, the *archive*, which is uploaded and then unpacked in the directory of
 //! the command on its worker. An `UnreadPath` only has the name. Its `pack` reads the files, and returns a `SentPath`.
+//!
+//! A relative path such as `data/a.csv` arrives under the same name. A path outside the current directory, such as
+//! `/tmp/a.csv`, is *renamed* to its last part, `a.csv`. Two paths may therefore collide, which `check_apart` detects.
+//!
+//! This archive is unrelated to the archive of finished tasks. A `Word` is an `OsString` that can be written as JSON.
 
 use std::fs;
 use std::io::{self, ErrorKind, Write};
@@ -25,7 +30,7 @@ pub(crate) struct UnreadPath {
     /// The name under which it arrives, unless that is the path itself.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     other_name: Option<Word>,
-    /// True if its archive replaces the earlier version of the name as a whole.
+    /// True if its archive replaces, as a whole, the file or directory that was sent under this name before.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) replaces: bool,
 }
@@ -79,15 +84,15 @@ impl UnreadPath {
 
     /// Returns an error if this path and another one bring different files under one name.
     pub(crate) fn check_apart(&self, other: &Self) -> Result<(), Diagnostic> {
-        for (renamed, rival) in [(self, other), (other, self)] {
+        for (renamed, competitor) in [(self, other), (other, self)] {
             if renamed.other_name.is_none() {
                 continue;
             }
             let name = renamed.name();
-            let Some(rival_path) = rival.origin_of(&name) else { continue };
+            let Some(competing_path) = competitor.origin_of(&name) else { continue };
             // The other path brings a file under this name, and it is not the same file.
-            if identity(&rival_path).is_some_and(|rival_path| Some(rival_path) != identity(renamed.path())) {
-                let (first, second, name) = (shown(&rival_path), shown(renamed.path()), shown(name));
+            if device_and_inode(&competing_path).is_some_and(|file| Some(file) != device_and_inode(renamed.path())) {
+                let (first, second, name) = (shown(&competing_path), shown(renamed.path()), shown(name));
                 return Err(usage(format!("`{first}` and `{second}` would both arrive as `{name}`")).hint(
                     "a path outside the current directory keeps only its last part; send a link with another name",
                 ));
@@ -100,9 +105,12 @@ impl UnreadPath {
     /// there.
     fn origin_of(&self, name: &Path) -> Option<PathBuf> {
         let own = self.name();
+        // Without a renaming, the name on the worker is also the local path. The two overlap if one of them contains
+        // the other, like `data` and `data/a.csv`.
         if self.other_name.is_none() {
             return (own.starts_with(name) || name.starts_with(&own)).then(|| name.to_owned());
         }
+        // If `/tmp/data` arrives as `data`, then `data/a.csv` comes from `/tmp/data/a.csv`.
         let below = name.strip_prefix(own).ok()?;
         Some(self.path().iter().chain(below).collect())
     }
@@ -132,8 +140,9 @@ impl UnreadPath {
         Ok(SentPath { source: self, bytes: archive.bytes(), sha256: archive.finish(), times })
     }
 
-    /// Returns the modification time that goes into the command's input instead of the archive, which is the case for a
-    /// single file. A retry does not rewrite these times in the input, so a replacement keeps its time in the archive.
+    /// Returns the modification time of a single file, which goes into the command's input instead of the archive. A
+    /// file that `replaces` an earlier version keeps its time in the archive, because a retry with new files does not
+    /// update the times in the input.
     fn time_for_input(&self, listing: &PackList) -> Option<u64> {
         listing.time_of_sole_file().filter(|_| !self.replaces)
     }
@@ -154,6 +163,7 @@ impl SentPath {
         &self.source
     }
 
+    /// Returns the description of this path that goes into the command's input.
     pub(super) fn sent_name(&self) -> SentName {
         let name = Some(self.source.name()).filter(|name| !name.as_os_str().is_empty());
         let modified_ns = if let Times::Input(time) = self.times { Some(time) } else { None };
@@ -163,7 +173,7 @@ impl SentPath {
 }
 
 /// Returns the device and the inode of a file.
-fn identity(path: &Path) -> Option<(u64, u64)> {
+fn device_and_inode(path: &Path) -> Option<(u64, u64)> {
     fs::metadata(path).ok().map(|found| (found.dev(), found.ino()))
 }
 

@@ -1,5 +1,9 @@
 //! `tenure task logs`: the output of a task, also while it runs.
 //!
+//! The user names a task directly, or through its job or its schedule (`LogSubject`). Each attempt of the task has its
+//! own log, which is what it has printed. A `LogReader` opens a `LogCursor` on one such log, and the cursor returns it
+//! in `LogPart`s.
+//!
 //! # Invariants
 //!
 //! * The output is printed unchanged and once, even if the contacted node is lost meanwhile.
@@ -62,22 +66,26 @@ pub(crate) async fn run(
     Args { task, job, number, schedule, reading }: Args,
     frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
-    let member = job.map(|job| LogSubject::Job(job, number));
-    let source = task.map(LogSubject::Task).or(member).or(schedule.map(LogSubject::Schedule));
-    print(source.expect("clap asks for one of them"), reading, frame).await
+    let job_task = job.map(|job| LogSubject::Job(job, number));
+    let subject = task.map(LogSubject::Task).or(job_task).or(schedule.map(LogSubject::Schedule));
+    print(subject.expect("clap asks for one of them"), reading, frame).await
 }
 
 /// Prints the output of a task. Ends early if the reader closes the pipe.
-pub(crate) async fn print(source: LogSubject, reading: LogSelection, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
+pub(crate) async fn print(
+    subject: LogSubject,
+    reading: LogSelection,
+    frame: &CommandFrame,
+) -> Result<Exit, Diagnostic> {
     tokio::select! {
-        result = print_attempts(source, reading, frame) => result.map(|()| Exit::OK),
+        result = print_attempts(subject, reading, frame) => result.map(|()| Exit::OK),
         exit = unread() => Ok(exit),
     }
 }
 
-async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &CommandFrame) -> Result<(), Diagnostic> {
+async fn print_attempts(subject: LogSubject, reading: LogSelection, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
-    let task = source.task(&cluster, output).await?;
+    let task = subject.task(&cluster, output).await?;
     let (last_attempt, is_following) = match cluster.fetch(task::GET.at(&task)).await {
         // The task's record has expired. With the attempt number 0, the node looks up the last attempt in the history.
         Err(error) if error.code == Code::NotFound => (0, false),
@@ -94,16 +102,19 @@ async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &Comma
         _ => 0,
     };
     if !is_following {
-        return print_log(reader.log(first_attempt, offset), output, false).await;
+        return print_log(reader.log(first_attempt, offset), output, is_following).await;
     }
+    // `first_attempt` is 0 if the task has not started yet; attempts are numbered from 1.
     for number in first_attempt.max(1).. {
+        // This waits for the attempt, and returns false if the task has ended without it.
         if !reader.begins(number).await? {
             break;
         }
         if number > first_attempt.max(1) {
             output.note(format!("{task}#{number} begins"));
         }
-        print_log(reader.log(number, std::mem::take(&mut offset)).until_end(), output, true).await?;
+        // The offset from `--tail` applies only to the first log. Later ones are printed from their start.
+        print_log(reader.log(number, std::mem::take(&mut offset)).until_end(), output, is_following).await?;
         if reading.attempt.is_some() {
             break;
         }
@@ -111,6 +122,8 @@ async fn print_attempts(source: LogSubject, reading: LogSelection, frame: &Comma
     Ok(())
 }
 
+/// Prints the log of one attempt. A log that was removed is an error, or only a warning if `is_following`, because
+/// later attempts may still have theirs.
 async fn print_log(mut log: LogCursor<'_>, output: &Output, is_following: bool) -> Result<(), Diagnostic> {
     while let Some(LogPart { attempt, offset, gap, is_removed, bytes }) = log.next().await? {
         if is_removed {

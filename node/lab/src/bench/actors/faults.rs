@@ -3,6 +3,10 @@
 //! `kills` measures how long an actor is unavailable after a crash of its node. `rolling_restarts` restarts the nodes
 //! gracefully, one after another, and counts the calls that fail meanwhile. A `Rig` is the benchmark's cluster of
 //! processes, with a client.
+//!
+//! The actors are counters, which are identified by a number below `ACTORS`. `call` calls one of them, and `hosted_by`
+//! waits until a node hosts one and returns its number. Nodes are identified by their index, and `rig.own_mut()` gives
+//! access to their processes. A `Figure` is one measured value in the benchmark's report.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -67,6 +71,7 @@ pub(super) async fn rolling_restarts(rig: &mut Rig, rounds: u32, output: &Output
     ])
 }
 
+/// Restarts each node once, while `CALLERS` tasks keep calling random actors.
 async fn rolling_restart(rig: &mut Rig) -> Result<CallOutcomes, Diagnostic> {
     let is_done = Arc::new(AtomicBool::new(false));
     let callers: JoinSet<_> = (0..CALLERS).map(|_| keep_calling(rig.client.clone(), is_done.clone())).collect();
@@ -105,6 +110,7 @@ async fn stop(rig: &mut Rig, index: usize) -> Result<(), Diagnostic> {
 
 /// Restarts a node that has ended, and waits until it hosts actors.
 async fn bring_back(rig: &mut Rig, index: usize) -> Result<(), Diagnostic> {
+    // `mend` restarts every node that has ended, and waits until the cluster is complete and idle.
     rig.mend().await?;
     hosted_by(rig, index).await.map(drop)
 }

@@ -4,6 +4,14 @@
 //! A `Way` is one way to guard the side effect of the task. Each attempt runs a shell script that appends its progress
 //! to a *journal* file, which the demo follows. The first attempt cannot end until the *gate* file exists, so the demo
 //! has time to freeze its worker before the result is reported.
+//!
+//! There are two plots. In `delayed`, the worker is frozen after the side effect but before it reports its result, so a
+//! second attempt runs on another node. In `reported`, it is frozen after the report, so nothing runs again. Both
+//! return a `Story` with the number of side effects that have occurred.
+//!
+//! The script logs `BEGINS`, takes a lock (`LOCKS`), causes the side effect, and logs `UNLOCKS` just before it releases
+//! the lock. It logs `ENDS` after the gate. Nodes are identified by their index in `Processes`, whose `https()` returns
+//! their plain HTTP addresses.
 
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
@@ -65,14 +73,15 @@ impl<'a> StoryCluster<'a> {
             )
         };
         self.screen.event(Paint::Good, "⊘", &words);
-        self.report_outcome(way, &task, 0, way.lesson).await
+        let earlier_effects = 0;
+        self.report_outcome(way, &task, earlier_effects, way.lesson).await
     }
 
     /// Runs a task whose report reaches the quorum before its worker is frozen.
     pub(super) async fn reported(&mut self, way: &Way) -> Result<Story, Diagnostic> {
-        let before = self.effects(way).await?;
+        let earlier_effects = self.effects(way).await?;
         self.introduce(way, " (now frozen after the report)");
-        // The gate file already exists.
+        // `delayed` has already created the gate file of this way, so the first attempt does not wait.
         let task = self.submit(way, "reported").await?;
         let first_worker = self.await_grant(&task, 1).await?;
         self.await_journal(&task, 1, UNLOCKS, way).await?;
@@ -92,19 +101,20 @@ impl<'a> StoryCluster<'a> {
         self.report_outcome(
             way,
             &task,
-            before,
+            earlier_effects,
             "Result and effect were recorded before the freeze, so the task does not run again.",
         )
         .await
     }
 
-    fn introduce(&mut self, way: &Way, more: &str) {
+    fn introduce(&mut self, way: &Way, title_suffix: &str) {
         self.shown = self.journal(way).len();
         self.screen.line("");
-        self.screen.line(&format!("One task with one side effect, protected by {}{more}", way.title));
+        self.screen.line(&format!("One task with one side effect, protected by {}{title_suffix}", way.title));
         self.screen.line(&format!("  $ {}", way.effect));
     }
 
+    /// Submits the script as a task, and returns its id. `name` is the plot, and becomes part of the idempotency key.
     async fn submit(&self, way: &Way, name: &str) -> Result<String, Diagnostic> {
         let program = std::env::current_exe().map_err(|error| failed(format!("cannot find this program: {error}")))?;
         let file = |name| self.file(name, way).display().to_string();
@@ -187,6 +197,7 @@ impl<'a> StoryCluster<'a> {
         Ok(())
     }
 
+    /// Freezes the process of a node, and directs further requests to the other nodes.
     fn freeze(&mut self, index: usize, when: &str) {
         let words = format!("{} is frozen {when} — on purpose", self.processes.label(index));
         self.screen.event(Paint::Bad, "✕", &words);
@@ -231,13 +242,20 @@ impl<'a> StoryCluster<'a> {
         Ok(false)
     }
 
-    /// Returns the outcome of a task, and prints it. The effects that were there `before` do not count.
-    async fn report_outcome(&self, way: &Way, task: &str, before: usize, lesson: &str) -> Result<Story, Diagnostic> {
+    /// Returns the outcome of a task, and prints it. `earlier_effects` is the number of effects from earlier stories,
+    /// which do not count.
+    async fn report_outcome(
+        &self,
+        way: &Way,
+        task: &str,
+        earlier_effects: usize,
+        lesson: &str,
+    ) -> Result<Story, Diagnostic> {
         let journal: Vec<JournalLine> =
             self.journal(way).into_iter().filter(|line| line.attempt.split('#').next() == Some(task)).collect();
         let fences = |what| journal.iter().filter(move |line| line.what == what).map(|line| line.fence);
         let story = Story {
-            effects: self.effects(way).await?.saturating_sub(before),
+            effects: self.effects(way).await?.saturating_sub(earlier_effects),
             attempts: self.workers(task).await?.into_iter().zip(fences(BEGINS)).collect(),
             locks: fences(LOCKS).collect(),
         };
@@ -247,6 +265,7 @@ impl<'a> StoryCluster<'a> {
 
     /// Returns the number of effects: the lines of a file outside the cluster, or the value of a counter.
     async fn effects(&self, way: &Way) -> Result<usize, Diagnostic> {
+        // A command that writes to `TENURE_EFFECTS` changes the counter atomically with the task's result.
         if way.effect.contains("TENURE_EFFECTS") {
             let counter = self.cluster.fetch(rights::GET_COUNTER.at("lock-is-not-enough")).await?;
             return Ok(usize::try_from(counter.value).unwrap_or_default());
