@@ -55,7 +55,8 @@ pub(super) enum EnvelopeBody {
     /// Several whole messages of the data class, in order. Each needs credit of its own. Only a peer that has said that
     /// it reads this variant gets it (`Wire::takes_bundles`).
     Bundle(Vec<Bytes>),
-    /// Like [`EnvelopeBody::Credit`], for the application class. Only a peer that has sent messages of that class gets it.
+    /// Like [`EnvelopeBody::Credit`], for the application class. Only a peer that has sent messages of that class gets
+    /// it.
     ApplicationCredit(Total),
 }
 

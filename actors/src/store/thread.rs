@@ -6,10 +6,10 @@
 //!
 //! The thread takes everything in the queue as one commit. So a slow disk makes larger commits, not a longer queue.
 //! Events are passed on directly from this thread.
+//!
 //! A snapshot, or *image*, consists of chunks. `last` identifies it by its last log entry, and `place` is the index of
 //! a chunk. The chunks of a snapshot from another node are *staged*, that is, stored until a batch *installs* that
 //! snapshot.
-//!
 //!
 //! The node's own snapshot is written chunk by chunk, each in a commit together with the queued batches. A chunk costs
 //! several times as much as a small batch. So after each chunk there is a pause in which only batches are written. A

@@ -10,7 +10,7 @@
 //! *caller* is the process at the other end of an accepted connection. The *guard* wraps the socket, so that we notice
 //! its end and can close it at any time (see `stream.rs`). A *session* is ractor_cluster's actor for one connection,
 //! and is unrelated to the sessions of clients. A *gateway* is the actor that receives a process's messages from its
-//! peers. The `table` holds the links that are up.
+//! peers. The `table` holds the current link to each peer, even before that link is up.
 //!
 //! # Invariants
 //!
