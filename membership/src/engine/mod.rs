@@ -11,10 +11,10 @@
 //! * foca keeps only a sample of the members (`neighbours`), and the timers follow the size of the cluster (`pace`).
 //! * Voters relay probes (`relay`).
 //! * Absent members are forgotten and not learned again (`forgetting`).
+//!
 //! Every input enters through `Engine::step`. foca puts the packets, timers and notifications that it wants into
 //! `outbox`. After a call into foca, `process_foca_changes` updates the *view*, the member list that the application
 //! sees, and `flush` carries out the outbox. A *push-pull* is an exchange of member tables between two nodes.
-//!
 //!
 //! A *seed* is an address that the node contacts to join. A *row* is one member's state in foca's table or in a packet.
 //! An *item* is another fact that gossip carries, such as a node's tags. foca's table has only the sampled members, so

@@ -10,8 +10,9 @@
 //!
 //! The guardian is told when the lock expires, at the start and with each renewal, and watches the time itself. So it
 //! stops the command in time even if `tenure lock` is frozen.
-//! This file has both sides. `GuardedCommand` is used by the *parent*, the process that holds the lock, such as `tenure
-//! lock`. `run` and the functions after it run in the guardian.
+//!
+//! This file has both sides. `GuardedCommand` is used by the *parent*, the process that holds the lock, such as
+//! `tenure lock`. `run` and the functions after it run in the guardian.
 //!
 //! A node *watches* the processes of a session on its own machine, so that it can end the session as soon as they have
 //! all ended. A *sentinel* is a process that the node watches in place of many guardians (see `sentinel`). A *filter*

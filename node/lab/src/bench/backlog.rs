@@ -12,7 +12,7 @@
 //! | `restart` | from the start of a killed follower until it is ready and has applied all that was recorded before |
 //!
 //! The `Rig` is the cluster under test. Its `own` returns the node processes that the benchmark has started, and `mend`
-//! waits until the cluster is whole again after a kill.
+//! restarts the killed nodes and waits until the cluster is complete and idle.
 //!
 //! # Invariants
 //!

@@ -8,8 +8,8 @@
 //! The server may be writing: a log ends at its first incomplete record, and an incomplete snapshot is skipped in
 //! favour of the one before.
 //!
-//! A snapshot encodes the
-//! kind of a znode in the field that otherwise holds the session of an ephemeral znode, its *owner*.
+//! A snapshot encodes the kind of a znode in the field that otherwise holds the session of an ephemeral znode, its
+//! *owner*.
 
 use std::collections::HashMap;
 use std::fs::{self, File};

@@ -393,8 +393,8 @@ impl WorkerLink {
             Ok(result) => crate::compat::complete(&self.worker, result, |request| self.deliver(request, outage)).await,
             Err(failure) => self.deliver(workers::FAIL.request(&self.worker, failure), outage).await,
         };
-        // Success and `Fenced`, which means that the attempt was replaced, are final. After any other error, a short
-        // failure report without output is sent instead, so that the attempt still ends.
+        // Success and `Fenced`, which means that the attempt was replaced, are final. After any other error, the
+        // attempt must still end: it is handed back, or gets a short failure report without output.
         let error = match sent {
             Err(error) if error.code != Code::Fenced => error,
             judged => return judged,

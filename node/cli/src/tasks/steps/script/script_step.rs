@@ -4,8 +4,9 @@
 //! that module records the undo command, runs `make`, and stores the outcome. Requests are repeated while the cluster
 //! does not respond.
 //!
-//! `scope` identifies the attempt in which the script runs: its task, its number and its fencing token. The errors
-//! `is_too_early`, `is_unknown_path` and `is_unknown_field` all mean that the cluster is too old for a request.
+//! `scope` identifies the attempt in which the script runs: its task, its number and its fencing token. The functions
+//! `is_too_early`, `is_unknown_path` and `is_unknown_field` recognise the errors of a cluster that is too old for a
+//! request.
 
 use std::time::{Duration, Instant};
 
