@@ -3,9 +3,9 @@
 //!
 //! The file is only a hint: addresses to try at the next start. The links check the identity of each node, and the log
 //! determines whether this node is in a cluster.
+//!
 //! `keep_updated` runs beside the node. Whenever gossip reports a change, it lets `SavedMembers::update` compute the
 //! new list, and writes the file if the list differs.
-//!
 //!
 //! # Invariants
 //!

@@ -4,7 +4,6 @@
 //! `Files` is the node's service for files, and owns the `Driver`. It is also the machine's `Environment`, through
 //! which the machine reads facts such as the live peers and this node's role.
 //!
-//!
 //! Any thread may step the machine, which takes no longer than a lookup in memory or a pass over its ledger, the list
 //! of the files that are still needed. One task on the runtime of the files carries out the effects.
 

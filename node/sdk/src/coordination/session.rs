@@ -1,8 +1,8 @@
 //! Client sessions. A session owns keys and coordination primitives in the cluster, and they end with it.
+//!
 //! The client's state machine renews each session, and publishes its `Validity`: the time until which it is certainly
 //! valid, or the reason for its end. A `GuardPolicy` compares that with the clock, and returns the time of the next
 //! check or the loss. `GuardPolicy::SESSION` has no safety margin, and `GuardPolicy::WORK` stops work slightly earlier.
-//!
 //!
 //! # Invariants
 //!

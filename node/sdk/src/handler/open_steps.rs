@@ -9,16 +9,20 @@
 //! **turn** to return. The handler is **at rest** when it has reacted to the last outcome and only waits. Then the
 //! driver (`steps::driver`) gives the turn to the open step that has ended first. New work begins only when no open
 //! step has an outcome, so the loser of a race is dropped before it can run again.
+//!
 //! `enter` opens a step and gives it a ticket, which identifies it within the attempt. At rest, the driver calls `next`
 //! to choose what happens, and `proceed` to wake the chosen steps. `leave` removes a step when it returns.
 //!
 //! A deployment may have **added** a step in front of stored steps: the code was `a; b` when both were stored, and is
 //! `a; new; b` in this attempt. The added step has no outcome, or its outcome is newer than the outcomes of all steps
 //! behind it. It goes first whenever the next stored step in the order is one that the handler has not reached, because
-//! the handler may reach that step only through the added one. Otherwise the branches would finish in another order. A
-//! step that has lost a race in an earlier attempt is **held**: it may neither begin nor return, so that it loses again
-//! (see `races`). A handler may also keep a step's future without polling it, as a buffered stream does. A **roll
-//! call** finds such steps: it wakes the steps, and counts for each one the wake-ups that no poll has followed.
+//! the handler may reach that step only through the added one. Otherwise the branches would finish in another order.
+//!
+//! A step that has lost a race in an earlier attempt is **held**: it may not return, so that it loses again (see
+//! `races`). It may begin only if a busy handler has not reached the winner in time (see `begin_held`).
+//!
+//! A handler may also keep a step's future without polling it, as a buffered stream does. A **roll call** finds such
+//! steps: it wakes the steps, and counts for each one the wake-ups that no poll has followed.
 //!
 //! # Invariants
 //!

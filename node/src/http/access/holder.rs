@@ -3,10 +3,10 @@
 //! Suppose that a dashboard keeps a stream of events open, and an operator revokes its token. The [`TokenHolder`] of
 //! that token repeats the look-up in the background, learns of the revocation, and ends the stream. A token *ends* when
 //! it is revoked or expires.
+//!
 //! A look-up (`look_up`) asks the cluster first. If the cluster does not respond, two things can vouch for the token: a
 //! recent confirmation by the cluster (`remembered`), and the node's *own data*, which a stale read returns. The
 //! purpose of the request decides which of them is enough.
-//!
 //!
 //! # Invariants
 //!

@@ -3,6 +3,7 @@
 //! The state machine `ShardHost` makes the decisions. The driver in this file feeds it with requests from the links,
 //! changes of the granted shards, events of the actors and timers. It then carries out the host's orders: it starts and
 //! stops actors, passes messages to them, and sends responses.
+//!
 //! An *instance* is the running actor of one key. The nodes that host a kind form a *set*, in which each is a *member*
 //! through its session. A session's *holding* is the list of the shards that are granted to it. Before a shutdown, the
 //! host *quiesces*: it refuses new work, so that the running handlers can finish.

@@ -1,4 +1,5 @@
 //! The built-in task type `exec`, which runs a command on the node's machine.
+//!
 //! `tenure run` and `tenure map` submit such tasks. This file has their public payload, and the handler is in
 //! `handler`. Below, *session* always means a Unix session, not a session of the cluster.
 //!

@@ -1,8 +1,8 @@
 //! The directories in which a node keeps the stored outputs of commands, and the ends of the logs of failed attempts.
 //! The names of the files are their only index.
 //!
-//! There is one directory for each `OutputDir`: the node's own outputs, its copies for other nodes, spare files, and
-//! the logs of failed attempts.
+//! There is one directory for each `OutputDir`: the node's own outputs, its copies of other nodes' outputs and of
+//! uploads, spare files, and the logs of failed attempts.
 //!
 //! A *spare* file may be evicted when disk space is short. A *draft* is a file that is still being written, under a
 //! temporary name. `OutputDir::all_for` returns the directories in which a given file can be.
