@@ -143,7 +143,7 @@ impl Consensus {
     pub(super) fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Vec<Effect>) {
         let is_epoch_invalid = message.epoch() > EPOCH_MAX;
         if matches!(message, Message::PreVote { .. } | Message::Vote { .. } | Message::AppendReply(_)) {
-            // If the sender was removed from the cluster, tell it so, or it would keep asking for votes.
+            // A leader tells a sender that was removed from the cluster, which would otherwise keep asking for votes.
             self.answer_outsider(from, effects);
         }
         if !self.is_founded() || from == self.node || self.role == Role::Halted || is_epoch_invalid {

@@ -7,10 +7,10 @@
 //!
 //! An index is valid only for reads that came before the leader was asked. Reads that come while a request is pending
 //! wait for the next request. There is at most one pending request, for any number of reads.
+//!
 //! A read that fails is reported as `Effect::Dropped`, with a `Drop` as its reason. Every message is sent only `after`
 //! the disk write that makes this node's epoch and vote durable, if one is pending (`hard_pending`). `is_on(Bug::…)`
 //! marks a deliberate bug for the simulator, and is false in the product.
-//!
 //!
 //! # Invariants
 //!

@@ -8,6 +8,7 @@
 //! *depth* of a task is its nesting level. An *earmark* reserves free resources of a worker for a large waiting task,
 //! until enough have been *collected*. To *backfill* is to use earmarked resources and finish before their owner needs
 //! them. *Rivals* are tasks of different submitters or tenants.
+//!
 //! A pass works with these parts:
 //!
 //! * `Candidates` has the workers that may get tasks, less what this pass has granted. Its field `jobs` counts how many
@@ -18,7 +19,6 @@
 //!   turns for as long as this node is master.
 //! * `Overtaking` remembers the tasks that have found no worker, and makes earmarks for them, so that smaller tasks
 //!   cannot keep taking their resources.
-//!
 //!
 //! There are two further entry points: `place_earmarked` for the tasks that have collected their resources, and
 //! `place_incoming` for tasks that are granted in the same log entry that records them.
@@ -244,8 +244,7 @@ fn ready_queues<'a>(
     let (count, _) = ready.size_hint();
     let (mut queues, mut searches, mut number) = (Vec::with_capacity(count), WorkerSearches::new(count), 0);
     // The task classes of tenants with otherwise equal requirements are adjacent, and a pass visits only a limited
-    // number of such tenants. The last task class, and the number of tenants in a row whose task classes differ in
-    // nothing else.
+    // number of such tenants. `last` is the last task class, and `tenants` counts such tenants in a row.
     let (mut last, mut tenants): (Option<TaskClassRef<'_>>, usize) = (None, 0);
     // `last_visited_tenants` has the last visited tenant of each list that may have more tenants than one placement
     // visits. The next placement continues there.

@@ -1,4 +1,5 @@
 //! The routes `/v1/tasks/{id}/stdout`, `stderr` and `files`: the whole output of an ended command, through any node.
+//!
 //! A task's result holds only a limited amount of output. Longer output is in a file, which may be on another node. The
 //! route `files` returns the files that the command has returned. A client may ask for a section, with `offset` and
 //! `limit` or with the header `Range`.

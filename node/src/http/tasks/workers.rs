@@ -1,20 +1,22 @@
 //! The routes under `/v1/workers/{id}`, through which external workers fetch attempts and report their outcomes.
+//!
 //! An external worker polls for attempts, sends heartbeats while it runs them, and ends each with a *report*: a result,
 //! a failure or a suspension. The node holds these attempts on the worker's behalf (see `tasks/http_workers`), and the
 //! worker names each by its fencing token. Polls and heartbeats `renew` the worker's lease. Other requests `touch` the
-//! worker: they count as a sign of life, and fail unless it has registered at this node with the caller's token.
+//! worker: they count as a sign of life if it has registered at this node with the caller's token. Otherwise they fail,
+//! except that `complete`, `fail` and `suspend` may still return the log's decision.
 //!
 //! The node responds to a result when the log has accepted or refused it. If it came too late, the response is 409 with
 //! the reason. A repeated result gets the same response as the first one, from any node.
 //!
 //! A report that the node cannot read changes nothing, so the worker may send another one. If the worker polls instead,
 //! the attempt fails with the reason why its report was refused.
+//!
 //! `complete`, `fail` and `suspend` take the same steps. They pass the outcome to the held attempt (`finish`), which is
 //! possible only once, so `is_new` is false for a repeated report. They then wait for the log (`await_verdict`), and
 //! build the response (`recorded`). In between, `before_answer` may delay the response; see `recent_exchanges`.
 //!
 //! `admission::token()` is the token of the current request. `body::counted` refuses a body whose lists are too long.
-//!
 //!
 //! A worker needs a token that may submit tasks of its kinds, and that may make the changes of its effects.
 

@@ -3,7 +3,7 @@
 //!
 //! Each constant names the JSON fields of a request that contain a list or a map. `Count::new` takes the greatest
 //! number of entries, their description for the error message, and the error code. `together` also limits the sum over
-//! all such lists of one request. `Plain` stands for a value that contains no list or map with a limit of its own.
+//! all such lists of one request. `Plain` stands for a value from which the request's type parses no list or map.
 
 use api::diagnostic::Code::{Invalid, TooLarge, Usage};
 use api::types::{JobSetting, ScheduleSetting};
