@@ -7,10 +7,10 @@
 //! A certificate names its process in a URI, such as `tenure://photos/00000000000000a1?role=member`. After the
 //! handshake, a peer introduces itself in a hello message, and the link checks that claim against the URI
 //! ([`Stream::contradicts`]).
+//!
 //! The `Keyring` holds the current keys of the process, a `KeySet`. While the secret is being replaced, that set has
 //! several secrets: the first one issues the certificate, and all of them are trusted. The keyring also records the
 //! handshakes that fail because of a wrong clock (`date_failures`) or another secret (`secret_failures`).
-//!
 //!
 //! # Invariants
 //!

@@ -3,9 +3,9 @@
 //!
 //! An actor has a state, a [`Mailbox`] with its waiting messages ([`Letter`]), timers, and the stored [`Reply`] to each
 //! message that a caller may still ask for.
+//!
 //! An actor type is identified by the `SetId` of its set of shards. `once` is the idempotency key of a message. A *dead
 //! letter* is a message that has failed permanently.
-//!
 //!
 //! A letter is stored under its *place*, its sort key in the mailbox. The place equals the message's id, except for a
 //! replayed dead letter, which keeps its id but goes to the end of the mailbox.

@@ -1,10 +1,10 @@
 //! Catch-up of this node: it shows whether the node holds what the cluster has committed. An operator who replaces one
 //! machine after another must wait for this before the next replacement.
 //!
-//! The goal is the commit index in the first append that this process receives from a leader.
-//! A follower has caught up when it has applied the log up to that goal, has also applied an entry of the leader's own
-//! epoch, and has all of that on its disk. The second condition is necessary because a new leader may know a lower
-//! commit index than its predecessor did. A leader has caught up when it may run its master.
+//! The goal is the commit index in the first append that this process receives from a leader. A follower has caught up
+//! when it has applied the log up to that goal, has also applied an entry of the leader's own epoch, and has all of
+//! that on its disk. The second condition is necessary because a new leader may know a lower commit index than its
+//! predecessor did. A leader has caught up when it may run its master.
 //!
 //! # Invariants
 //!

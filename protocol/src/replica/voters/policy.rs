@@ -7,8 +7,9 @@
 //! Suppose that one of three voters is lost. The first step makes another member a learner. When that learner has
 //! caught up, a later step makes it a voter in place of the lost one. The code calls a position as a voter a `seat`.
 //!
-//! A node is *heard* if it has answered the leader lately, and *lost* if the leader has given it up. It is *excluded*
-//! or *preferred* if the roster says that it should not or should vote, and *barred* if it must never vote.
+//! A node is *heard* if it has answered the leader lately and accepts what it is sent, and *lost* if the leader has
+//! given it up. It is *excluded* or *preferred* if the roster says that it should not or should vote, and *barred* if
+//! it must not vote.
 //!
 //! `next` is the entry point. `Seats::of` sorts the nodes into voters that stay and nodes that are to get a vote.
 //! `Seats::voters` and `Seats::learners` derive the next configuration from that, and `why_stuck` explains why none is

@@ -6,6 +6,7 @@
 //! 2. A record with the default retention period (`keep`) is archived when that period ends, if the archive retains
 //!    tasks for longer.
 //! 3. The children of a workflow follow their parent.
+//!
 //! All three end in `evict`, which removes the record and queues it in `archive.leaving`. `sweep` then hands that queue
 //! to the *catalog*, the replicated list of the archive's bundles. The catalog is *backed up* if so much waits to be
 //! written to disk that no further record is archived.
@@ -13,7 +14,6 @@
 //! `Expire` is the command with which the master has expired records removed. A *team* is a prefix with a quota. A
 //! `Term` is the retention of an archived task: it is kept until `keep_until`, and deleted by `delete_by`, if that is
 //! set.
-//!
 //!
 //! # Invariants
 //!

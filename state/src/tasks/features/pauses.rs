@@ -5,8 +5,8 @@
 //!
 //! The master gets these orders together with the queues of waiting tasks, after each log entry. So it can skip the
 //! queues of paused kinds without looking at their tasks.
-//! A branch under `is_on(Bug::…)` is a deliberate bug for the simulator to find, and is never taken in the product.
 //!
+//! A branch under `is_on(Bug::…)` is a deliberate bug for the simulator to find, and is never taken in the product.
 //!
 //! # Invariants
 //!

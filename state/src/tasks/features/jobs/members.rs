@@ -2,8 +2,8 @@
 //!
 //! A member is a numbered position in a job, such as line 7 of `tenure map --job`. It points to its current task, which
 //! a retry replaces by a new one. The member's *phase* is the state of that task, except that a finished task counts as
-//! stopping while its last attempt may still run or while it is closing. When the phase changes, the job's counts
-//! change with it.
+//! stopping while its last attempt may still run or while it is closing, and a pending task counts as running
+//! while its last attempt is stopping. When the phase changes, the job's counts change with it.
 //!
 //! A `MemberKey` is the id of the job and the number of the member. `Tasks::settle` moves a task to the queue in which
 //! it belongs, for example so that its record can expire.

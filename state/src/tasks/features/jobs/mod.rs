@@ -3,9 +3,9 @@
 //! A client opens a job, adds its **members** in parts, and closes it. For example, `tenure map` adds one member for
 //! each line of its input. The job ends when all members have finished and their attempts have stopped. A retry gives a
 //! member a new task under the same number.
+//!
 //! The children of a workflow's step are also stored as a job. Such a job is *owned* by the workflow's task, and
 //! clients cannot change it. The *phase* of a member is the state of its task, as the job counts it.
-//!
 //!
 //! This file has the tables and their indexes.
 //!
@@ -223,8 +223,7 @@ impl Jobs {
 
     fn find(&self, job: &JobRef) -> Result<JobId, Refused> {
         // A client's job and the job of a workflow's step can have the same name. The client's job is meant, unless the
-        // request has the id of the other one.
-        // The other one is also found if no job of a client has the name.
+        // request has the id of the other one, or no job of a client has the name.
         let owned = self.owned.get(job.name.as_str()).copied();
         let named = owned.filter(|_| owned == job.id).or_else(|| self.names.get(job.name.as_str()).copied());
         let id = named.or(owned).ok_or(Refused::NotFound)?;

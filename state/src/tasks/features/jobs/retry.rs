@@ -4,9 +4,9 @@
 //! For example, if member 7 has failed as task t42, a retry submits a new task t90 and makes it member 7. A large retry
 //! is done in *portions*: the client repeats its request until the answer names no further member. `after` is the
 //! number of the last member that the earlier requests have handled, and zero in the first request.
+//!
 //! An `Allowance` has the limits from the rest of the state that decide how much a job may add. A `Step` is no step of
 //! a workflow, but the context in which the command is applied.
-//!
 //!
 //! # Invariants
 //!

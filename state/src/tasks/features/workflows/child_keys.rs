@@ -207,7 +207,6 @@ fn key_of_parent(record: &Record) -> ChildKey {
     record.options.child_key().unwrap_or_else(|| {
         // A root derives its key from the first task of its line: from that task's idempotency key, or else from its
         // id.
-        // The id and the idempotency key of this task, which apply unless it is a replay.
         let own = (record.id(), &record.spec().once_key);
         let first = record.options.resumes().filter(|_| !is_on(Bug::RenewsChildKeys));
         let (line, given) = first.map_or(own, |first| (first.task, &first.once_key));

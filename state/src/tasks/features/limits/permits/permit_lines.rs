@@ -1,8 +1,8 @@
 //! The order of the tasks that wait for permits: tenants take turns, and old tasks move up.
+//!
 //! Each limit has a *line*, the queue of the tasks that wait for its permits. A task stands in the lines of all its
 //! limits, whose names are `task.names`. It is *admitted* when it gets its permits. A task on *standby* was admitted
 //! but found no worker, and waits for one without its permits.
-//!
 //!
 //! Suppose that tenant A has 1,000 tasks in the line of a limit, and tenant B adds one. B's task should not wait for
 //! all of them. So each task gets a *turn*, a number that is one greater than both the turn of its tenant's last task

@@ -2,6 +2,7 @@
 //!
 //! Each limit has a *line*, the queue of the tasks that wait for its permits. A *key* is the `one_per` value of a task,
 //! which only one task may have at a time.
+//!
 //! A task on *standby* was admitted but found no worker, so it waits for one without its permits, and keeps its key.
 //! A task has the stage `Paused` if it has left the lines because its kind is paused or no worker can run it.
 //!
