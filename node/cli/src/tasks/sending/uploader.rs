@@ -189,8 +189,8 @@ impl Uploader {
             }
         }
         Err(Diagnostic::new(Code::Usage, format!("`{source}` has changed while it was being sent")).hint(
-            "repeat the command when nothing writes to it; if `map` returns files into it, add `--job NAME`, which \
-             sends all files first",
+            "repeat the command when nothing writes to it; if `map` returns files into it, use \
+             `tenure map --job NAME`, which sends all files first",
         ))
     }
 
