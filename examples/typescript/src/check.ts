@@ -7,10 +7,10 @@ import { type AddressInfo, connect, createServer, type Socket } from "node:net";
 import { describe, it, type TestContext } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { promisify } from "node:util";
-import { Client } from "./client.js";
-import { unwrap } from "./http.js";
-import type { tasks } from "./tasks.js";
-import { type Context, type Handlers, runWorker } from "./worker.js";
+import { Client } from "./client.ts";
+import { unwrap } from "./http.ts";
+import type { tasks } from "./tasks.ts";
+import { type Context, type Handlers, runWorker } from "./worker.ts";
 
 const nodes = process.env.TENURE_NODES?.split(",") ?? assert.fail("TENURE_NODES is not set");
 const queue = true;
@@ -41,7 +41,7 @@ function startWorker<Tasks extends Handlers>(test: TestContext, handlers: Tasks,
 
 /** Runs the example's worker as a process, and returns the process once it has started an attempt of this task. */
 async function startProcess(test: TestContext, task: string) {
-  const worker = spawn(process.execPath, [`${import.meta.dirname}/serve.js`], { stdio: ["ignore", "pipe", "inherit"] });
+  const worker = spawn(process.execPath, [`${import.meta.dirname}/serve.ts`], { stdio: ["ignore", "pipe", "inherit"] });
   test.after(() => worker.kill("SIGKILL"));
   let log = "";
   worker.stdout.on("data", (chunk: Buffer) => (log += chunk.toString()));
@@ -80,7 +80,7 @@ await describe("the TypeScript example", { concurrency: true, timeout: 120_000 }
     const coffee = await client.submit("brew", { drink: "coffee", seconds: 2 }, { queue });
     (await startProcess(test, coffee.id)).kill("SIGKILL");
     const successor = startProcess(test, coffee.id);
-    const { stdout } = await promisify(execFile)(process.execPath, [`${import.meta.dirname}/submit.js`]);
+    const { stdout } = await promisify(execFile)(process.execPath, [`${import.meta.dirname}/submit.ts`]);
     assert.match(stdout, /^Your tea is ready\.\ntask t\d+ failed: cannot divide by zero\n$/);
     await successor;
     assert.equal(await coffee.result(), "Your coffee is ready.");

@@ -2,8 +2,8 @@
 
 import { randomUUID } from "node:crypto";
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Api, connect, isTransient, Nodes, parseJson, type Schemas, unwrap } from "./http.js";
-import type { Handlers } from "./worker.js";
+import { type Api, connect, isTransient, Nodes, parseJson, type Schemas, unwrap } from "./http.ts";
+import type { Handlers } from "./worker.ts";
 
 /** The time for which the client retries a request, in milliseconds. */
 const RETRY_MS = 30_000;
@@ -14,9 +14,11 @@ export type SubmitOptions = Omit<Schemas["NewTask"], "kind" | `payload${string}`
 /** A task that finished without a result: it failed permanently, was cancelled or was lost. */
 export class TaskFailed extends Error {
   override name = "TaskFailed";
+  readonly task: Schemas["Task"];
 
-  constructor(readonly task: Schemas["Task"]) {
+  constructor(task: Schemas["Task"]) {
     super(`task ${task.id} ${task.state}: ${task.message ?? "no reason given"}`);
+    this.task = task;
   }
 }
 

@@ -9,15 +9,15 @@ export type Api = ReturnType<typeof connect>;
 /** A request that a node rejected, or that got no response. */
 export class TenureError extends Error {
   override name = "TenureError";
+  /** The HTTP status, or 0 if there was no response. */
+  readonly status: number;
+  /** The node's error code, such as `unknown-kind`. Errors of proxies and of the network have no code. */
+  readonly code?: string;
 
-  constructor(
-    message: string,
-    /** The HTTP status, or 0 if there was no response. */
-    readonly status: number,
-    /** The node's error code, such as `unknown-kind`. Errors of proxies and of the network have no code. */
-    readonly code?: string,
-  ) {
+  constructor(message: string, status: number, code?: string) {
     super(message);
+    this.status = status;
+    this.code = code;
   }
 }
 

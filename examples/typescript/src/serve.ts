@@ -1,7 +1,7 @@
 // Runs the worker. The first Ctrl-C or SIGTERM lets the running tasks finish, and a second one ends the process.
 
-import { tasks } from "./tasks.js";
-import { runWorker } from "./worker.js";
+import { tasks } from "./tasks.ts";
+import { runWorker } from "./worker.ts";
 
 const shutdown = new AbortController();
 

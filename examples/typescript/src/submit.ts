@@ -1,7 +1,7 @@
 // Submits two tasks, and prints their outcomes.
 
-import { Client, TaskFailed } from "./client.js";
-import type { tasks } from "./tasks.js";
+import { Client, TaskFailed } from "./client.ts";
+import type { tasks } from "./tasks.ts";
 
 const client = new Client<typeof tasks>();
 

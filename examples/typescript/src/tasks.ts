@@ -1,7 +1,7 @@
 // The task types of the example. The worker runs these handlers, and the client uses only their types.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { type Handlers, PermanentError } from "./worker.js";
+import { type Handlers, PermanentError } from "./worker.ts";
 
 export const tasks = {
   divide({ dividend, divisor }: { dividend: number; divisor: number }) {

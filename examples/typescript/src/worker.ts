@@ -1,7 +1,7 @@
 // A worker that runs tasks. docs/guide/languages/workers-http.md describes the protocol.
 
 import { setTimeout as sleep } from "node:timers/promises";
-import { connect, hasStatus, isTransient, messageOf, Nodes, parseJson, type Schemas, unwrap } from "./http.js";
+import { connect, hasStatus, isTransient, messageOf, Nodes, parseJson, type Schemas, unwrap } from "./http.ts";
 
 /** The time for which a node holds a poll or a heartbeat open if it has nothing to say, in milliseconds. */
 const WAIT_MS = 1000;
@@ -59,6 +59,10 @@ type Outcome = { output: string } | { message: string; retry: boolean };
 
 /** One registration of the worker. It can move from node to node, and ends with its lease. */
 class Registration {
+  readonly #handlers: Handlers;
+  readonly #slots: number;
+  readonly #nodes: Nodes;
+  readonly #log: (line: string) => void;
   /** The worker's secret id. */
   #id = "";
   #node: string;
@@ -72,19 +76,18 @@ class Registration {
   #expiresAt = Infinity;
   #expiry?: NodeJS.Timeout;
 
-  constructor(
-    private readonly handlers: Handlers,
-    private readonly slots: number,
-    private readonly nodes: Nodes,
-    private readonly log: (line: string) => void,
-  ) {
+  constructor(handlers: Handlers, slots: number, nodes: Nodes, log: (line: string) => void) {
+    this.#handlers = handlers;
+    this.#slots = slots;
+    this.#nodes = nodes;
+    this.#log = log;
     this.#node = nodes.first;
   }
 
   /** Registers, and runs tasks until the shutdown or until the lease expires. */
   async serve(shutdown: AbortSignal): Promise<void> {
     await this.#register(this.#node);
-    this.log(`registered at ${this.#node}`);
+    this.#log(`registered at ${this.#node}`);
     const heartbeats = this.#sendHeartbeats();
     try {
       await this.#poll(shutdown);
@@ -109,7 +112,7 @@ class Registration {
   }
 
   async #register(node: string, resume?: Schemas["ResumedWorker"]): Promise<void> {
-    const body = { kinds: Object.keys(this.handlers), slots: this.slots, pid: process.pid, can_move: true, resume };
+    const body = { kinds: Object.keys(this.#handlers), slots: this.#slots, pid: process.pid, can_move: true, resume };
     const sentAt = performance.now();
     this.#registered = await unwrap(connect(node, TIMEOUT_MS).POST("/v1/workers", { body }));
     this.#id = this.#registered.worker;
@@ -129,7 +132,7 @@ class Registration {
     this.#expiresAt = sentAt + 0.8 * this.#registered.ttl_ms;
     clearTimeout(this.#expiry);
     this.#expiry = setTimeout(() => {
-      this.log("the lease has expired");
+      this.#log("the lease has expired");
       this.#endLease();
     }, this.#expiresAt - performance.now());
   }
@@ -162,7 +165,7 @@ class Registration {
   /** Tries the other nodes in turn, and resumes the registration at the first that accepts it with its attempts. */
   async #move(): Promise<void> {
     this.#isMoving = true;
-    for (const node of this.nodes.after(this.#node)) {
+    for (const node of this.#nodes.after(this.#node)) {
       if (!this.#hasLease()) return;
       const now = performance.now();
       const held = [...this.#held].map(([fence, { startedAt }]) => ({ fence, ran_ms: Math.round(now - startedAt) }));
@@ -170,12 +173,12 @@ class Registration {
         await this.#register(node, { worker: this.#id, moves: ++this.#moves, held, last_fence: this.#lastFence });
       } catch (error) {
         if (!hasStatus(error, 404)) continue;
-        this.log("the cluster has ended the registration");
+        this.#log("the cluster has ended the registration");
         this.#endLease();
         return;
       }
       this.#isMoving = false;
-      this.log(`moved to ${node}`);
+      this.#log(`moved to ${node}`);
       if (this.#isDraining) await this.#drain();
       return;
     }
@@ -188,14 +191,14 @@ class Registration {
   async #poll(shutdown: AbortSignal): Promise<void> {
     let responses = 0;
     while (this.#hasLease() && !shutdown.aborted) {
-      if (this.#isMoving || this.#held.size >= this.slots) {
+      if (this.#isMoving || this.#held.size >= this.#slots) {
         await sleep(10);
         continue;
       }
       const moves = this.#moves;
       // The key changes only after a response was read, so the node repeats a response that was lost.
       const params = { ...this.#params, header: { "Idempotency-Key": String(responses) } };
-      const body = { max: this.slots - this.#held.size, held: [...this.#held.keys()], wait_ms: WAIT_MS };
+      const body = { max: this.#slots - this.#held.size, held: [...this.#held.keys()], wait_ms: WAIT_MS };
       try {
         const { tasks, is_leaving } = await unwrap(this.#api().POST("/v1/workers/{id}/poll", { params, body }));
         // After a move, the new node does not know that the worker has these attempts.
@@ -212,7 +215,7 @@ class Registration {
 
   #start(task: Schemas["PolledTask"]): void {
     if (this.#held.has(task.fence)) return;
-    this.log(`${task.attempt} ${task.kind}: started`);
+    this.#log(`${task.attempt} ${task.kind}: started`);
     const stop = new AbortController();
     const finished = this.#run({ task, signal: stop.signal })
       .then((outcome) => this.#report(task, outcome, stop.signal))
@@ -230,7 +233,7 @@ class Registration {
       return { message: `the input is not JSON: ${messageOf(error)}`, retry: false };
     }
     try {
-      return { output: JSON.stringify((await this.handlers[kind]?.(input as never, context)) ?? null) };
+      return { output: JSON.stringify((await this.#handlers[kind]?.(input as never, context)) ?? null) };
     } catch (error) {
       return { message: messageOf(error).slice(0, 1000), retry: !(error instanceof PermanentError) };
     }
@@ -243,13 +246,13 @@ class Registration {
       try {
         if (stop.aborted) {
           await unwrap(api.POST("/v1/workers/{id}/release", { params, body: { fence, message: "stopped" } }));
-          this.log(`${attempt} ${kind}: stopped`);
+          this.#log(`${attempt} ${kind}: stopped`);
         } else if ("output" in outcome) {
           await unwrap(api.POST("/v1/workers/{id}/complete", { params, body: { attempt, fence, ...outcome } }));
-          this.log(`${attempt} ${kind}: done`);
+          this.#log(`${attempt} ${kind}: done`);
         } else {
           await unwrap(api.POST("/v1/workers/{id}/fail", { params, body: { attempt, fence, ...outcome } }));
-          this.log(`${attempt} ${kind}: failed: ${outcome.message}`);
+          this.#log(`${attempt} ${kind}: failed: ${outcome.message}`);
         }
         return;
       } catch (error) {
@@ -259,7 +262,7 @@ class Registration {
           outcome = { message: `the output was rejected: ${messageOf(error)}`, retry: false };
         } else {
           // Usually 409 `fenced`: the attempt no longer counts, for example because the task was cancelled.
-          this.log(`${attempt} ${kind}: the report was rejected: ${messageOf(error)}`);
+          this.#log(`${attempt} ${kind}: the report was rejected: ${messageOf(error)}`);
           return;
         }
       }
