@@ -3,7 +3,7 @@ description: Installs Rust, Python and micromamba. The scripts install everythin
 runs:
   using: composite
   steps:
-    - run: rustup toolchain install 1.95 --profile minimal --component clippy,rustfmt && rustup default 1.95
+    - run: rustup toolchain install 1.100 --profile minimal --component clippy,rustfmt && rustup default 1.100
       shell: bash
     - uses: actions/setup-python@v6
       with:

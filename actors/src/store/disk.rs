@@ -436,7 +436,7 @@ pub(super) fn reopen(path: &Path) -> Result<RedbFile, StoreError> {
 
 /// Opens the database in a file, or creates one if the file is empty.
 fn database(file: File, path: &Path) -> Result<Database, DatabaseError> {
-    builder().create_with_backend(Yielding::new(FileBackend::new(file)?, path))
+    builder().create_with_backend(Yielding::new(FileBackend::new(file), path))
 }
 
 /// Reads the format of a file without changing it. Returns `None` if only opening the file can tell it. Refuses a newer

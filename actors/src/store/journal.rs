@@ -39,7 +39,7 @@ use std::path::{Path, PathBuf};
 use protocol::NodeId;
 use protocol::durable::{Entry, Persist};
 use protocol::wire::{self, WireError};
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 use serde::Serialize;
 
 use super::mutants::{Bug, is_on};
@@ -62,7 +62,7 @@ impl Journal {
         file.set_len(LEN as u64)
             .and_then(|()| file.write(0, &Self::image(node, &[])))
             .and_then(|()| file.sync_data())
-            .map_err(|cause| StoreError::io("create", path, cause))
+            .map_err(|cause| StoreError::io("create", path, cause.into()))
     }
 
     /// Returns true if the journal has no record after the head, or if the file is incomplete.
@@ -143,7 +143,7 @@ impl Journal {
         self.file
             .write(self.end as u64, &record)
             .and_then(|()| if is_on(Bug::SkipsSync) { Ok(()) } else { self.file.sync_data() })
-            .map_err(|cause| StoreError::io("write", &self.path, cause))?;
+            .map_err(|cause| StoreError::io("write", &self.path, cause.into()))?;
         self.end = next;
         Ok(true)
     }
@@ -226,7 +226,7 @@ impl RecordSeal {
 /// Reads all records of a round.
 fn read(file: &dyn StorageBackend, path: &Path, seal: RecordSeal) -> Result<Vec<Persist>, StoreError> {
     let corrupt = |what: String| StoreError::corrupt(path, what);
-    let failed = |cause| StoreError::io("read", path, cause);
+    let failed = |cause: BackendError| StoreError::io("read", path, cause.into());
     let len = file.len().map_err(failed)?;
     if len != LEN as u64 {
         return Err(corrupt(format!("{len} bytes long, not {LEN}")));

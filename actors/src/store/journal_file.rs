@@ -8,11 +8,10 @@
 //! write 1 MiB.
 
 use std::fs::File;
-use std::io;
 use std::os::unix::fs::FileExt;
 use std::time::Instant;
 
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 /// The open file.
 #[derive(Debug)]
@@ -26,21 +25,21 @@ impl JournalFile {
 }
 
 impl StorageBackend for JournalFile {
-    fn len(&self) -> io::Result<u64> {
-        self.0.metadata().map(|data| data.len())
+    fn len(&self) -> Result<u64, BackendError> {
+        Ok(self.0.metadata()?.len())
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.read_exact_at(out, offset)?;
         self.drop_cache();
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        self.0.set_len(len)
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(self.0.set_len(len)?)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let begun = Instant::now();
         // This does nothing unless a slow disk is being simulated.
         platform::conditions::delay_log_sync();
@@ -49,7 +48,7 @@ impl StorageBackend for JournalFile {
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        self.0.write_all_at(data, offset)
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(self.0.write_all_at(data, offset)?)
     }
 }

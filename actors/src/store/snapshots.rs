@@ -25,7 +25,7 @@ use std::collections::BTreeSet;
 use bytes::Bytes;
 use protocol::LogId;
 use protocol::durable::{SnapMeta, Snapshot};
-use redb::TableDefinition;
+use redb::{ReadableTable, TableDefinition};
 use serde::{Deserialize, Serialize};
 
 use super::record::{self, RowTable};
@@ -191,7 +191,8 @@ impl TableReader<'_> {
         let key = (snapshot.generation, place);
         let corrupt_chunk =
             |what: String| self.corrupt(format!("chunk {place} of the snapshot at {}: {what}", snapshot.meta.last));
-        let row = self.chunks()?.get(key).map_err(|error| self.engine(error))?;
+        let chunks = self.chunks()?;
+        let row = chunks.get(key).map_err(|error| self.engine(error))?;
         let row = row.ok_or_else(|| corrupt_chunk(String::from("missing")))?;
         record::body::<ChunkKey>(&key, row.value()).map(Bytes::copy_from_slice).map_err(corrupt_chunk)
     }

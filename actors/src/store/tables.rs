@@ -262,7 +262,7 @@ impl TableWriter<'_> {
         K::SelfType<'static>: std::borrow::Borrow<K::SelfType<'static>>,
     {
         let mut bytes = 0;
-        let extracted = rows.extract_from_if(range, |_, _| true).map_err(|error| self.engine(error))?;
+        let extracted = rows.extract_if(range, |_, _| true).map_err(|error| self.engine(error))?;
         for (count, row) in extracted.enumerate() {
             let (_, row) = row.map_err(|error| self.engine(error))?;
             bytes += row.value().len();

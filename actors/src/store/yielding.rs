@@ -1,6 +1,5 @@
 //! File access for the log. If the disk is full, a write evicts [spare files](super::spare) and is retried.
 
-use std::io;
 use std::ops::Bound;
 use std::path::{Path, PathBuf};
 
@@ -24,27 +23,27 @@ impl<F> Yielding<F> {
 }
 
 impl<F: StorageBackend> StorageBackend for Yielding<F> {
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
-        retry_after_eviction(&self.data, || self.file.write(offset, data))
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
+        Ok(retry_after_eviction(&self.data, || Ok(self.file.write(offset, data)?))?)
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
-        retry_after_eviction(&self.data, || self.file.set_len(len))
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
+        Ok(retry_after_eviction(&self.data, || Ok(self.file.set_len(len)?))?)
     }
 
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         self.file.len()
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.file.read(offset, out)
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         self.file.sync_data()
     }
 
-    fn close(&self) -> io::Result<()> {
+    fn close(&self) -> Result<(), BackendError> {
         self.file.close()
     }
 

@@ -11,7 +11,7 @@ use std::str::FromStr;
 
 use jiff::civil::{Date, DateTime};
 use jiff::tz::{AmbiguousOffset, TimeZone};
-use jiff::{Timestamp, ToSpan as _, Zoned};
+use jiff::{Timestamp, ToSpan as _, ZonedDateTime};
 use protocol::UnixTime;
 
 use crate::zones;
@@ -97,7 +97,7 @@ impl FromStr for Cron {
         let follows_real_time = minute.starts_with('*') || hour.starts_with('*');
         let cron = Self { minutes, hours, days, months, weekdays, is_either_day, follows_real_time };
         // Reject an expression that never matches, such as the 30th of February.
-        let begin = Timestamp::UNIX_EPOCH.to_zoned(TimeZone::UTC);
+        let begin = Timestamp::UNIX_EPOCH.to_zoned_datetime(TimeZone::UTC);
         match cron.next(&begin) {
             Some(_) => Ok(cron),
             None => Err(format!("no date matches `{}`", text.escape_debug())),
@@ -159,14 +159,14 @@ impl CronField {
 impl Cron {
     /// Returns the first matching time after this one. `None` if there is none within eight years, in which every date
     /// comes at least once.
-    pub(crate) fn next(&self, after: &Zoned) -> Option<Zoned> {
+    pub(crate) fn next(&self, after: &ZonedDateTime) -> Option<ZonedDateTime> {
         if self.follows_real_time { self.next_minute(after) } else { self.next_wall_clock_time(after) }
     }
 
     /// Searches through the minutes as they really pass, for an expression that follows the real time.
-    fn next_minute(&self, after: &Zoned) -> Option<Zoned> {
+    fn next_minute(&self, after: &ZonedDateTime) -> Option<ZonedDateTime> {
         let minute = Timestamp::from_second(after.timestamp().as_second().div_euclid(60) * 60).ok()?;
-        let mut time = minute.to_zoned(after.time_zone().clone()).checked_add(1.minute()).ok()?;
+        let mut time = minute.to_zoned_datetime(after.time_zone().clone()).checked_add(1.minute()).ok()?;
         for _ in 0..DAYS_MAX {
             if !self.has_day(time.date()) {
                 time = time.tomorrow().ok()?.start_of_day().ok()?;
@@ -189,7 +189,7 @@ impl Cron {
 
     /// Searches through the local times that the expression names, and converts each to a moment. So each time counts
     /// once, even if a change of the clocks skips or repeats it.
-    fn next_wall_clock_time(&self, after: &Zoned) -> Option<Zoned> {
+    fn next_wall_clock_time(&self, after: &ZonedDateTime) -> Option<ZonedDateTime> {
         // A time that the clocks skip counts after the change, so the search begins some hours before `after`.
         let begin = after.datetime().checked_sub(3.hours()).ok()?;
         let (zone, mut date) = (after.time_zone(), begin.date());
@@ -200,7 +200,7 @@ impl Cron {
                     // All skipped times map to the moment of the change. Keep them one second apart.
                     last = first_moment(time, zone)?.max(last.checked_add(1.second()).ok()?);
                     if last > after.timestamp() {
-                        return Some(last.to_zoned(zone.clone()));
+                        return Some(last.to_zoned_datetime(zone.clone()));
                     }
                 }
             }
@@ -229,7 +229,7 @@ impl Cron {
 pub fn next(expression: &str, zone: &str, after: UnixTime) -> Option<UnixTime> {
     let cron: Cron = expression.parse().ok()?;
     let after = Timestamp::from_millisecond(i64::try_from(after.0).ok()?).ok()?;
-    let next = cron.next(&after.to_zoned(zones::find(zone)?))?;
+    let next = cron.next(&after.to_zoned_datetime(zones::find(zone)?))?;
     u64::try_from(next.timestamp().as_millisecond()).ok().map(UnixTime)
 }
 
@@ -258,7 +258,7 @@ mod tests {
     /// Returns the first matching times after a date.
     fn times<const N: usize>(expression: &str, after: &str) -> [String; N] {
         let cron: Cron = expression.parse().unwrap();
-        let mut time: Zoned = after.parse().unwrap();
+        let mut time: ZonedDateTime = after.parse().unwrap();
         std::array::from_fn(|_| {
             time = cron.next(&time).unwrap();
             time.strftime("%a %F %H:%M %:z").to_string()
@@ -309,7 +309,7 @@ mod tests {
     fn the_nights_in_which_the_clocks_change_have_the_runs_of_cron() {
         let read = |name| std::fs::read_to_string(format!("{}/../../tests/cron/{name}", env!("CARGO_MANIFEST_DIR")));
         for (recorded, begin) in [("spring.runs", "2027-03-27T23:30Z"), ("autumn.runs", "2027-10-30T23:30Z")] {
-            let begin = begin.parse::<Timestamp>().unwrap().to_zoned(zones::find("Europe/Berlin").unwrap());
+            let begin = begin.parse::<Timestamp>().unwrap().to_zoned_datetime(zones::find("Europe/Berlin").unwrap());
             let (end, mut runs) = (&begin + 195.minutes(), Vec::new());
             for expression in read("expressions").unwrap().lines() {
                 let cron: Cron = expression.parse().unwrap();

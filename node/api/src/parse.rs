@@ -9,7 +9,7 @@ use std::time::Duration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::DateTimePrinter;
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, Zoned};
+use jiff::{SignedDuration, Span, SpanRelativeTo, Timestamp, ZonedDateTime};
 use protocol::sorting::CollectTree as _;
 use protocol::state::{Resources, When};
 use protocol::{SessionId, TaskId, UnixTime};
@@ -58,9 +58,9 @@ pub fn duration_text(duration: Duration) -> String {
 /// The message for the user.
 pub fn date(text: &str) -> Result<UnixTime, String> {
     let text = text.trim();
-    let in_a_zone = || text.parse().ok().map(|date: Zoned| date.timestamp());
-    let in_local_zone = || text.parse().ok().and_then(|date: DateTime| date.to_zoned(TimeZone::system()).ok());
-    let next_time_of_day = || text.parse().ok().and_then(|time: Time| next_time(time, &Zoned::now()));
+    let in_a_zone = || text.parse().ok().map(|date: ZonedDateTime| date.timestamp());
+    let in_local_zone = || text.parse().ok().and_then(|date: DateTime| date.to_zoned_datetime(TimeZone::system()).ok());
+    let next_time_of_day = || text.parse().ok().and_then(|time: Time| next_time(time, &ZonedDateTime::now()));
     let date: Option<Timestamp> = text.parse().ok().or_else(in_a_zone);
     let date = date.or_else(|| in_local_zone().or_else(next_time_of_day).map(|date| date.timestamp()));
     date.and_then(|date| u64::try_from(date.as_millisecond()).ok()).map(UnixTime).ok_or_else(|| {
@@ -69,8 +69,8 @@ pub fn date(text: &str) -> Result<UnixTime, String> {
 }
 
 /// Returns the first moment after `now` at which a clock shows this time.
-fn next_time(time: Time, now: &Zoned) -> Option<Zoned> {
-    let on = |date: Date| date.to_datetime(time).to_zoned(now.time_zone().clone()).ok();
+fn next_time(time: Time, now: &ZonedDateTime) -> Option<ZonedDateTime> {
+    let on = |date: Date| date.to_datetime(time).to_zoned_datetime(now.time_zone().clone()).ok();
     on(now.date()).filter(|today| today > now).or_else(|| on(now.date().tomorrow().ok()?))
 }
 
@@ -95,11 +95,11 @@ pub fn when(text: &str) -> Result<When, String> {
 ///
 /// The message for the user.
 pub fn past(text: &str) -> Result<UnixTime, String> {
-    past_from(text, &Zoned::now())
+    past_from(text, &ZonedDateTime::now())
 }
 
-fn past_from(text: &str, now: &Zoned) -> Result<UnixTime, String> {
-    let unix_ms = |date: &Zoned| u64::try_from(date.timestamp().as_millisecond()).unwrap_or(0);
+fn past_from(text: &str, now: &ZonedDateTime) -> Result<UnixTime, String> {
+    let unix_ms = |date: &ZonedDateTime| u64::try_from(date.timestamp().as_millisecond()).unwrap_or(0);
     let day = match text.trim() {
         "today" => Some(now.clone()),
         "yesterday" => now.yesterday().ok(),
@@ -464,7 +464,7 @@ mod tests {
             assert_eq!(date(text), Ok(christmas), "{text}");
         }
         assert!(date("2026-12-24 02:00").is_ok() && date("2026-12-24").is_ok() && date("02:00").is_ok());
-        let now: Zoned = "2026-12-24T12:00[Europe/Berlin]".parse().unwrap();
+        let now: ZonedDateTime = "2026-12-24T12:00[Europe/Berlin]".parse().unwrap();
         for (time, next) in [("12:01", "2026-12-24T11:01:00Z"), ("12:00", "2026-12-25T11:00:00Z")] {
             let found = next_time(time.parse().unwrap(), &now).unwrap();
             assert_eq!(found.timestamp().to_string(), next);
@@ -545,7 +545,7 @@ mod tests {
 
     #[test]
     fn a_time_in_the_past_is_the_last_one_that_the_clock_showed() {
-        let now: Zoned = "2026-12-24T08:00[UTC]".parse().unwrap();
+        let now: ZonedDateTime = "2026-12-24T08:00[UTC]".parse().unwrap();
         for (text, date) in [
             ("12h", "2026-12-23T20"),
             ("02:00", "2026-12-24T02"),

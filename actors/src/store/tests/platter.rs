@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use protocol::state::dice::Dice;
-use redb::StorageBackend;
+use redb::{BackendError, StorageBackend};
 
 use super::super::journal;
 
@@ -226,23 +226,23 @@ impl Part {
 }
 
 impl StorageBackend for Part {
-    fn len(&self) -> io::Result<u64> {
+    fn len(&self) -> Result<u64, BackendError> {
         let len = self.platter.len();
         Ok(if self.is_journal { len.min(journal::LEN) } else { len.saturating_sub(journal::LEN) } as u64)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> io::Result<()> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         let mut state = self.platter.0.lock();
         if let Some(left) = &mut state.reads_left {
             *left = left.checked_sub(1).ok_or_else(|| io::Error::other("the disk cannot be read"))?;
         }
         let from = self.place(offset)?;
         let found = state.cached.get(from..from.saturating_add(out.len()));
-        out.copy_from_slice(found.ok_or(io::ErrorKind::UnexpectedEof)?);
+        out.copy_from_slice(found.ok_or(io::Error::from(io::ErrorKind::UnexpectedEof))?);
         Ok(())
     }
 
-    fn set_len(&self, len: u64) -> io::Result<()> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         let mut state = self.platter.0.lock();
         state.step()?;
         let len = self.place(len)?;
@@ -252,38 +252,38 @@ impl StorageBackend for Part {
         Ok(())
     }
 
-    fn sync_data(&self) -> io::Result<()> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         let mut state = self.platter.0.lock();
         if let Err(error) = state.step() {
             if !state.is_dead {
                 state.forget_pending(self);
             }
-            return Err(error);
+            return Err(error.into());
         }
         state.sync(self);
         Ok(())
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> io::Result<()> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         let mut state = self.platter.0.lock();
         let state = &mut *state;
         let was_dead = state.is_dead;
         let result = state.step();
         if was_dead {
-            return result;
+            return Ok(result?);
         }
         let from = self.place(offset)?;
         // A write that fails may have been carried out in part.
         let to = from.saturating_add(if result.is_ok() { data.len() } else { data.len() / 2 });
         let Some(room) = state.cached.get_mut(from..to) else {
-            return Err(io::ErrorKind::UnexpectedEof.into());
+            return Err(BackendError::Io(io::ErrorKind::UnexpectedEof.into()));
         };
         room.copy_from_slice(&data[..to - from]);
         for sector in from / SECTOR..to.div_ceil(SECTOR) {
             let (from, to) = span(sector, state.cached.len());
             state.pending.entry(sector).or_default().push(state.cached[from..to].to_vec());
         }
-        result
+        Ok(result?)
     }
 }
 

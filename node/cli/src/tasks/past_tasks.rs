@@ -276,7 +276,8 @@ fn error_cell(task: &PastTask) -> Option<String> {
 
 /// Returns a date in the time zone of this machine, in which the flags are read, too.
 fn local(date: &str) -> String {
-    let here = |date: Timestamp| date.to_zoned(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
+    let here =
+        |date: Timestamp| date.to_zoned_datetime(TimeZone::system()).strftime("%Y-%m-%dT%H:%M:%S%:z").to_string();
     date.parse().map_or_else(|_| date.to_owned(), here)
 }
 

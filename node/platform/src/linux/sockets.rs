@@ -78,7 +78,11 @@ fn listener(row: &str) -> Option<Listener> {
 sockopt_impl!(
     /// The shortest timeout, in microseconds, after which the kernel sends unacknowledged data again. It also limits
     /// how long the kernel may delay an acknowledgement. `libc` has no name for this option.
-    RtoMinUs, SetOnly, libc::IPPROTO_TCP, TCP_RTO_MIN_US, usize
+    RtoMinUs,
+    SetOnly,
+    libc::IPPROTO_TCP,
+    TCP_RTO_MIN_US,
+    usize
 );
 
 const TCP_RTO_MIN_US: libc::c_int = 45;

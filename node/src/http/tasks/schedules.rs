@@ -303,7 +303,7 @@ fn schedule_response(view: &ScheduleDetails, count: usize) -> Schedule {
 
 fn format_date(date: UnixTime, zone: &TimeZone) -> String {
     let date = i64::try_from(date.0).ok().and_then(|date| Timestamp::from_millisecond(date).ok());
-    date.unwrap_or(Timestamp::MAX).to_zoned(zone.clone()).strftime("%FT%T%:z").to_string()
+    date.unwrap_or(Timestamp::MAX).to_zoned_datetime(zone.clone()).strftime("%FT%T%:z").to_string()
 }
 
 const LIST_MAX: u32 = 1000;
