@@ -6,6 +6,8 @@ mod durable;
 #[cfg(feature = "ractor-0-16")]
 mod hanging_singletons;
 mod hosts;
+#[cfg(feature = "ractor-0-16")]
+mod lost_sessions;
 mod methods;
 #[cfg(feature = "ractor-0-16")]
 mod sharded;

@@ -19,6 +19,7 @@
 //!
 //! * Handlers run on the runtime of the application, never on the thread of the control plane.
 //! * All work of a host is dropped when its session ends. The node then joins again with a new one.
+//! * The node ends the session of a singleton or of sharded actors only after their last instance has been dropped.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -98,14 +99,14 @@ type HostInputReceiver = mpsc::UnboundedReceiver<HostInput>;
 pub(super) struct HostSession {
     pub(super) client: Client,
     pub(super) kind: SetId,
-    #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only singletons read it"))]
     pub(super) version: u32,
     /// The name of this node.
-    #[cfg_attr(not(feature = "ractor-0-16"), expect(dead_code, reason = "only sharded actors read it"))]
     pub(super) node: Arc<str>,
     pub(super) session: Session,
     pub(super) signals: Arc<HostLifecycle>,
     inputs: mpsc::UnboundedSender<HostInput>,
+    /// Keeps [`end_when_unused`] waiting. Each instance of an actor has a clone of this struct.
+    _in_use: watch::Receiver<()>,
 }
 
 /// The hosts of one node. Dropping this stops them immediately.
@@ -303,10 +304,11 @@ impl Hosted {
         // Dropping this guard signals `left`. Singletons and sharded actors have no turns to hand over, so for them it
         // is dropped immediately.
         let _left = Some(left.clone().drop_guard()).filter(|_| is_durable_kind(&self.kind));
-        let mut pause = BACKOFF.first;
+        let (mut pause, mut endings) = (BACKOFF.first, JoinSet::new());
         loop {
+            while endings.try_join_next().is_some() {}
             let began = Instant::now();
-            let why = match leaving.run_until_cancelled(self.join(&client, &node, &signals)).await {
+            let why = match leaving.run_until_cancelled(self.join(&client, &node, &signals, &mut endings)).await {
                 Some(Ok((member, inputs))) => {
                     joined.cancel();
                     self.serve(member, inputs).await
@@ -326,12 +328,13 @@ impl Hosted {
         }
     }
 
-    /// Opens a session, and joins the set of hosts with it.
+    /// Opens a session, and joins the set of hosts with it. Adds the task that will end the session to `endings`.
     async fn join(
         &self,
         client: &Client,
         node: &Arc<str>,
         signals: &Arc<HostLifecycle>,
+        endings: &mut JoinSet<()>,
     ) -> Result<(HostSession, HostInputReceiver), Error> {
         #[cfg(feature = "ractor-0-16")]
         if matches!(self.driver, SessionDriver::Links(_)) && client.backend().router().is_none() {
@@ -339,16 +342,26 @@ impl Hosted {
         }
         let opening = client.session(client.profile().application_session()).label(&*self.kind.name);
         let session = if self.fast_release { opening.fast_release() } else { opening }.await?;
-        if !signals.joined.is_cancelled() {
-            // A new cluster raises its version step by step, and the first turn may need the last one.
-            let _ = client.await_newest_version().await;
-        }
+        let (users, in_use) = watch::channel(());
+        endings.spawn(end_when_unused(session.clone(), users));
         let (sender, inputs) = mpsc::unbounded_channel();
-        let (kind, version, signals) = (self.kind.clone(), self.version, signals.clone());
-        let member =
-            HostSession { client: client.clone(), kind, version, node: node.clone(), session, signals, inputs: sender };
-        member.catch_up().await?;
-        member.change(ShardAction::Join { count: self.shards, value: node.clone(), version }).await?;
+        let member = HostSession {
+            client: client.clone(),
+            kind: self.kind.clone(),
+            version: self.version,
+            node: node.clone(),
+            session,
+            signals: signals.clone(),
+            inputs: sender,
+            _in_use: in_use,
+        };
+        // The cluster may still accept a session that this node has lost. It would then take shards from healthy hosts,
+        // and give them to a member that cannot run their actors.
+        tokio::select! {
+            biased;
+            _ = member.session.lost() => return Err(Error::SessionExpired { maybe_applied: false }),
+            joined = member.join_when_ready(self.shards) => joined?,
+        }
         Ok((member, inputs))
     }
 
@@ -390,7 +403,7 @@ impl Hosted {
         };
         member.signals.running.send_replace(None);
         if is_durable_kind(&self.kind) {
-            // After a time without a quorum, the session would live on in the cluster, and keep its shards.
+            // `end_when_unused` would wait for a turn that blocks its thread, although that turn can change nothing.
             member.client.backend().end(member.session.id());
         }
         why
@@ -404,12 +417,28 @@ impl HostSession {
         self.request(CallWork::Write(Operation::Shards(operation))).await
     }
 
+    /// Joins the set of hosts, which has `count` shards, as soon as this node can run the actors.
+    async fn join_when_ready(&self, count: u32) -> Result<(), Error> {
+        if !self.signals.joined.is_cancelled() {
+            // A new cluster raises its version step by step, and the first turn may need the last one.
+            let _ = self.client.await_newest_version().await;
+        }
+        self.catch_up().await?;
+        // A session's time counts from the request that opened it. If that request has waited for the end of a
+        // partition, the session may be about to expire. Its first renewal is then already in flight.
+        let began = Instant::now();
+        while self.session.expires_in() < self.session.ttl() / 3 {
+            polling::pause(began.elapsed(), JOIN_POLL).await;
+        }
+        self.change(ShardAction::Join { count, value: self.node.clone(), version: self.version }).await
+    }
+
     /// Waits until the state of this node contains the session. A host reads the mailboxes from that state, so its
     /// actors would stand still while the node receives a snapshot.
     async fn catch_up(&self) -> Result<(), Error> {
         let (local, began) = (self.client.clone().stale(), Instant::now());
         while local.status().await?.revision.0 < self.session.id().0 {
-            polling::pause(began.elapsed(), CATCH_UP_POLL).await;
+            polling::pause(began.elapsed(), JOIN_POLL).await;
         }
         Ok(())
     }
@@ -509,6 +538,17 @@ impl HostSession {
     }
 }
 
+/// Ends a session when the last clone of its [`HostSession`] has been dropped. Retries until the cluster responds.
+///
+/// The cluster's time stands still without a quorum, and a new master gives each session a full TTL. So a session that
+/// this node has lost during an outage would otherwise keep its shards for that long after the quorum has returned.
+async fn end_when_unused(session: Session, users: watch::Sender<()>) {
+    users.closed().await;
+    while session.clone().close().await.is_err_and(|why| why.is_retryable()) {
+        tokio::time::sleep(END_PAUSE).await;
+    }
+}
+
 /// Treats [`Error::NotFound`] as success: a repeated request gets it after the session has left the set. The host may
 /// still have turns to complete.
 pub(super) fn ignore_if_left(why: Error) -> Result<(), Error> {
@@ -529,8 +569,11 @@ const LEAVE_MAX: Duration = Duration::from_secs(2);
 /// The longest time for which the singletons of a node without sharded actors wait for running turns.
 const RUNNING_TURNS_MAX: Duration = Duration::from_secs(30);
 
-/// The shortest pause between two checks of the state of this node.
-const CATCH_UP_POLL: Duration = Duration::from_millis(2);
+/// The shortest pause between two checks of whether this node is ready to join.
+const JOIN_POLL: Duration = Duration::from_millis(2);
+
+/// The pause after a failed request to end a session.
+const END_PAUSE: Duration = Duration::from_secs(1);
 
 /// The shortest and the longest pause before a node joins again. It doubles while the sessions are short.
 const BACKOFF: Backoff = Backoff::new(Duration::from_millis(50), Duration::from_secs(5));
