@@ -70,6 +70,9 @@ pub(super) enum Request {
     AskByTask(String, RpcReplyPort<u64>),
     #[rpc]
     Panic(RpcReplyPort<u64>),
+    /// Writes the key of the cluster that has the actor's name, if the node holds the actor's shard.
+    #[rpc]
+    Save(RpcReplyPort<bool>),
 }
 
 struct Child;
@@ -132,6 +135,10 @@ impl Actor for Diary {
                 reply.send(task.result().await.unwrap())?;
             }
             Request::Panic(_reply) => panic!("on purpose"),
+            Request::Save(reply) => {
+                let (kv, save) = (cx.client().kv(), tenure::kv::put(cx.key(), "saved"));
+                reply.send(kv.txn().when(cx.condition()).then(save).await?.held)?;
+            }
         }
         Ok(())
     }

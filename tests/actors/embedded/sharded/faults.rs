@@ -63,6 +63,7 @@ fn the_instance_after_a_failure_has_a_greater_token() {
         }
         let tokens = diary.tokens("ada");
         assert!(tokens.len() == 5 && tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
+        assert_eq!(diaries.call("ada", Request::Save).await, Ok(true), "its condition still holds");
     });
 }
 

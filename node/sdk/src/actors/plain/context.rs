@@ -57,12 +57,25 @@ impl ActorCx {
     /// Returns the fencing token. Send it with each write to another system. It is greater than the token of every
     /// earlier instance that ran on another node, failed or was killed. After an orderly stop, a sharded actor that starts
     /// again on the same node may get the same token.
+    ///
+    /// To protect a write to Tenure's own keys, use [`condition`](Self::condition). The cluster knows only the token of
+    /// a shard's grant, and this token is greater once an actor of the shard has failed.
     #[must_use]
     pub fn fence(&self) -> Fence {
         self.fence
     }
 
     /// Returns the condition under which a transaction on Tenure's keys succeeds only while this node may run the actor.
+    /// It does not tell two instances on the same node apart.
+    ///
+    /// ```no_run
+    /// # use tenure::actor::ActorCx;
+    /// # use tenure::kv::put;
+    /// # async fn example(cx: ActorCx) -> Result<(), tenure::Error> {
+    /// let save = put(format!("topics/{}", cx.key()), "actors");
+    /// let is_saved = cx.client().kv().txn().when(cx.condition()).then(save).await?.held;
+    /// # Ok(()) }
+    /// ```
     #[must_use]
     pub fn condition(&self) -> Condition {
         Condition::Held { right: self.kind.right(), fence: self.grant }
