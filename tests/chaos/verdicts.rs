@@ -84,6 +84,25 @@ fn a_victim_that_exits_is_restarted_unless_it_has_crashed() {
 }
 
 #[test]
+fn a_fault_does_not_excuse_an_exit_that_follows_a_panic() {
+    let _turn = Turn::take();
+    let panic = r#"printf "\nthread \047job\047 panicked at src/job.rs:3:9:\n""#;
+    let program = script(&format!("trap '{panic}; exit 1' USR1; trap 'exit 75' USR2"));
+    runtime().block_on(async {
+        let mut cluster = program.start().await.unwrap();
+        cluster.partition([&[0], &[1, 2]]);
+        end_by(&cluster, 0, Signal::SIGUSR1);
+        let error = cluster.recover().await.unwrap_err().to_string();
+        assert!(error.contains("n1 has crashed (exit status: 1) after a panic at src/job.rs:3:9"), "{error}");
+
+        // The next process is not blamed for that panic.
+        cluster.restart(0).await.unwrap();
+        end_by(&cluster, 0, Signal::SIGUSR2);
+        cluster.recover().await.unwrap();
+    });
+}
+
+#[test]
 fn an_exit_is_excused_on_the_side_without_a_majority_of_the_voters() {
     let _turn = Turn::take();
     runtime().block_on(async {

@@ -13,7 +13,8 @@
 //!
 //! # Invariants
 //!
-//! * A panic that ends the process, an abort and a segmentation fault are never excused.
+//! * A panic that ends the process, an abort and a segmentation fault are never excused. Neither is an exit that
+//!   follows a panic, because `main` may turn the panic of a spawned task into an ordinary error.
 //! * A restart does not prolong an excuse, so a program that cannot start any more fails the test.
 
 use std::collections::BTreeSet;
@@ -52,6 +53,16 @@ pub(super) struct Supervision {
     panic_search: PanicSearch,
     /// The locations of the panics that were reported.
     panics: BTreeSet<String>,
+    recent_panic: Option<RecentPanic>,
+}
+
+/// A panic of the current process that may still lead to its exit.
+#[derive(Debug)]
+struct RecentPanic {
+    location: String,
+    /// The time after which a program that still runs has survived the panic. A fault that affects the program
+    /// postpones this time, because it can delay the exit.
+    survived_at: Instant,
 }
 
 impl Testbed {
@@ -59,10 +70,12 @@ impl Testbed {
     pub fn final_failure(&mut self) -> Option<String> {
         self.supervise_unattended();
         // The test may have asked the program to end, or sent it a signal.
-        let is_failure = |status: &ExitStatus| is_crash(*status) || (status.code().is_some() && !is_clean(*status));
+        let is_error = |status: ExitStatus| status.code().is_some() && !is_clean(status);
         let exit = (0..self.supervised.len()).find_map(|index| {
-            let status = self.unreported_exit(index).filter(is_failure)?;
-            Some(format!("{} has ended by itself ({status})", self.program_name(index)))
+            let status = self.unreported_exit(index)?;
+            let error = is_error(status).then(|| format!("has ended by itself ({status})"));
+            let what = self.describe_crash(index).or(error)?;
+            Some(format!("{} {what}", self.program_name(index)))
         });
         self.panic.take().or(exit)
     }
@@ -73,8 +86,7 @@ impl Testbed {
         self.update_excuses();
         for index in 0..self.supervised.len() {
             self.report_panics(index);
-            let has_crashed = self.program(index).and_then(Child::ended).is_some_and(is_crash);
-            if has_crashed || self.supervised[index].excused_until.is_none() {
+            if self.describe_crash(index).is_some() || self.supervised[index].excused_until.is_none() {
                 self.note_missed_exit(index);
             } else if !self.supervised[index].is_exit_reported
                 && let Err(error) = self.supervise_program(index)
@@ -97,6 +109,20 @@ impl Testbed {
     fn unreported_exit(&mut self, index: usize) -> Option<ExitStatus> {
         let is_known = self.is_restarting(index) || self.supervised[index].is_exit_reported;
         self.program(index)?.ended().filter(|_| !is_known)
+    }
+
+    /// Returns the description of a program's exit if it is a crash, which no fault excuses.
+    fn describe_crash(&mut self, index: usize) -> Option<String> {
+        let status = self.program(index)?.ended()?;
+        // The log is complete only after the exit.
+        self.report_panics(index);
+        match &self.supervised[index].recent_panic {
+            // Without an exit code, a signal has ended the program, and the test may have sent it.
+            Some(RecentPanic { location, .. }) if status.code().is_some() => {
+                Some(format!("has crashed ({status}) after a panic at {location}"))
+            }
+            _ => is_crash(status).then(|| format!("has crashed ({status})")),
+        }
     }
 
     pub(super) fn supervise_new_nodes(&mut self) {
@@ -139,6 +165,7 @@ impl Testbed {
         for &index in &nodes {
             self.resume(index);
             self.report_panics(index);
+            self.supervised[index].recent_panic = None;
             self.program(index).into_iter().for_each(Child::terminate);
             self.supervised[index].is_exit_reported = true;
         }
@@ -150,13 +177,15 @@ impl Testbed {
                     status => break status,
                 }
             };
+            self.report_panics(index);
+            let panic = self.supervised[index].recent_panic.as_ref();
             let is_excused = |status| affected.contains(&index) && !is_crash(status);
             let failure = match status {
                 None => Some(format!("has not exited within {:?} after SIGTERM", self.rules.timeout)),
                 Some(status) if !is_clean(status) && !is_excused(status) => {
                     Some(format!("has failed during its shutdown ({status})"))
                 }
-                Some(_) => self.report_panics(index).map(|at| format!("has panicked during its shutdown, at {at}")),
+                Some(_) => panic.map(|panic| format!("has panicked during its shutdown, at {}", panic.location)),
             };
             if let Some(what) = failure {
                 let error = self.failure(index, &what);
@@ -176,7 +205,10 @@ impl Testbed {
     /// Notes that the test has stopped the program of a node.
     pub(super) fn forget_program(&mut self, index: usize) {
         self.sidecars.get_mut(index).into_iter().for_each(|sidecar| sidecar.child = None);
+        // The last panics of this process must not be blamed on the next process.
+        self.report_panics(index);
         let supervised = &mut self.supervised[index];
+        supervised.recent_panic = None;
         (supervised.excused_until, supervised.restart_at, supervised.node_restart_at) = (None, None, None);
         (supervised.is_exit_reported, supervised.is_exit_noted) = (false, false);
     }
@@ -223,18 +255,24 @@ impl Testbed {
         self.processes.is_paused(index) || !self.has_quorum(index) || has_broken_proxies || has_lost_its_node
     }
 
-    /// Extends the excuse of each affected program, and clears the expired excuses of running programs.
+    /// Extends the excuse of each affected program, and clears the expired excuses of running programs. A recent panic
+    /// is extended and cleared in the same way.
     fn update_excuses(&mut self) {
         let now = Instant::now();
+        let extended = now + self.rules.profile.application_session();
         for index in 0..self.supervised.len() {
             let is_affected = self.is_affected(index);
             let has_exited = self.program(index).and_then(Child::ended).is_some();
-            let excused_until = &mut self.supervised[index].excused_until;
+            let Supervision { excused_until, recent_panic, .. } = &mut self.supervised[index];
             // An exit is not excused by a fault that has begun after it.
             if is_affected && (!has_exited || excused_until.is_some()) {
-                *excused_until = Some(now + self.rules.profile.application_session());
+                *excused_until = Some(extended);
+                if let Some(panic) = recent_panic {
+                    panic.survived_at = extended;
+                }
             } else if !has_exited {
                 excused_until.take_if(|until| *until < now);
+                recent_panic.take_if(|panic| panic.survived_at < now);
             }
         }
     }
@@ -244,9 +282,10 @@ impl Testbed {
     fn supervise_program(&mut self, index: usize) -> Result<(), Diagnostic> {
         let Some(status) = self.program(index).and_then(Child::ended) else { return Ok(()) };
         let (name, now) = (self.program_name(index), Instant::now());
-        self.supervised[index].is_exit_reported = is_crash(status) || self.supervised[index].excused_until.is_none();
-        if is_crash(status) {
-            return Err(self.failure(index, &format!("has crashed ({status})")));
+        let crash = self.describe_crash(index);
+        self.supervised[index].is_exit_reported = crash.is_some() || self.supervised[index].excused_until.is_none();
+        if let Some(what) = crash {
+            return Err(self.failure(index, &what));
         } else if self.supervised[index].excused_until.is_none() {
             return Err(self.failure(index, &format!("has exited by itself ({status})")));
         }
@@ -292,12 +331,15 @@ impl Testbed {
         Ok(())
     }
 
-    /// Reports the new panics of a program, each location once. Returns the location of the first.
-    fn report_panics(&mut self, index: usize) -> Option<String> {
-        let (name, log) = (self.has_program().then(|| self.program_name(index))?, self.program_log(index));
-        let Supervision { panic_search, panics, .. } = &mut self.supervised[index];
+    /// Reports the new panics of a program, each location once. The first of them becomes its recent panic.
+    fn report_panics(&mut self, index: usize) {
+        if !self.has_program() {
+            return;
+        }
+        let (name, log) = (self.program_name(index), self.program_log(index));
+        let Supervision { panic_search, panics, recent_panic, .. } = &mut self.supervised[index];
         // The test may have removed the log.
-        let found = panic_search.find_new(&log).ok()?;
+        let Ok(found) = panic_search.find_new(&log) else { return };
         for location in found.iter().filter(|location| panics.insert((*location).clone())) {
             let report = format!("{name} has panicked at {location}; see {}", log.display());
             self.timeline.record(Event::Failure, &report);
@@ -305,7 +347,10 @@ impl Testbed {
                 self.panic.get_or_insert(report);
             }
         }
-        found.into_iter().next()
+        if let Some(location) = found.into_iter().next() {
+            let survived_at = Instant::now() + self.rules.profile.application_session();
+            *recent_panic = Some(RecentPanic { location, survived_at });
+        }
     }
 }
 

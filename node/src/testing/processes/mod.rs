@@ -48,7 +48,7 @@ use super::chaos;
 /// killed. Only a process that leaves its process group, as a daemon does, can outlive the test.
 ///
 /// A copy that exits because of a fault, such as a leader that has lost its leadership, is restarted. Any other exit
-/// fails the test, and so does a panic or an abort that ends a copy.
+/// fails the test, and so does an abort or an exit that follows a panic, even during a fault.
 ///
 /// A test that fails shows the faults in their order, and the directory with the logs. The logs stay under
 /// `target/tmp` until the test runs again. After a panic, the data directories stay, too.
