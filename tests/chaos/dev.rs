@@ -11,7 +11,7 @@ use tenure::Profile;
 use tenure::testing::{Chaos, Fault};
 
 use crate::command_line::err;
-use crate::support::{BINARY, Running, Turn, command, tenure};
+use crate::support::{BINARY, Running, Turn, comes_true, command, tenure};
 
 #[test]
 fn chaos_prints_the_faults_of_its_seed_and_the_cluster_recovers() {
@@ -28,6 +28,43 @@ fn chaos_prints_the_faults_of_its_seed_and_the_cluster_recovers() {
     }
     dev.signal(Signal::SIGINT);
     assert_eq!(dev.code(), Some(0));
+}
+
+/// Runs `tenure dev` with one copy of a shell script, sends SIGINT once the script has created the file `now`, and
+/// returns the exit code. The script finds the file `interrupted` as soon as `tenure dev` has handled the signal.
+fn interrupt(flags: &[&str], script: &str) -> Option<i32> {
+    let home = tempfile::tempdir().unwrap();
+    let script = format!("{script}; while :; do sleep 0.1; done");
+    let words = [&["dev", "-n", "1"][..], flags, &["--", "sh", "-c", script.as_str()][..]].concat();
+    let mut dev = command(&words, home.path());
+    dev.current_dir(home.path()).env("TMPDIR", home.path());
+    let mut dev = Running(dev.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+    let mut notes = BufReader::new(dev.0.stderr.take().unwrap()).lines().map(Result::unwrap);
+    assert!(comes_true(|| home.path().join("now").exists()));
+    dev.signal(Signal::SIGINT);
+    assert!(notes.any(|line| line.contains("stopping")));
+    std::fs::write(home.path().join("interrupted"), "").unwrap();
+    dev.code()
+}
+
+#[test]
+fn an_interrupt_hides_neither_a_failed_copy_nor_an_unfinished_schedule() {
+    let _turn = Turn::take();
+    let (aborts, is_correct) = ("trap 'exit 134' TERM; : >now", "trap 'exit 0' TERM; : >now");
+    let with_duration = ["--chaos", "pause", "--duration", "1h"];
+    for (flags, code) in [(&with_duration[..], 130), (&["--chaos", "pause"][..], 0), (&["--control"][..], 0)] {
+        assert_eq!(interrupt(flags, aborts), Some(1), "{flags:?}");
+        assert_eq!(interrupt(flags, is_correct), Some(code), "{flags:?}");
+    }
+}
+
+#[test]
+fn a_shutdown_that_an_interrupt_meets_is_judged_by_its_exit_status() {
+    let _turn = Turn::take();
+    for (status, code) in [(0, 0), (4, 1)] {
+        let script = format!("trap ': >now; until [ -e interrupted ]; do sleep 0.01; done; exit {status}' TERM");
+        assert_eq!(interrupt(&["--chaos", "shutdown"], &script), Some(code));
+    }
 }
 
 #[test]

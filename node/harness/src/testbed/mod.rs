@@ -179,6 +179,10 @@ impl Testbed {
         self.heal()?;
         let nodes = 0..self.processes.len();
         for index in nodes.clone() {
+            // The test may have cancelled an operation in the middle of a shutdown.
+            if self.is_shutting_down(index) {
+                self.shutdown(index).await?;
+            }
             self.set_proxies(index, ProxyState::Open);
             self.resume(index);
         }
@@ -186,16 +190,22 @@ impl Testbed {
         self.await_ready().await
     }
 
-    /// Shuts down the copies that run beside the nodes, all together.
+    /// Shuts down the copies that run beside the nodes, all together. It also ends the partitions and opens the
+    /// proxies, because an interrupted schedule leaves its fault in place, and a correct copy may wait for its end.
     ///
     /// # Errors
     ///
     /// If one of them has failed before, or now hangs, panics or fails.
     pub async fn shut_down_copies(&mut self) -> Result<(), Diagnostic> {
         let (earlier, copies) = (self.supervise(), Vec::from_iter(0..self.sidecars.len()));
-        let verdict = self.shut_down_programs(&copies).await;
+        self.begin_shutdowns(&copies);
+        for sidecar in &self.sidecars {
+            sidecar.wiring.proxy_state.send_replace(ProxyState::Open);
+        }
+        let healed = self.processes.heal().map_err(Diagnostic::from);
+        let verdict = self.await_shutdowns(&copies).await;
         copies.into_iter().for_each(|index| self.forget_program(index));
-        earlier.and(verdict)
+        earlier.and(verdict).and(healed)
     }
 
     /// Returns the address of each port of a node's program, by its environment variable.
@@ -384,7 +394,8 @@ impl Target for Testbed {
     }
 
     async fn shutdown(&mut self, node: usize) -> Result<(), Diagnostic> {
-        let verdict = self.shut_down_programs(&[node]).await;
+        self.begin_shutdowns(&[node]);
+        let verdict = self.await_shutdowns(&[node]).await;
         self.processes.shut_down(node, self.rules.timeout).await;
         self.kill(&[node]);
         verdict

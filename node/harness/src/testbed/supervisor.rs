@@ -54,6 +54,15 @@ pub(super) struct Supervision {
     /// The locations of the panics that were reported.
     panics: BTreeSet<String>,
     recent_panic: Option<RecentPanic>,
+    shutdown: Option<Shutdown>,
+}
+
+/// The shutdown of a program that has got SIGTERM from the test. Only `await_shutdowns` judges its exit.
+#[derive(Clone, Copy, Debug)]
+struct Shutdown {
+    /// True if a fault affected the program when it got the signal, which excuses an error. If recent faults did, too,
+    /// a random schedule of faults would hardly ever notice such an error.
+    was_affected: bool,
 }
 
 /// A panic of the current process that may still lead to its exit.
@@ -154,23 +163,32 @@ impl Testbed {
         self.panic.take().map_or(Ok(()), |panic| Err(Diagnostic::new(Code::Fatal, panic)))
     }
 
-    /// Sends SIGTERM to the programs of these nodes, and waits until they have ended. Fails if one hangs, panics or
-    /// fails.
-    pub(super) async fn shut_down_programs(&mut self, nodes: &[usize]) -> Result<(), Diagnostic> {
+    /// Sends SIGTERM to the programs of these nodes, unless they have ended or are shutting down already.
+    pub(super) fn begin_shutdowns(&mut self, nodes: &[usize]) {
         let mut nodes = nodes.to_vec();
-        nodes.retain(|&index| self.program(index).is_some_and(|child| child.ended().is_none()));
-        // Only a current fault excuses an error after SIGTERM. If recent faults did, too, a random schedule of faults
-        // would hardly ever notice such an error.
-        let affected = Vec::from_iter(nodes.iter().copied().filter(|&index| self.is_affected(index)));
+        nodes.retain(|&index| {
+            !self.is_shutting_down(index) && self.program(index).is_some_and(|child| child.ended().is_none())
+        });
         for &index in &nodes {
-            self.resume(index);
+            let shutdown = Shutdown { was_affected: self.is_affected(index) };
+            self.supervised[index].shutdown = Some(shutdown);
+        }
+        // `resume` looks for exits, which would kill a program whose wrapper has died of SIGTERM. So it comes first.
+        nodes.iter().for_each(|&index| self.resume(index));
+        for index in nodes {
             self.report_panics(index);
             self.supervised[index].recent_panic = None;
             self.program(index).into_iter().for_each(Child::terminate);
             self.supervised[index].is_exit_reported = true;
         }
+    }
+
+    /// Waits until those programs of these nodes that are shutting down have ended. Fails if one hangs, panics or
+    /// fails. If this is cancelled, the next call still returns the verdict.
+    pub(super) async fn await_shutdowns(&mut self, nodes: &[usize]) -> Result<(), Diagnostic> {
         let (began, mut verdict) = (Instant::now(), Ok(()));
-        for index in nodes {
+        for &index in nodes {
+            let Some(Shutdown { was_affected }) = self.supervised[index].shutdown else { continue };
             let status = loop {
                 match self.program(index).and_then(Child::ended_with_group) {
                     None if began.elapsed() < self.rules.timeout => tokio::time::sleep(POLL).await,
@@ -179,7 +197,7 @@ impl Testbed {
             };
             self.report_panics(index);
             let panic = self.supervised[index].recent_panic.as_ref();
-            let is_excused = |status| affected.contains(&index) && !is_crash(status);
+            let is_excused = |status| was_affected && !is_crash(status);
             let failure = match status {
                 None => Some(format!("has not exited within {:?} after SIGTERM", self.rules.timeout)),
                 Some(status) if !is_clean(status) && !is_excused(status) => {
@@ -208,7 +226,7 @@ impl Testbed {
         // The last panics of this process must not be blamed on the next process.
         self.report_panics(index);
         let supervised = &mut self.supervised[index];
-        supervised.recent_panic = None;
+        (supervised.recent_panic, supervised.shutdown) = (None, None);
         (supervised.excused_until, supervised.restart_at, supervised.node_restart_at) = (None, None, None);
         (supervised.is_exit_reported, supervised.is_exit_noted) = (false, false);
     }
@@ -225,6 +243,11 @@ impl Testbed {
     /// Returns true if the program of a node has exited, and is about to be restarted.
     pub(super) fn is_restarting(&self, index: usize) -> bool {
         self.supervised[index].restart_at.is_some()
+    }
+
+    /// Returns true if the program of a node has got SIGTERM, and the test has not finished stopping it.
+    pub(super) fn is_shutting_down(&self, index: usize) -> bool {
+        self.supervised[index].shutdown.is_some()
     }
 
     /// Notes that the program of a node has been started again.
@@ -280,6 +303,9 @@ impl Testbed {
     /// Handles the exit of a program, if it has exited: restarts it after a delay if it is excused, and fails
     /// otherwise.
     fn supervise_program(&mut self, index: usize) -> Result<(), Diagnostic> {
+        if self.is_shutting_down(index) {
+            return Ok(());
+        }
         let Some(status) = self.program(index).and_then(Child::ended) else { return Ok(()) };
         let (name, now) = (self.program_name(index), Instant::now());
         let crash = self.describe_crash(index);

@@ -160,25 +160,34 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
         Ok(_) => output.note("stopping; Ctrl-C again to stop immediately"),
         Err(_) => {}
     }
-    testbed.rules.timeout = STOP_TIMEOUT;
+    // Ctrl-C is the normal end of a test without a duration, so the copies are judged as at the end of a schedule.
+    // After an error or another signal, the command fails in any case, and does not wait as long for them.
+    let judges_copies = matches!(result, Ok(Exit::INTERRUPTED)) && testbed.has_program();
+    if !judges_copies {
+        testbed.rules.timeout = STOP_TIMEOUT;
+    }
+    // The verdict stays `None` if a second signal cuts the shutdown of the copies short.
+    let mut verdict = None;
     let stop = async {
-        // The timeline prints a failure, which does not change the outcome after an interrupt or another error.
-        let _ = testbed.shut_down_copies().await;
+        verdict = Some(testbed.shut_down_copies().await);
         testbed.processes.terminate(STOP_TIMEOUT).await
     };
     tokio::select! {
         _ = stop => {}
         _ = interrupts.next() => {}
     }
+    let result = match (result, verdict) {
+        (_, Some(Err(failure))) if judges_copies => Err(failure),
+        (_, None) if judges_copies => Ok(Exit::INTERRUPTED),
+        // A schedule with a duration has not passed if it was cut short.
+        (Ok(Exit::INTERRUPTED), _) if args.duration.is_none() => Ok(Exit::OK),
+        (result, _) => result,
+    };
     if result.is_err() && testbed.has_program() {
         testbed.processes.keep_folder();
         output.note(format!("the logs stay in {}", testbed.processes.folder().display()));
     }
-    match result {
-        // The user ends this command with Ctrl-C, so an interrupt is a success.
-        Ok(Exit::INTERRUPTED) => Ok(Exit::OK),
-        result => result,
-    }
+    result
 }
 
 /// Wraps the running nodes in a `Testbed`. It gets a client of the cluster only if faults will be injected.
