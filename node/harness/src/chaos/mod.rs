@@ -91,7 +91,8 @@ impl Fault {
 /// A random schedule of faults, for the `run` method of a test cluster.
 ///
 /// The cluster recovers after each fault. The seed decides the order and the durations of the faults, and their
-/// victims. Long faults go to a node that holds a leadership, a lock or a shard at that moment.
+/// victims. Long faults go to a node that holds a leadership, a lock or a shard at that moment. The first shutdown goes
+/// to each leader, and then to a follower.
 ///
 /// A seed repeats its schedule within one release of Tenure. It does not decide the timing of threads, or which node
 /// wins an election, so a repeated schedule may not repeat a rare failure.

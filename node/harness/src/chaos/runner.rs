@@ -120,27 +120,22 @@ pub async fn run(target: &mut impl Target, chaos: &Chaos, extra_calm: Duration) 
     }
     target.settle().await?;
     target.wait(WARM_UP).await?;
-    // The first round pauses every leader. A program that starts slowly has no leader yet at that time, so the round is
-    // kept in `missed`, and repeated as soon as a holder exists.
-    let mut missed = None;
+    // The first rounds pause and shut down every leader. A program that starts slowly has no leader yet at that time,
+    // so such a round is kept in `missed`, and repeated as soon as a holder exists.
+    let mut missed: Vec<Round> = Vec::new();
     for round in schedule {
         if round.aim == Aim::None {
             calm_down(target, round.calm).await?;
             inject_fault(target, &round).await?;
         } else if !inject_aimed_fault(target, round.clone()).await? && round.aim == Aim::EveryLeader {
-            missed = Some(round);
+            missed.push(round);
         }
-        if let Some(missed_round) = missed.clone()
-            && !holders(target, &missed_round).await.is_empty()
-        {
-            missed = None;
-            inject_aimed_fault(target, missed_round).await?;
+        while !missed.is_empty() && !holders(target, &missed[0]).await.is_empty() {
+            inject_aimed_fault(target, missed.remove(0)).await?;
         }
     }
-    if missed.is_some() {
-        target
-            .timeline()
-            .note("no holder of a lock or a leadership was seen, so the first pause has hit a random node");
+    if !missed.is_empty() {
+        target.timeline().note("no holder of a lock or a leadership was seen, so the faults have hit random nodes");
     }
     // The last victim may exit a moment after its fault has ended.
     calm_down(target, AFTERMATH).await?;
@@ -176,11 +171,11 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
     if holders.iter().any(is_leader) {
         holders.retain(is_leader);
     }
-    // All nodes of the round that the fault has not hit yet, beginning with those that the schedule has drawn.
-    let is_opening = round.aim == Aim::EveryLeader;
-    if is_opening && leader_roles.is_empty() && pause_brief_holder(target, round.clone()).await? {
+    let is_opening_pause = round.aim == Aim::EveryLeader && round.fault == Fault::Pause;
+    if is_opening_pause && leader_roles.is_empty() && pause_brief_holder(target, round.clone()).await? {
         return Ok(true);
     }
+    // All nodes of the round that the fault has not hit yet, beginning with those that the schedule has drawn.
     let mut untried = [&round.victims[..], &round.others].concat();
     while let Some(&drawn) = untried.first() {
         let is_holder = |node: &usize| holders.iter().any(|holder| holder.node == Some(*node));
@@ -203,10 +198,24 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
             break;
         }
     }
-    if is_opening && !leader_roles.is_empty() {
-        pause_brief_holder(target, round).await?;
+    if round.aim == Aim::EveryLeader && !leader_roles.is_empty() {
+        if is_opening_pause {
+            pause_brief_holder(target, round).await?;
+        } else {
+            shut_down_follower(target, round).await?;
+        }
     }
     Ok(has_holder)
+}
+
+/// Shuts down a node that has no role, if there is one. A program may hang at SIGTERM only while it waits for a
+/// leadership.
+async fn shut_down_follower(target: &mut impl Target, mut round: Round) -> Result<(), Diagnostic> {
+    let holders = holders(target, &round).await;
+    let has_no_role = |node: &usize| holders.iter().all(|holder| holder.role.is_none() || holder.node != Some(*node));
+    let Some(follower) = round.others.iter().chain(&round.victims).copied().find(has_no_role) else { return Ok(()) };
+    round.aim_at(follower);
+    inject_fault(target, &round).await
 }
 
 /// Pauses a node that takes brief locks, such as one for each request, while it holds one. Returns false if no such

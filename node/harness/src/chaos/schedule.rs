@@ -5,7 +5,8 @@
 //!
 //! By default, the first fault is a pause that outlasts a session. It reveals a missing check of the fencing token only
 //! if the victim holds a lock. So it comes before any crash: after a crash, the dead process keeps its locks for a
-//! while, and no live process may hold one.
+//! while, and no live process may hold one. The first shutdown follows for the same reason: a leader runs other code
+//! at SIGTERM than a follower does.
 //!
 //! The *runner* is the code that injects the faults of these rounds into a cluster.
 //!
@@ -37,8 +38,9 @@ pub struct Schedule {
     /// The time to live of a lock's session.
     session: Duration,
     random: Random,
-    /// The long pause with which the schedule opens. If it is `None`, the next fault is drawn from the deck.
-    opening: Option<Card>,
+    /// The long pause and the shutdown with which the schedule opens, in reverse order. If none is left, the next fault
+    /// is drawn from the deck.
+    opening: Vec<Card>,
     faults: Deck<Card>,
     nodes: Deck<usize>,
 }
@@ -89,15 +91,16 @@ impl Chaos {
             ranges.into_iter().map(move |range| (fault, range))
         };
         let mut faults = Deck::new(self.faults.iter().copied().filter(is_possible).flat_map(cards_of).collect());
-        let long_pause = faults.all.iter().rfind(|(fault, _)| *fault == Fault::Pause);
-        let opening = long_pause.filter(|_| self.fault_duration.is_none()).cloned();
-        // The opening pause replaces the pauses of the first deck.
-        faults.left = faults.all.iter().filter(|card| opening.is_none() || card.0 != Fault::Pause).cloned().collect();
+        let longest = |fault: Fault| faults.all.iter().rfind(|card| card.0 == fault).cloned();
+        let long_pause = longest(Fault::Pause).filter(|_| self.fault_duration.is_none());
+        let opening = Vec::from_iter(longest(Fault::Shutdown).into_iter().chain(long_pause));
+        // The opening replaces the cards of its faults in the first deck.
+        faults.left = faults.all.iter().filter(|card| opening.iter().all(|it| it.0 != card.0)).cloned().collect();
         Schedule {
             seed: self.seed,
             extra_calm: Duration::ZERO,
             time_left: self.duration,
-            required_rounds: faults.left.len() + usize::from(opening.is_some()),
+            required_rounds: faults.left.len() + opening.len(),
             session: profile.application_session(),
             random: Random(self.seed),
             opening,
@@ -136,8 +139,8 @@ impl Iterator for Schedule {
         if self.time_left.is_zero() && self.required_rounds == 0 {
             return None;
         }
-        let is_opening = self.opening.is_some();
-        let (fault, range) = self.opening.take().or_else(|| self.faults.draw(&mut self.random))?;
+        let is_opening = !self.opening.is_empty();
+        let (fault, range) = self.opening.pop().or_else(|| self.faults.draw(&mut self.random))?;
         // The victims are the drawn node and as many of the following nodes as the fault needs.
         let (first, mut victims) = (self.nodes.draw(&mut self.random)?, self.nodes.all.clone());
         let (node_count, position) = (victims.len(), victims.iter().position(|node| *node == first)?);
@@ -282,6 +285,7 @@ mod tests {
             let rounds = rounds(seed, 3, profile);
             assert!(Fault::ALL.iter().all(|fault| rounds.iter().any(|round| round.fault == *fault)), "{rounds:?}");
             assert_eq!((rounds[0].fault, rounds[0].aim), (Fault::Pause, Aim::EveryLeader));
+            assert_eq!((rounds[1].fault, rounds[1].aim), (Fault::Shutdown, Aim::EveryLeader));
             for fault in [Fault::Pause, Fault::Partition, Fault::KillMajority, Fault::PartitionedRestart] {
                 let is_long = |round: &Round| round.duration > profile.application_session() && round.aim != Aim::None;
                 assert!(rounds.iter().any(|round| round.fault == fault && is_long(round)), "{rounds:?}");

@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// Three nodes with leaders that lose their roles when they are paused.
+/// Three nodes with leaders that lose their roles when they are paused or shut down.
 struct Model {
     timeline: Timeline,
     stopped: BTreeSet<usize>,
@@ -19,6 +19,8 @@ struct Model {
     has_lost_brief_lock: bool,
     /// The node that becomes the leader when the first pause ends.
     late_leader: Option<usize>,
+    /// For each shutdown, true if it has hit a leader.
+    shutdowns: Vec<bool>,
 }
 
 impl Model {
@@ -33,6 +35,7 @@ impl Model {
             knows_nodes: true,
             voters: vec![0, 1, 2],
             late_leader: None,
+            shutdowns: Vec::new(),
             brief_holder: None,
             waits: 0,
             paused: None,
@@ -42,6 +45,13 @@ impl Model {
 
     fn brief_lock(&self) -> Option<(usize, u64)> {
         self.brief_holder.filter(|_| self.waits % 7 == 3).map(|node| (node, 1_000 + self.waits))
+    }
+
+    /// Passes the roles of a node to the next node.
+    fn depose(&mut self, node: usize) {
+        for leader in self.leaders.iter_mut().filter(|leader| leader.0 == node) {
+            *leader = ((node + 1) % 3, leader.1 + 100);
+        }
     }
 
     /// Runs a schedule, and returns the victims of each fault.
@@ -79,6 +89,8 @@ impl Target for Model {
     }
 
     async fn shutdown(&mut self, node: usize) -> Result<(), Diagnostic> {
+        self.shutdowns.push(self.leaders.iter().any(|leader| leader.0 == node));
+        self.depose(node);
         self.kill(&[node]);
         Ok(())
     }
@@ -90,9 +102,7 @@ impl Target for Model {
 
     fn pause(&mut self, node: usize) {
         self.paused = Some(node);
-        for leader in self.leaders.iter_mut().filter(|leader| leader.0 == node) {
-            *leader = ((node + 1) % 3, leader.1 + 100);
-        }
+        self.depose(node);
     }
 
     fn resume(&mut self, _: usize) {
@@ -125,6 +135,27 @@ async fn the_first_pause_hits_each_leader_once() {
         victims.sort();
         assert_eq!(victims, [[0], [2]]);
     }
+}
+
+#[tokio::test]
+async fn the_first_shutdown_hits_the_leader_and_then_a_follower() {
+    for seed in 0..20 {
+        for faults in [&[Fault::Shutdown][..], Fault::ALL] {
+            let mut model = Model::led_by(&[1]);
+            model.victims(faults, seed).await;
+            assert_eq!(model.shutdowns, [true, false]);
+        }
+        let mut model = Model { knows_nodes: false, ..Model::led_by(&[1]) };
+        model.victims(&[Fault::Shutdown], seed).await;
+        assert!(model.shutdowns.contains(&true));
+    }
+}
+
+#[tokio::test]
+async fn a_schedule_of_shutdowns_pauses_no_holder_of_a_brief_lock() {
+    let mut model = Model { brief_holder: Some(2), ..Model::led_by(&[]) };
+    model.victims(&[Fault::Shutdown], 0).await;
+    assert!(!model.has_lost_brief_lock && !model.shutdowns.is_empty());
 }
 
 #[tokio::test]
