@@ -9,7 +9,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use nix::sys::socket::{setsockopt, sockopt};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -29,7 +29,8 @@ pub enum ProxyState {
     Stalled,
     /// Each piece of data is delayed by this time, in each direction.
     Delayed(Duration),
-    /// Connections are reset at random: before one response in four, and before one request in sixteen.
+    /// Connections are reset at random, mostly before a response. Every other second has few resets, so that a long
+    /// transaction reaches its end. Half of the responses to an unencrypted `COMMIT` are lost.
     Resetting,
 }
 
@@ -80,12 +81,13 @@ fn host_and_port(target: &str) -> Option<Range<usize>> {
 }
 
 async fn accept(listener: TcpListener, target: String, state: watch::Receiver<ProxyState>, is_used: Arc<AtomicBool>) {
-    let mut connections = JoinSet::new();
+    let (mut connections, proxy_started) = (JoinSet::new(), Instant::now());
     loop {
         match listener.accept().await {
             Ok((client, _)) => {
                 is_used.store(true, Ordering::Relaxed);
-                connections.spawn(relay(client, target.clone(), state.clone()));
+                let resets = Resets { proxy_started, is_committing: AtomicBool::new(false) };
+                connections.spawn(relay(client, target.clone(), state.clone(), resets));
             }
             Err(_) => tokio::time::sleep(ACCEPT_PAUSE).await,
         }
@@ -93,12 +95,13 @@ async fn accept(listener: TcpListener, target: String, state: watch::Receiver<Pr
     }
 }
 
-async fn relay(mut client: TcpStream, target: String, state: watch::Receiver<ProxyState>) {
+async fn relay(mut client: TcpStream, target: String, state: watch::Receiver<ProxyState>, resets: Resets) {
     let Ok(mut server) = TcpStream::connect(target).await else { return reset(client) };
     let _ = client.set_nodelay(true).and(server.set_nodelay(true));
     let ((from_client, to_client), (from_server, to_server)) = (client.split(), server.split());
-    let requests = forward(from_client, to_server, state.clone(), REQUESTS_PER_RESET);
-    if tokio::try_join!(requests, forward(from_server, to_client, state, RESPONSES_PER_RESET)).is_err() {
+    let requests = forward(from_client, to_server, state.clone(), &resets, Direction::Request);
+    let responses = forward(from_server, to_client, state, &resets, Direction::Response);
+    if tokio::try_join!(requests, responses).is_err() {
         reset(client);
         reset(server);
     }
@@ -109,7 +112,8 @@ async fn forward(
     mut from: ReadHalf<'_>,
     mut to: WriteHalf<'_>,
     mut state: watch::Receiver<ProxyState>,
-    pieces_per_reset: u32,
+    resets: &Resets,
+    direction: Direction,
 ) -> io::Result<()> {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
@@ -118,7 +122,7 @@ async fn forward(
         match state {
             _ if len == 0 => return to.shutdown().await,
             ProxyState::Delayed(delay) => tokio::time::sleep(delay).await,
-            ProxyState::Resetting if rand::random_ratio(1, pieces_per_reset) => {
+            ProxyState::Resetting if resets.is_due(direction, &buffer[..len]) => {
                 return Err(io::ErrorKind::ConnectionReset.into());
             }
             _ => {}
@@ -127,16 +131,59 @@ async fn forward(
     }
 }
 
+#[derive(Clone, Copy)]
+enum Direction {
+    Request,
+    Response,
+}
+
+/// The choice of the moment at which a resetting proxy breaks one connection.
+///
+/// A lost response matters most if its request has taken effect. Frequent resets find that case for single statements,
+/// but a transaction with ten statements would hardly ever reach its commit. So phases with frequent and with rare
+/// resets alternate. A commit is then still only one request among many, so its response is lost more often.
+struct Resets {
+    proxy_started: Instant,
+    /// True if the last request was a commit, and its response has not begun.
+    is_committing: AtomicBool,
+}
+
+impl Resets {
+    /// Returns true if the connection must be reset instead of delivering this piece of data.
+    fn is_due(&self, direction: Direction, piece: &[u8]) -> bool {
+        let phase = self.proxy_started.elapsed().as_millis() / PHASE.as_millis();
+        let responses_per_reset = RESPONSES_PER_RESET[(phase % 2) as usize];
+        let pieces_per_reset = match direction {
+            Direction::Request => {
+                self.is_committing.store(is_commit(piece), Ordering::Relaxed);
+                responses_per_reset * LOST_RESPONSES_PER_LOST_REQUEST
+            }
+            Direction::Response if self.is_committing.swap(false, Ordering::Relaxed) => COMMITS_PER_RESET,
+            Direction::Response => responses_per_reset,
+        };
+        rand::random_ratio(1, pieces_per_reset)
+    }
+}
+
+/// Returns true if a request contains the SQL keyword `COMMIT`, which the clients of PostgreSQL and MySQL send as text.
+fn is_commit(request: &[u8]) -> bool {
+    let mut words = request.split(|byte| !byte.is_ascii_alphabetic() && *byte != b'_');
+    words.any(|word| word.eq_ignore_ascii_case(b"commit"))
+}
+
 /// Closes a connection so that its peer gets an error instead of an orderly end.
 fn reset(stream: TcpStream) {
     let _ = setsockopt(&stream, sockopt::Linger, &nix::libc::linger { l_onoff: 1, l_linger: 0 });
     drop(stream);
 }
 
-/// A resetting proxy loses one in this many responses, on average. If it lost every response, a transaction would never
-/// reach its commit, where a lost response matters most.
-const RESPONSES_PER_RESET: u32 = 4;
-const REQUESTS_PER_RESET: u32 = 16;
+/// A resetting proxy loses one in this many responses, on average, in its even and in its odd phases.
+const RESPONSES_PER_RESET: [u32; 2] = [16, 4];
+const PHASE: Duration = Duration::from_secs(1);
+const LOST_RESPONSES_PER_LOST_REQUEST: u32 = 4;
+
+/// A resetting proxy loses the response to one in this many commits. If it lost all, no retry could succeed.
+const COMMITS_PER_RESET: u32 = 2;
 
 const BUFFER_BYTES: usize = 64 << 10;
 
@@ -198,5 +245,26 @@ mod tests {
             }
         }
         panic!("no response was lost");
+    }
+
+    #[test]
+    fn a_commit_is_recognised_only_as_a_whole_word() {
+        assert!(is_commit(b"Q\0\0\0\x0bCOMMIT\0") && is_commit(b"\x07\0\0\0\x03commit"));
+        for request in ["BEGIN ISOLATION LEVEL READ COMMITTED", "SET autocommit=0", "SELECT commit_id", ""] {
+            assert!(!is_commit(request.as_bytes()), "{request}");
+        }
+    }
+
+    #[test]
+    fn a_long_transaction_often_loses_the_response_to_its_commit() {
+        let loses_commit = || {
+            let resets = Resets { proxy_started: Instant::now(), is_committing: AtomicBool::new(false) };
+            let is_delivered = |request: &str| !resets.is_due(Direction::Request, request.as_bytes());
+            let is_answered = || !resets.is_due(Direction::Response, b"ok");
+            (0..10).all(|_| is_delivered("UPDATE") && is_answered()) && is_delivered("COMMIT") && !is_answered()
+        };
+        // The expected number is 2,200. With frequent resets alone, it would be 70.
+        let lost = (0..10_000).filter(|_| loses_commit()).count();
+        assert!(lost > 1_500, "{lost}");
     }
 }

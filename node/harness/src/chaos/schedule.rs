@@ -120,8 +120,8 @@ fn default_durations(fault: Fault, profile: Profile) -> Vec<RangeInclusive<Durat
         Fault::Pause => vec![SHORT, beyond_expiry(3)],
         Fault::Partition => vec![SHORT, beyond_expiry(1)],
         Fault::KillMajority | Fault::PartitionedRestart => vec![beyond_expiry(1)],
-        Fault::Slow | Fault::ProxyStall => vec![Duration::from_secs(4)..=Duration::from_secs(6)],
-        Fault::ProxyDelay | Fault::ProxyReset => vec![Duration::from_secs(2)..=Duration::from_secs(3)],
+        Fault::Slow | Fault::ProxyStall | Fault::ProxyReset => vec![Duration::from_secs(4)..=Duration::from_secs(6)],
+        Fault::ProxyDelay => vec![Duration::from_secs(2)..=Duration::from_secs(3)],
     }
 }
 
