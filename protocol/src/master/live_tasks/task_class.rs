@@ -33,8 +33,7 @@ pub(in crate::master) struct TaskClass {
     /// task classes come last.
     pub(in crate::master) is_isolated: bool,
     pub(super) requirements: Requirements,
-    /// Sites at which the task has failed, workers that were lost while it ran there, and workers that declined it
-    /// although they could run it.
+    /// The result of [`avoided_sites`].
     avoids: Vec<Site>,
     /// True if the task waits for a worker that it does not avoid.
     must_avoid: bool,
@@ -80,14 +79,7 @@ impl TaskClass {
     pub(super) fn of(task: &LiveTask, avoidance: Avoidance) -> Self {
         let (failure_history, spec) = (task.failure_history.as_deref(), &task.spec);
         let heeded_history = failure_history.filter(|_| avoidance != Avoidance::Off);
-        let sites_of =
-            |it: &FailureHistory| it.lost_on.iter().map(|&worker| worker.into()).chain(it.failed_on.clone()).collect();
-        let mut avoids: Vec<Site> = heeded_history.map_or_else(Vec::new, sites_of);
-        avoids.extend(
-            heeded_history.iter().flat_map(|it| &it.declines).filter(|it| it.could_run).map(|it| Site::from(it.worker)),
-        );
-        avoids.sort_unstable();
-        avoids.dedup();
+        let avoids = heeded_history.map_or_else(Vec::new, avoided_sites);
         let is_last_try = failure_history.map_or(0, |failure_history| failure_history.failures) >= spec.retries;
         // There are two kinds of decline. A worker that could run the task is only avoided (above). A worker that
         // cannot run it is excluded by the requirements, whatever the avoidance.
@@ -154,6 +146,23 @@ impl Avoidance {
     fn waits_for_worker(self) -> bool {
         matches!(self, Self::Required(_) | Self::Isolated(_))
     }
+}
+
+/// Returns the sorted sites that a task avoids: the workers that have passed it on or paused it, the sites at which it
+/// has failed, and the workers that were lost while it ran there.
+///
+/// Directly after a pause, it avoids only the first group (W10). The only worker with matching code may be one at which
+/// the task has failed, and that worker must rank above the workers that pause the task.
+fn avoided_sites(failure_history: &FailureHistory) -> Vec<Site> {
+    let passed_on = failure_history.declines.iter().filter(|decline| decline.could_run);
+    let mut sites: Vec<Site> = passed_on.map(|decline| Site::from(decline.worker)).collect();
+    if sites.is_empty() || !failure_history.was_suspended {
+        sites.extend(failure_history.lost_on.iter().copied().map(Site::from));
+        sites.extend_from_slice(&failure_history.failed_on);
+    }
+    sites.sort_unstable();
+    sites.dedup();
+    sites
 }
 
 /// Returns true if so many workers have died while running a task that one more death could fail it. The task may be

@@ -33,6 +33,21 @@ impl Bench {
         self.settle();
         node
     }
+
+    /// Pauses a task, and lets time pass until its next attempt. Returns the worker that has paused it.
+    fn pause_until_granted(&mut self, task: TaskId, workers: &[NodeId]) -> NodeId {
+        let node = self.end_with(task, Outcome::Suspended(Suspension::pause("", "the input does not fit")));
+        let end = self.now + Duration::from_secs(120);
+        while !self.is_granted(task) {
+            assert!(self.now < end, "the pause has not ended");
+            self.live(workers, LAN.renewal);
+        }
+        node
+    }
+}
+
+fn failed() -> Outcome {
+    Outcome::Failed { message: "too many requests".into(), retry: true, output: Bytes::new() }
 }
 
 fn declined(could_run: bool) -> Outcome {
@@ -83,6 +98,30 @@ fn a_paused_task_tries_all_workers_in_turn() {
         worker
     });
     assert!(workers[0] != workers[1] && workers[2] != workers[3], "{workers:?}");
+}
+
+#[test]
+fn a_paused_task_returns_to_the_worker_at_which_it_has_failed() {
+    // Each worker has the matching code once, so that the order of equally good workers cannot decide the test.
+    for updated in [B, C] {
+        let mut bench = bench_of_version(Version::V11, &[(B, 1), (C, 1)]);
+        let task = bench.start(TaskSpec { backoff: Duration::ZERO, ..echo() });
+        for _ in 0..3 {
+            if bench.grant(task).0 != updated {
+                bench.pause_until_granted(task, &[B, C]);
+            }
+            assert_eq!(bench.end_with(task, failed()), updated);
+        }
+    }
+}
+
+#[test]
+fn a_retry_avoids_both_the_worker_of_its_failure_and_the_worker_of_an_earlier_pause() {
+    let mut bench = bench_of_version(Version::V11, &[(OWN, 1), (B, 1), (C, 1)]);
+    let task = bench.start(TaskSpec { backoff: Duration::ZERO, ..echo() });
+    let pausing = bench.pause_until_granted(task, &[OWN, B, C]);
+    let failing = bench.end_with(task, failed());
+    assert!(![pausing, failing].contains(&bench.grant(task).0));
 }
 
 #[test]

@@ -28,6 +28,8 @@ pub struct FailureHistory {
     pub lost_at: Option<ClusterTime>,
     /// The workers that have declined an attempt.
     pub declines: Vec<Decline>,
+    /// True if the task has declines, and the last attempt that has ended was suspended, as by a pause.
+    pub was_suspended: bool,
 }
 
 /// The worker of an attempt, and its GPUs if the grant has named them.
@@ -146,6 +148,7 @@ mod tests {
             longest: Duration::from_millis(60),
             lost_at: Some(ClusterTime(90)),
             declines: Vec::new(),
+            was_suspended: false,
         };
         assert_eq!(failure_history, Some(expected));
     }

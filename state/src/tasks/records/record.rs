@@ -436,9 +436,20 @@ impl Record {
     pub(in crate::tasks) fn failure_history(&self, runners: &Runners) -> Option<Box<FailureHistory>> {
         let mut failure_history = self.recent_failures(runners);
         if !self.options.declines().is_empty() {
-            failure_history.get_or_insert_default().declines = self.options.declines().to_vec();
+            let failure_history = failure_history.get_or_insert_default();
+            failure_history.declines = self.options.declines().to_vec();
+            failure_history.was_suspended = self.was_suspended();
         }
         failure_history
+    }
+
+    /// Returns true if the last attempt that has ended was suspended.
+    fn was_suspended(&self) -> bool {
+        let live = self.grant().map(|grant| grant.number);
+        let mut lines = self.history.iter().filter(|line| Some(line.attempt) != live);
+        // A suspension writes no history line, so the attempt's grant is then its last line.
+        let last = lines.rfind(|line| !matches!(line.what, HistoryEvent::LateResultRefused(_)));
+        last.is_some_and(|line| matches!(line.what, HistoryEvent::Assigned(_)))
     }
 
     /// Returns the failures of earlier attempts, if there were any since the last stored step.
