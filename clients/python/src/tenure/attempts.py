@@ -169,7 +169,12 @@ class Attempt(StepMethods):
         return not self._state.host.has_retry(self)
 
     def is_final(self, error: BaseException) -> bool:
-        """Return true if this error fails the task permanently: it allows no retry, or :attr:`is_last` is true."""
+        """Return true if this error fails the task permanently: it allows no retry, or :attr:`is_last` is true.
+
+        An error that pauses the task is not final.
+        """
+        if self.is_suspended and self._state.assignment.may_repeat:
+            return False
         function = self._state.assignment.function
         # The first item of the verdict is true if the error allows a retry.
         return not verdict(error, function.retry_on if function else None)[0] or self.is_last
@@ -191,7 +196,7 @@ class Attempt(StepMethods):
     def is_suspended(self) -> bool:
         """True if the attempt is ending because its task waits, pauses or restarts.
 
-        A hook can use this to distinguish a suspension from a result.
+        A hook can use this to distinguish a wait from a result, and a pause from a failure.
         """
         return isinstance(self._state.ending.error, Suspended)
 

@@ -13,9 +13,12 @@ from unittest import mock
 
 import sentry_sdk
 from real_cluster import TESTS
+from waiting import until
 
 import tenure.testing
+from tenure._attempt.state import state_of
 from tenure._submission.hooks import ABORT_HOOKS, ATTEMPT_HOOKS, SUBMIT_HOOKS, SUBMITTED_HOOKS
+from tenure.steps.errors import Suspended
 
 
 def source_of(name: str) -> str:
@@ -88,6 +91,60 @@ class Hooks(unittest.TestCase):
         with tenure.testing.cluster(miss) as client, mock.patch.object(tenure._http.Transport, "send", note_loop):
             self.assertRaisesRegex(tenure.TaskFailed, "KeyError", client.submit(miss).result, 60)
         assert finals == [False, True] and not any(loops)
+
+    def test_a_hook_sees_every_pause_as_an_error_and_cannot_prevent_it(self) -> None:
+        seen: dict[str, list[object]] = {}
+
+        @tenure.around_attempt
+        def transaction(attempt: tenure.Attempt) -> Iterator[None]:
+            try:
+                yield
+            except Exception as error:
+                seen.setdefault(attempt.task, []).append((type(error), attempt.is_suspended, attempt.is_final(error)))
+                raise tenure.Fatal("the hook translates errors") from error
+            seen.setdefault(attempt.task, []).append("commit")
+
+        @tenure.around_attempt
+        async def inner(attempt: tenure.Attempt) -> AsyncIterator[None]:
+            yield
+            seen.setdefault(attempt.task, []).append("async commit")
+
+        @tenure.task(name="plain", retries=0, pause_on=KeyError)
+        def plain(way: str) -> None:
+            run = tenure.current()
+            if way == "chosen":
+                raise KeyError("card")
+            run.step("charge", int)
+            if way == "slip":
+                raise NameError("loger")
+            if way == "caught":
+                with suppress(BaseException):
+                    run.step("ship", {}.pop, "card")
+            if way == "without cause":
+                state_of(run).ending.note(Suspended("", "the code has changed"))
+
+        @tenure.task(name="awaited", retries=0, pause_on=KeyError)
+        async def awaited() -> None:
+            raise KeyError("card")
+
+        @tenure.task(name="decorated", retries=0, pause_on=KeyError)
+        def decorated() -> Any:
+            return awaited()
+
+        calls = [
+            (plain.with_args("chosen"), KeyError),
+            (plain.with_args("slip"), NameError),
+            (plain.with_args("caught"), KeyError),
+            (plain.with_args("without cause"), RuntimeError),
+            (tenure.Call("plain", kwargs={"other": 1}), tenure.Fatal),
+            (awaited.with_args(), KeyError),
+            (decorated.with_args(), KeyError),
+        ]
+        with tenure.testing.cluster(plain, awaited, decorated) as client:
+            for call, expected in calls:
+                task = client.submit(call)
+                until(lambda task=task: task.status().pause or task.status().is_final)
+                assert not task.status().is_final and seen[task.id][0] == (expected, True, False), (call, seen)
 
     def test_a_request_id_travels_by_every_way_to_submit(self) -> None:
         request_id, ways = example("orders")["request_id"], []

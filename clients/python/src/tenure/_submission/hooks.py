@@ -92,6 +92,9 @@ def around_attempt(hook: AttemptHook) -> AttemptHook:
     can raise a different exception, but cannot turn a failure into a result. The hook that was registered first is the
     outermost.
 
+    If the task pauses, the error that has caused the pause is raised at the ``yield``, and the hook cannot prevent the
+    pause. If the task waits or restarts, the ``yield`` returns normally.
+
     A function that returns a context manager also works. An ``async`` generator wraps only ``async`` functions.
     """
     if inspect.iscoroutinefunction(hook):

@@ -9,6 +9,9 @@ if the task must wait or pause.
 
 A step can end the attempt early, for example for a long sleep. It raises an exception, which is also recorded in
 ``state.ending``, so that it determines the outcome even if the function catches it.
+
+The hooks see a pause as an error, because the function was cut off and a hook must not commit its work. They see no
+error for a wait or a restart, which are part of the function's normal course.
 """
 
 from __future__ import annotations
@@ -67,17 +70,19 @@ class Job:
         CURRENT.set(self.attempt)
         try:
             output = b""
-            with own_flask_context(), around(self.attempt), self._until_suspended():
-                call = self._bind_or_pause()
-                with ending_children():
-                    try:
-                        self.thread = threading.get_ident()
-                        result = call()
-                    finally:
-                        self.thread = None
-                if inspect.isawaitable(result):
-                    result = self._await_in_loop(result, loop())
-                output, self.state.result = output_of(self.attempt, result), result
+            with _Pausing(self.attempt) as pausing, own_flask_context(), around(self.attempt):
+                with self._until_suspended():
+                    call = self._bind_or_pause()
+                    with ending_children():
+                        try:
+                            self.thread = threading.get_ident()
+                            result = call()
+                        finally:
+                            self.thread = None
+                    if inspect.isawaitable(result):
+                        result = self._await_in_loop(result, loop())
+                    output, self.state.result = output_of(self.attempt, result), result
+                pausing.raise_cause()
             return self._outcome(output)
         except BaseException as error:
             if self.state.steps.workflow is not None:
@@ -91,13 +96,14 @@ class Job:
         CURRENT.set(self.attempt)
         try:
             output = b""
-            with own_flask_context():
+            with _Pausing(self.attempt) as pausing, own_flask_context():
                 async with around_async(self.attempt):
                     with self._until_suspended():
                         call = self._bind_or_pause()
                         with ending_children():
                             result = await self.state.steps.run_async(call())
                         output, self.state.result = output_of(self.attempt, result), result
+                    pausing.raise_cause()
             return self._outcome(output)
         except BaseException as error:
             if self.state.steps.workflow is not None:
@@ -139,7 +145,7 @@ class Job:
         return self._suspension(ending) if isinstance(ending, Suspended) else self.failed(ending)
 
     def _until_suspended(self) -> Settling:
-        """Return a context manager for use inside the hooks, so that they see a step's error but no suspension."""
+        """Return a context manager for use inside the hooks. It raises a step's error, but no suspension."""
         return Settling(self.attempt, absorbs=Suspended)
 
     def _warn_of_shared_threads(self) -> None:
@@ -175,9 +181,11 @@ class Job:
 
     def _await_in_loop(self, result: Awaitable[Any], loop: asyncio.AbstractEventLoop) -> Any:
         async def call() -> Any:
-            async with around_async(self.attempt, only_async=True):
-                with self._until_suspended():
-                    self.state.result = await self.state.steps.run_async(result)
+            with _Pausing(self.attempt) as pausing:
+                async with around_async(self.attempt, only_async=True):
+                    with self._until_suspended():
+                        self.state.result = await self.state.steps.run_async(result)
+                    pausing.raise_cause()
             return self.state.result
 
         ended: Future[asyncio.Future[Any]] = Future()
@@ -209,6 +217,37 @@ class Job:
         # through JSON, and `join` below, turn such names into plain strings.
         plain = json.loads(json.dumps({name: value for name, value in details.items() if value}))
         return Suspension(self.start.fence, "".join(ending.step), pause, plain)
+
+
+class _Pausing:
+    """A context manager around the hooks, which shows them a pause as an error and then absorbs that error.
+
+    The pause also prevails over an error that a hook raises in its place, because a failure could undo the steps.
+    """
+
+    __slots__ = ("_attempt", "_raised")
+
+    def __init__(self, attempt: Attempt) -> None:
+        self._attempt = attempt
+        self._raised: Exception | None = None
+
+    def __enter__(self) -> _Pausing:
+        return self
+
+    def raise_cause(self) -> None:
+        """Raise the error that has caused the pause, if the task pauses. Call this inside the hooks."""
+        ending = state_of(self._attempt).ending.error
+        if isinstance(ending, Suspended) and ending.pause is not None:
+            # `Suspended` itself would bypass a hook that rolls back in `except Exception`.
+            self._raised = ending.__cause__ if isinstance(ending.__cause__, Exception) else RuntimeError(str(ending))
+            raise self._raised
+
+    def __exit__(self, _: object, error: BaseException | None, __: object) -> bool:
+        if self._raised is None:
+            return False
+        if error is not None and error is not self._raised:
+            self._attempt.log(f"a hook has failed while the task pauses: {_trace(error).rstrip()}")
+        return True
 
 
 def _trace(error: BaseException) -> str:
