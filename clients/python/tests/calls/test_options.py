@@ -101,6 +101,9 @@ class Options(unittest.TestCase):
         for wrong in ({"key": "k"}, {"jitter": True}, {"headers": {"a": 1}}, {"retry_on": "OSError"}, {"backoff": -1}):
             self.assertRaises((TypeError, ValueError), tenure.task(**wrong), lambda: 0)
 
+    def test_one_per_takes_only_a_string(self) -> None:
+        self.assertRaisesRegex(TypeError, "`one_per` takes a string.* not 17", self.sent, "ship", one_per=17)
+
     def test_a_parameter_with_the_name_of_an_option_gets_a_warning_and_a_way_out(self) -> None:
         read = tenure.task(name="read")(lambda user, key="all": 0)
         with self.assertWarnsRegex(RuntimeWarning, "`key` sets an option.*with_args") as warned:

@@ -116,6 +116,12 @@ def _jitter(name: str) -> str:
     return name
 
 
+def _one_per(name: object) -> str:
+    if not isinstance(name, str):
+        raise TypeError(f'`one_per` takes a string, such as "customer/17", not {name!r}')
+    return name
+
+
 def _headers(headers: Mapping[str, str]) -> dict[str, str]:
     for name, value in headers.items():
         if not isinstance(name, str) or not isinstance(value, str):
@@ -136,7 +142,7 @@ FIELDS: Mapping[str, Callable[[Any], dict[str, Any]]] = {
     "resources": resources_field,
     "tenant": lambda name: {"tenant": name},
     "limits": lambda names: {"limits": names} if names else {},
-    "one_per": lambda name: {"one_per": name},
+    "one_per": lambda name: {"one_per": _one_per(name)},
     "at_most_once": lambda is_set: {"delivery": "at-most-once"} if is_set else {},
     "survive_outage": lambda span: {"survive_outage_ms": millis(span)},
     "headers": lambda headers: {"headers": _headers(headers)} if headers else {},
