@@ -74,7 +74,7 @@ fn a_process_that_owns_all_there_is() {
         println!("\nowns {}", session.id());
 
         let work = async {
-            for number in 0.. {
+            for number in 0..=u64::MAX {
                 ledger.write(&number.to_string());
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }

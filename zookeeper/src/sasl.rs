@@ -60,7 +60,7 @@ impl SaslResponse {
         for (name, value) in &response.0 {
             let escaped =
                 value.iter().flat_map(|byte| b"\"\\".contains(byte).then_some(b'\\').into_iter().chain([*byte]));
-            token.extend(format!(",{name}=\"").bytes().chain(escaped).chain([b'"']));
+            token.extend(format!(",{name}=\"").bytes().chain(escaped).chain(*b"\""));
         }
         Some((token, format!("rspauth={}", response.proof(&login, SERVER))))
     }

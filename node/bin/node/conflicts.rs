@@ -65,7 +65,7 @@ impl StartArgs {
 
     /// Refuses a path that the node would write, if another setting names it, too.
     fn check_paths(&self, sources: &Sources) -> Result<(), Diagnostic> {
-        let data = Some(&self.data).filter(|_| !self.ephemeral);
+        let data = (!self.ephemeral).then_some(&self.data);
         let written = [("audit-log", self.audit_log.as_ref()), ("http-socket", self.http_socket.as_ref())];
         let others = [
             ("data", data),

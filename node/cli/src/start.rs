@@ -75,13 +75,11 @@ commands! {
 }
 
 /// Starts `tenure top`, which has no arguments.
-#[must_use]
 pub fn top(frame: &CommandFrame) -> CommandFuture<'_> {
     Box::pin(cluster::top::run(frame))
 }
 
 /// Starts `tenure explain`.
-#[must_use]
 pub fn explain(task: TaskName, frame: &CommandFrame) -> CommandFuture<'_> {
     Box::pin(tasks::explain::run(task, frame))
 }

@@ -92,7 +92,7 @@ impl Processes {
             }
         };
         let mut processes = Self { settings, nodes: Vec::new(), folder, temporary, ports };
-        for (index, pair) in addresses.chunks_exact(2).enumerate() {
+        for (index, pair) in addresses.as_chunks::<2>().0.iter().enumerate() {
             let Settings { http, zookeeper, .. } = processes.settings;
             let node = processes.push_node(pair[0], pair[1])?;
             node.http = http.map_or(pair[1], |first| nth_address(first, index, || pair[1].port()));

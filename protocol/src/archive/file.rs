@@ -178,7 +178,8 @@ impl FrameTable {
         }
         // The table stores only lengths. The frames follow it without gaps, so their offsets are a running sum.
         let mut end = (HEAD_BYTES + len) as u64;
-        let rows = table.chunks_exact(ROW_BYTES).map(|mut row| {
+        let rows = table.as_chunks::<ROW_BYTES>().0.iter().map(|row| {
+            let mut row = row.as_slice();
             let (task, len, checksum) = (TaskId(row.get_u64_le()), row.get_u32_le(), row.get_u32_le());
             end += u64::from(len);
             FramePosition { task, offset: end - u64::from(len), len, checksum }

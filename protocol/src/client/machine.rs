@@ -262,7 +262,7 @@ impl Client {
     /// node to avoid is asked only if the only other one is silent. The silent node is asked only if there is no other
     /// one.
     fn target(&self, avoid: Option<NodeId>, silent: Option<NodeId>) -> Option<NodeId> {
-        let local = Some(self.config.node).filter(|_| self.config.local_replica);
+        let local = self.config.local_replica.then_some(self.config.node);
         if local.is_some() && local != avoid && local != silent {
             return local;
         }
@@ -304,7 +304,7 @@ impl Client {
                 let is_waiting_query = matches!(&call.purpose, CallPurpose::Read { query, .. } if query.waits());
                 let is_local = node == self.config.node;
                 self.change(number, |call| {
-                    call.avoid = Some(node).filter(|_| !is_waiting_query);
+                    call.avoid = (!is_waiting_query).then_some(node);
                     // Nodes that have not noticed that a leader is frozen still name it. Do not wait for it again.
                     if !is_waiting_query && !is_local {
                         call.silent = Some(node);
@@ -479,7 +479,7 @@ impl Client {
             if let CallPhase::Asked(node, _) = call.phase {
                 call.silent = call.silent.filter(|silent| *silent != node);
                 let stays_local = has_local_replica && node == local && !has_leader && !call.has_paused_often();
-                call.avoid = Some(node).filter(|_| denied == Denied::NotMaster && !stays_local);
+                call.avoid = (denied == Denied::NotMaster && !stays_local).then_some(node);
             }
             call.phase = CallPhase::Pausing(now + call.pause(number) * factor);
         });

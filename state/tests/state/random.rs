@@ -682,7 +682,7 @@ impl Run {
 
     fn opening(&mut self) -> OpenSession {
         let host = self.host();
-        let host = Some(host).filter(|_| self.chance.one_in(2));
+        let host = self.chance.one_in(2).then_some(host);
         let ttl = Duration::from_millis([0, 500, 5_000][self.chance.below(3)]);
         OpenSession { ttl, about: About { label: "me".into(), host, fast_release: self.chance.one_in(3) } }
     }

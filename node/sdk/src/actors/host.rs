@@ -303,7 +303,7 @@ impl Hosted {
         let _ended = ended.clone().drop_guard();
         // Dropping this guard signals `left`. Singletons and sharded actors have no turns to hand over, so for them it
         // is dropped immediately.
-        let _left = Some(left.clone().drop_guard()).filter(|_| is_durable_kind(&self.kind));
+        let _left = is_durable_kind(&self.kind).then_some(left.clone().drop_guard());
         let (mut pause, mut endings) = (BACKOFF.first, JoinSet::new());
         loop {
             while endings.try_join_next().is_some() {}

@@ -352,7 +352,7 @@ mod tests {
     use axum::body::Bytes;
     use axum::routing::get;
     use futures_util::StreamExt as _;
-    use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+    use tokio::io::AsyncReadExt as _;
 
     use super::*;
 

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use bytes::Bytes;
 use protocol::state::{Answer, Query, Stalls, TaskState};
 use protocol::{NodeId, Revision};
-use sdk::client::ClientInternals as _;
 use sdk::handler::task::TaskHandler;
 use sdk::keys::kv::{held, put};
 

@@ -271,7 +271,7 @@ impl Laws {
         let Some(old) = former else { return Ok(Task::default()) };
         let task = self.tasks.get_mut(&old).expect("it was found above");
         let mut child = task.replay(old, (&records(state, old), &records(state, id)), None, &[]);
-        (child.resumes, child.continues) = (None, Some(old).filter(|_| !has_result));
+        (child.resumes, child.continues) = (None, (!has_result).then_some(old));
         Ok(child)
     }
 

@@ -408,7 +408,7 @@ impl ScheduleRecord {
             (Overlap::Queue, Some(task)) => Some(task),
             (Overlap::Parallel, Some(_)) | (_, None) => None,
         };
-        let once_key = Some(schedule_key(name, date)).filter(|_| !is_on(Bug::TicksTwice));
+        let once_key = (!is_on(Bug::TicksTwice)).then(|| schedule_key(name, date));
         let mut task = self.schedule.task(name, once_key, after);
         task.options.planned_at = (to.tasks.version >= Version::V8).then_some(date);
         let submitted = to.submit(name, task)?;

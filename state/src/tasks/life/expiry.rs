@@ -53,8 +53,8 @@ impl Tasks {
         }
         // Prefixes have quotas, so the same two classes of records are tried, but each is chosen by team. The *settled*
         // ones are the acknowledged results.
-        let settled = Some(self.records.evictable_settled_by_prefix()).filter(|_| self.bytes() + others > quota.0 / 2);
-        let dead = Some(self.records.evictable_dead_by_prefix()).filter(|_| is_memory_short());
+        let settled = (self.bytes() + others > quota.0 / 2).then(|| self.records.evictable_settled_by_prefix());
+        let dead = is_memory_short().then(|| self.records.evictable_dead_by_prefix());
         let result = settled.and_then(|records| self.choose_by_team(records)).filter(|id| !self.awaits_archive(*id));
         result.or_else(|| self.choose_by_team(dead?))
     }

@@ -41,7 +41,9 @@ impl HealthCheck {
     pub(super) async fn report(&self, is_healthy: &watch::Sender<bool>, output: &Output) -> Infallible {
         let Some(script) = &self.health_check else {
             is_healthy.send_replace(true);
-            return std::future::pending().await;
+            loop {
+                std::future::pending::<()>().await;
+            }
         };
         let mut has_failed = false;
         loop {

@@ -124,6 +124,7 @@ impl Program {
     ///
     /// The report of a failure.
     #[doc(hidden)]
+    #[expect(clippy::result_large_err, reason = "a failure is an ordinary report, made once per attempt")]
     pub async fn run(
         &self,
         task: &PolledTask,

@@ -420,7 +420,7 @@ fn parse_file_name(name: &str) -> Option<(TaskLogId, u64)> {
     let mut parts = name.split('-');
     let (task, number, start) = (parts.next()?, parts.next()?, parts.next()?);
     let attempt = Attempt { task: parse::task(task).ok()?, number: number.parse().ok()? };
-    Some((TaskLogId { attempt, stream }, start.parse().ok()?)).filter(|_| parts.next().is_none())
+    parts.next().is_none().then_some((TaskLogId { attempt, stream }, start.parse().ok()?))
 }
 
 /// Maximum number of pieces of a node. It limits the files, because most commands print little.

@@ -4,7 +4,6 @@ use futures_util::FutureExt as _;
 use tokio::sync::{mpsc, oneshot};
 
 use super::*;
-use crate::prelude::*;
 
 /// Returns the name that it was made with.
 struct Release(&'static str);

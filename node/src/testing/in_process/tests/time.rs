@@ -4,7 +4,6 @@ use parking_lot::Mutex;
 
 use super::*;
 use crate::actor::Turn;
-use crate::prelude::*;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const DAY: Duration = Duration::from_secs(24 * 3600);
