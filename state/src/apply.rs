@@ -440,7 +440,7 @@ impl State {
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         let members_max = super::compat::shards::max_members(self.version);
         let executed = self.rights.shards.execute(operation, (room.bytes, members_max), step);
-        executed.map(|()| Answer::Ok).map_err(|why| room.explain(why))
+        executed.map_err(|why| room.explain(why))
     }
 
     /// Renews the sessions that exist, and returns the others.

@@ -234,6 +234,8 @@ pub enum Tag {
     IdempotencyFloor,
     /// The records of a prefix that a sweep could not archive.
     Leftover,
+    /// The later fencing tokens of a shard's grant.
+    LaterTokens,
 }
 
 /// Returns the hash of the canonical encoding of a value.

@@ -27,7 +27,7 @@
 //! 4. sessions of nodes and external workers, tasks, stopping attempts, steps, jobs, the date, the plans, undo records,
 //!    unmet needs, runners, reports, in-doubt marks and acknowledgements of tasks, spent keys, erased tasks, pins, the
 //!    archive, limits, the tasks that name limits, the date of the tree, and keys;
-//! 5. primitives, each with its items and claims, and then the sets of shards and their revocations;
+//! 5. primitives, each with its items and claims, and then the sets of shards, their revocations and later tokens;
 //! 6. counters and their marks;
 //! 7. join tokens, their dates, and the workers that have joined with one;
 //! 8. tokens of clients, and their dates;
@@ -63,7 +63,7 @@ use super::joins::{TokenRecord, WorkerRecord};
 use super::keys::Attributes;
 use super::nodes::NodeRun;
 use super::nodes::defaults::KindDefaults;
-use super::rights::shards::Revocations;
+use super::rights::shards::{LaterTokens, Revocations};
 use super::rights::{Head as RightHead, ItemKey, RightId, Standing};
 use super::tasks::archive::ArchiveItem;
 use super::tasks::features::jobs::JobItem;
@@ -78,7 +78,9 @@ use super::tokens::Token;
 use super::tree::Password;
 use super::{PackedOptions, State};
 use crate::mutants::{Bug, is_on};
-use crate::types::{Attempt, ClaimId, ClusterTime, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime};
+use crate::types::{
+    Attempt, ClaimId, ClusterTime, Fence, Incarnation, NodeId, Revision, Seq, SessionId, TaskId, UnixTime,
+};
 use crate::version::Version;
 use crate::wire::{self, WireError};
 use crate::{
@@ -346,6 +348,8 @@ pub enum Item {
     IdempotencyKey(Arc<str>, Arc<str>, Arc<StoredAnswer>),
     /// The revision below which a scope, or any scope, may have forgotten keys. The keys of the scope come before.
     IdempotencyFloor(Option<Arc<str>>, Revision),
+    /// The fence of a shard's grant, and the further tokens that its holder has taken. Its set comes before.
+    LaterTokens(SetId, Fence, LaterTokens),
 }
 
 /// A record that is about to be written to an image.
@@ -563,6 +567,7 @@ impl ImageRestorer {
                     && state.rights.shards.restore(&id, set)
             }
             Item::Revocations(id, times) => state.rights.shards.restore_revocations(&id, times),
+            Item::LaterTokens(id, grant, tokens) => state.rights.shards.restore_later_tokens(id, grant, tokens),
             Item::PromotedVoter(node) => state.former_voters.restore_promoted(node),
             Item::FormerVoters(voter, replaced) => state.former_voters.restore(&state.roster, voter, replaced),
             Item::IdempotencyKey(scope, key, stored) => state.idempotency_keys.restore(&scope, &key, stored),

@@ -17,7 +17,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::numbered::Numbered as _;
 use crate::wire;
-use crate::{AttemptReport, Command, MasterCommand, Operation, Outcome, Query, ScheduleOperation, TaskPart, TaskSpec};
+use crate::{
+    AttemptReport, Command, MasterCommand, Operation, Outcome, Query, ScheduleOperation, ShardAction, ShardOperation,
+    TaskPart, TaskSpec,
+};
 
 /// The version of a cluster, counted from 1.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -69,7 +72,8 @@ impl Version {
     pub const V10: Self = Self(10);
 
     /// The first version in which an attempt that was lost with a disconnected worker does not count against its task.
-    /// Waits can give their signals back, and a replay continues the children of its original.
+    /// Waits can give their signals back, and a replay continues the children of its original. The holder of a shard
+    /// can take further fencing tokens under its grant.
     pub const V11: Self = Self(11);
 
     /// The newest version that this build speaks.
@@ -155,6 +159,7 @@ impl Operation {
                 let tasks = schedule.on_failure.iter().map(|hook| &hook.task).chain([&schedule.task]);
                 tasks.map(|task| task.options.fields_since()).fold(schedule.fields_since().max(Version::V8), Ord::max)
             }
+            Self::Shards(ShardOperation { action: ShardAction::NextToken(_), .. }) => Version::V11,
             Self::Shards(_) => Version::V6,
             Self::Actors(operation) => operation.since(),
             Self::SubmitWith { options, .. } => options.values().map(|it| it.since()).fold(Version::V4, Ord::max),

@@ -141,7 +141,7 @@ pub enum Condition {
     Held {
         /// The primitive.
         right: RightId,
-        /// The fencing token of the grant.
+        /// The fencing token of the grant, or of a sharded actor that has started under it.
         fence: Fence,
     },
 }

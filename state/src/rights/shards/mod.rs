@@ -21,6 +21,7 @@
 //! * A grant ends only when its holder releases it or leaves, or with its session (H1 in `docs/internals/rules.md`).
 
 mod balance;
+mod later_tokens;
 mod revocations;
 mod types;
 
@@ -29,6 +30,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 
+pub(crate) use self::later_tokens::LaterTokens;
 pub(crate) use self::revocations::Revocations;
 pub use self::revocations::StuckShards;
 pub use self::types::*;
@@ -40,7 +42,7 @@ use crate::image::Item;
 use crate::sorting::CollectTree as _;
 use crate::table::{Row, Table};
 use crate::types::{Fence, Revision, SessionId};
-use crate::{ClusterChange, Refused, RightId, RightKind, Step};
+use crate::{Answer, ClusterChange, Refused, RightId, RightKind, Step};
 
 /// All sets of shards that have members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -50,6 +52,8 @@ pub(crate) struct Shards {
     joined: OrdMap<SessionId, BTreeSet<SetId>>,
     /// For each set, the times at which its grants were revoked. They show holders that are slow to release.
     revocations: Table<Revocations>,
+    /// The tokens that holders have taken with [`ShardAction::NextToken`], by set and grant.
+    later_tokens: Table<LaterTokens>,
     /// True if the version of the cluster has the times of revocations.
     pub(super) keeps_times: bool,
 }
@@ -62,9 +66,9 @@ impl Shards {
         ShardOperation { set: id, session, action }: &ShardOperation,
         (room, members_max): (u64, usize),
         step: &mut Step<'_>,
-    ) -> Result<(), Refused> {
+    ) -> Result<Answer, Refused> {
         id.check()?;
-        match action {
+        let changed = match action {
             &ShardAction::Join { count, ref value, version } => {
                 let (session, value, holding) = (*session, value.clone(), Holding::default());
                 self.join(
@@ -82,7 +86,11 @@ impl Shards {
             }
             ShardAction::Drain => self.change(id, *session, step, |member| member.is_draining = true),
             ShardAction::Leave => self.change(id, *session, step, ShardMember::leave),
-        }
+            &ShardAction::NextToken(grant) => {
+                return self.next_token(id, *session, grant, step).map(|token| Answer::Written(Revision(token.0)));
+            }
+        };
+        changed.map(|()| Answer::Ok)
     }
 
     /// Removes a session from all its sets, and grants its shards to other members.
@@ -172,6 +180,7 @@ impl Shards {
         let change_revision = *step.revision;
         set.balance(step);
         self.note_revocations(id, &set, step.time);
+        self.forget_ended_tokens(id, &set);
         // The change names this session, and every other member whose grants the balancing has changed.
         let others =
             set.members.iter().filter(|member| member.holding.revision >= change_revision && member.session != session);
@@ -207,7 +216,7 @@ impl Shards {
 
     /// Returns the hash of all sets.
     pub(super) fn digest(&self) -> u64 {
-        self.sets.digest().wrapping_add(self.revocations.digest())
+        self.sets.digest().wrapping_add(self.revocations.digest()).wrapping_add(self.later_tokens.digest())
     }
 
     /// Returns a member of a set.
@@ -220,19 +229,23 @@ impl Shards {
         self.sets.get(id)?.holder(shard)
     }
 
-    /// Returns true if this is a live grant of the set that this [id](SetId::right) names.
+    /// Returns true if this token belongs to a live grant of the set that this [id](SetId::right) names.
     pub(super) fn is_held(&self, right: &RightId, fence: Fence) -> bool {
         self.session_with(right, fence).is_some()
     }
 
-    /// Returns the session that holds the grant with this fencing token, in a set that `right` names. Conditions of
-    /// transactions name a set as if it were a group with the same name.
-    pub(super) fn session_with(&self, right: &RightId, fence: Fence) -> Option<SessionId> {
-        let set = |purpose| self.sets.get(&SetId::new(purpose, right.name.clone()));
-        let mut grants = SetPurpose::ALL.into_iter().filter_map(set).flat_map(|set| set.grants());
-        grants
-            .find(|(_, grant)| right.kind == RightKind::Group && grant.fence == fence)
-            .map(|(member, _)| member.session)
+    /// Returns the session that holds the grant to which this fencing token belongs, in a set that `right` names.
+    /// Conditions of transactions name a set as if it were a group with the same name.
+    pub(super) fn session_with(&self, right: &RightId, token: Fence) -> Option<SessionId> {
+        if right.kind != RightKind::Group {
+            return None;
+        }
+        SetPurpose::ALL.into_iter().find_map(|purpose| {
+            let id = SetId::new(purpose, right.name.clone());
+            let set = self.sets.get(&id)?;
+            let fence = self.grant_of(&id, token).unwrap_or(token);
+            set.grants().find(|(_, grant)| grant.fence == fence).map(|(member, _)| member.session)
+        })
     }
 
     /// Returns the number of members in all sets of a session. A change of a set visits all its members.
@@ -254,7 +267,8 @@ impl Shards {
     /// Returns all sets as records of a snapshot image.
     pub(super) fn into_items(self) -> impl Iterator<Item = Item> {
         let revocations = self.revocations.into_rows().map(|(id, times)| Item::Revocations(id, times));
-        self.sets.into_rows().map(|(id, set)| Item::Shards(id, set)).chain(revocations)
+        let tokens = self.later_tokens.into_rows().map(|((id, grant), tokens)| Item::LaterTokens(id, grant, tokens));
+        self.sets.into_rows().map(|(id, set)| Item::Shards(id, set)).chain(revocations).chain(tokens)
     }
 
     /// Adds a set from a snapshot image. Returns false if it is invalid or a duplicate.

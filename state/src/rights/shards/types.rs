@@ -1,4 +1,4 @@
-//! Requests, answers and views for shards. All of them need [`Version::V6`](crate::version::Version::V6).
+//! Requests, answers and views for shards. All of them need at least [`Version::V6`](crate::version::Version::V6).
 //!
 //! A *set* has a fixed number of shards, which the cluster divides among its *members*: the sessions that have joined
 //! it. Each held shard is a *grant* with a fencing token, and a member's *holding* is the list of its grants. To move a
@@ -33,9 +33,10 @@ pub enum SetPurpose {
     Actors,
 }
 
-/// A change of one member of a set of shards. A repetition has no further effect.
+/// A change of one member of a set of shards. A repetition does no harm.
 ///
-/// Answered with [`Answer::Ok`](crate::Answer::Ok), or with [`Refused::NotFound`] if the session is no member.
+/// Answered with [`Answer::Ok`](crate::Answer::Ok) unless the action names another answer, or with
+/// [`Refused::NotFound`] if the session is no member.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct ShardOperation {
     /// The set.
@@ -64,6 +65,12 @@ pub enum ShardAction {
     Drain,
     /// Releases all grants of the member, and removes it.
     Leave,
+    /// Takes a greater fencing token under the grant with this fence. The condition `held` accepts all tokens of a
+    /// grant until the grant ends. Needs [`Version::V11`](crate::version::Version::V11).
+    ///
+    /// Answered with [`Answer::Written`](crate::Answer::Written), whose revision is the token, or with
+    /// [`Refused::NotFound`] if the member does not hold the grant.
+    NextToken(Fence),
 }
 
 /// A query about shards.
@@ -247,6 +254,7 @@ impl ShardOperation {
         let content = match &self.action {
             ShardAction::Join { value, .. } => value.len(),
             ShardAction::Release(fences) => 9 * fences.len(),
+            ShardAction::NextToken(_) => 9,
             ShardAction::Drain | ShardAction::Leave => 0,
         };
         40 + self.set.name.len() + content

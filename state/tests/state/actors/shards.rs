@@ -65,6 +65,85 @@ fn a_set_has_more_than_1024_members_only_since_version_8() {
     world.assert_restorable();
 }
 
+/// Returns a state of version 11 with a set of two shards, their holder, and the fences of their grants.
+fn holder_of_two() -> (World, SessionId, [Fence; 2]) {
+    let mut world = World::new();
+    (2..=Version::V11.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+    let holder = world.join_set(&regions(), 2, 0);
+    let grants = [0, 1].map(|shard| look(&world).holder(shard).unwrap().1.fence);
+    (world, holder, grants)
+}
+
+fn next_token(world: &mut World, holder: SessionId, grant: Fence) -> Fence {
+    written(world.shards(&regions(), holder, ShardAction::NextToken(grant))).into()
+}
+
+fn is_held(world: &mut World, fence: Fence) -> bool {
+    let when = vec![Condition::Held { right: regions().right(), fence }];
+    let answer = world.client(Operation::Transact(Transaction { when, then: Vec::new(), or_else: Vec::new() }));
+    Transacted::try_from(answer).unwrap().held
+}
+
+#[test]
+fn exactly_the_tokens_of_live_grants_are_held() {
+    let (mut world, holder, grants) = holder_of_two();
+    let mut tokens = grants.map(|grant| vec![grant]);
+    for _ in 0..20 {
+        for taken in &mut tokens {
+            let token = next_token(&mut world, holder, taken[0]);
+            assert!(taken.iter().all(|earlier| *earlier < token));
+            taken.push(token);
+        }
+    }
+    let held = |world: &mut World| {
+        let fences = (0..=world.state.revision().0 + 1).map(Fence);
+        Vec::from_iter(fences.filter(|fence| is_held(world, *fence)))
+    };
+    let mut all = tokens.concat();
+    all.sort_unstable();
+    assert_eq!(held(&mut world), all);
+    world.assert_restorable();
+
+    // The holder keeps the other shard, and gets the released one again under a new grant.
+    world.shards(&regions(), holder, ShardAction::Release(vec![grants[0]]));
+    let again = look(&world).holder(0).unwrap().1.fence;
+    assert!(all.iter().all(|token| *token < again));
+    assert_eq!(held(&mut world), [tokens[1].clone(), vec![again]].concat());
+    let other = world.join_set(&regions(), 2, 0);
+    for (session, grant) in [(holder, grants[0]), (holder, tokens[1][1]), (other, grants[1])] {
+        let answer = world.shards(&regions(), session, ShardAction::NextToken(grant));
+        assert_eq!(answer, Answer::Refused(Refused::NotFound));
+    }
+    world.kill_session(holder);
+    assert!(!all.iter().any(|token| is_held(&mut world, *token)));
+    world.assert_restorable();
+}
+
+#[test]
+fn a_thousand_tokens_take_little_space_and_few_revisions() {
+    let (mut world, holder, [grant, _]) = holder_of_two();
+    let size = |world: &World| world.state.image().map(|chunk| chunk.len()).sum::<usize>();
+    let first = next_token(&mut world, holder, grant);
+    let size_before = size(&world);
+    for _ in 0..1_000 {
+        next_token(&mut world, holder, grant);
+    }
+    assert!(size(&world) < size_before + 200 && world.state.revision().0 < first.0 + 3_000);
+    assert!(is_held(&mut world, first));
+}
+
+#[test]
+fn a_later_token_needs_version_11_and_is_not_held_after_a_restoration() {
+    let (mut world, holder, [grant, _]) = holder_of_two();
+    let operation = ShardOperation { set: regions(), session: holder, action: ShardAction::NextToken(grant) };
+    assert_eq!(Operation::Shards(operation).since(), Version::V11);
+    let token = next_token(&mut world, holder, grant);
+    world.state.succeed(NodeId(1), |last| last + LEAP);
+    world.replace_client();
+    assert!(!is_held(&mut world, token));
+    world.assert_restorable();
+}
+
 #[test]
 fn only_the_newest_code_holds_shards_while_it_runs() {
     let mut world = World::new();
