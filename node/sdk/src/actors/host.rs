@@ -417,6 +417,22 @@ impl HostSession {
         self.request(CallWork::Write(Operation::Shards(operation))).await
     }
 
+    /// Returns a greater fencing token under a grant, or `None` if the grant has ended. Retries until the cluster
+    /// responds.
+    #[cfg(feature = "ractor-0-16")]
+    pub(super) async fn next_token(&self, grant: Fence) -> Result<Option<Fence>, Error> {
+        let action = ShardAction::NextToken(grant);
+        let operation = ShardOperation { set: self.kind.clone(), session: self.session.id(), action };
+        match self.request::<protocol::Revision>(CallWork::Write(Operation::Shards(operation))).await {
+            Ok(token) => Ok(Some(token.into())),
+            // The cluster is older than version 11. Its condition `held` accepts only the grant's own token, so the
+            // next instance could not save its state with any other.
+            Err(Error::Invalid(_)) => Ok(Some(grant)),
+            Err(Error::NotFound) => Ok(None),
+            Err(why) => Err(why),
+        }
+    }
+
     /// Joins the set of hosts, which has `count` shards, as soon as this node can run the actors.
     async fn join_when_ready(&self, count: u32) -> Result<(), Error> {
         if !self.signals.joined.is_cancelled() {

@@ -174,7 +174,7 @@ impl HostedActor {
                 has_taken_message: false,
             });
             cx.shard.add_instance(depth);
-            cx.orders.push(ShardHostOrder::Start { key: cx.key.clone(), grant: self.grant, token, depth });
+            cx.orders.push(ShardHostOrder::Start { key: cx.key.clone(), token, depth });
         }
     }
 

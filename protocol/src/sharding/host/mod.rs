@@ -8,8 +8,9 @@
 //! its messages. The *depth* of a call counts the handlers that wait for it.
 //!
 //! Each instance gets a fencing token from its shard. The token is *spent* when an instance that had it has failed,
-//! because the successor needs a greater one. The host then writes to the cluster, and the new revision of its holding
-//! becomes the shard's next token (see `shard`).
+//! because the successor needs a greater one. The host then asks the cluster for the next token of the shard's grant,
+//! and starts no instance in that shard until the token arrives. The running instances keep their tokens, which stay
+//! valid as long as the grant.
 //!
 //! `on_batch` checks a batch with `admit`, and queues it at the key's actor. Actors are changed through `update`, which
 //! also releases a revoked shard once its last key has gone.
@@ -76,9 +77,6 @@ pub struct ShardHost {
     orders: Vec<ShardHostOrder>,
     /// The grants that the next order releases.
     released: Vec<Fence>,
-    /// True if a token was spent. The host then writes a release, even an empty one, because the new revision of its
-    /// holding becomes the next token.
-    needs_revision: bool,
 }
 
 impl ShardHost {
@@ -100,7 +98,6 @@ impl ShardHost {
             trouble: None,
             orders: Vec::new(),
             released: Vec::new(),
-            needs_revision: false,
         }
     }
 
@@ -108,6 +105,7 @@ impl ShardHost {
     pub fn step(&mut self, now: Nanos, input: ShardHostInput) {
         match input {
             ShardHostInput::Holding(holding) => self.on_holding(now, &holding),
+            ShardHostInput::Token { grant, token } => self.on_token(now, grant, token),
             ShardHostInput::Quiesce(node) => self.quiescing_node = Some(node),
             ShardHostInput::Reopen => self.quiescing_node = None,
             ShardHostInput::Close => self.close(now),
@@ -147,7 +145,7 @@ impl ShardHost {
     /// Returns the orders that follow from the inputs so far.
     pub fn take_orders(&mut self) -> Vec<ShardHostOrder> {
         self.responses.flush(&mut self.orders);
-        if mem::take(&mut self.needs_revision) || !self.released.is_empty() {
+        if !self.released.is_empty() {
             self.orders.push(ShardHostOrder::Release(mem::take(&mut self.released)));
         }
         mem::take(&mut self.orders)
@@ -193,17 +191,16 @@ impl ShardHost {
                     self.shards.insert(grant.fence, HostedShard::new(grant.shard, grant.fence));
                     revoked.extend(self.is_closed.then_some(grant.fence));
                 }
-                GrantEvent::Revoked(grant) => revoked.extend([grant.fence]),
                 // A grant ends without its release if another client releases it in the name of this session.
-                GrantEvent::Ended(grant) => {
-                    self.shards.entry(grant.fence).and_modify(|shard| shard.is_held = false);
-                    revoked.insert(grant.fence);
-                }
+                GrantEvent::Revoked(grant) | GrantEvent::Ended(grant) => revoked.extend([grant.fence]),
             }
         }
         self.revoke(now, &revoked);
-        let next_token = self.known_grants.revision().into();
-        self.shards.values_mut().for_each(|shard| shard.renew_token(next_token));
+    }
+
+    fn on_token(&mut self, now: Nanos, grant: Fence, token: Fence) {
+        let Some(shard) = self.shards.get_mut(&grant) else { return };
+        (shard.token, shard.is_token_spent) = (token, false);
         self.start_waiting(now);
     }
 
@@ -320,9 +317,10 @@ impl ShardHost {
         let (was_spent, responses, orders) = (shard.is_token_spent, &mut self.responses, &mut self.orders);
         let cx = &mut HostContext { now, key, settings: &self.settings, shard, responses, orders };
         change(actor, cx);
-        cx.shard.renew_token(self.known_grants.revision().into());
         // A revoked shard needs a token, too, because its handlers may still call its other keys.
-        self.needs_revision |= cx.shard.is_token_spent && !was_spent && !self.is_closed;
+        if cx.shard.is_token_spent && !was_spent && !self.is_closed {
+            cx.orders.push(ShardHostOrder::NextToken(grant));
+        }
         actor.advance(cx);
         self.bytes = self.bytes - bytes_before + actor.bytes;
         if actor.is_finished(cx) {

@@ -25,8 +25,6 @@ pub(super) struct HostedShard {
     pub(super) number: u32,
     /// The time at which the host learned that the shard must move.
     pub(super) revoked_at: Option<Nanos>,
-    /// False if the cluster has ended the grant, so that the shard may have another holder.
-    pub(super) is_held: bool,
     /// The fencing token of the next instance. It is the fence of the grant until an instance has failed.
     pub(super) token: Fence,
     /// True if a failed instance had this token, so that no instance may start with it.
@@ -39,15 +37,7 @@ pub(super) struct HostedShard {
 
 impl HostedShard {
     pub(super) fn new(number: u32, fence: Fence) -> Self {
-        Self {
-            number,
-            revoked_at: None,
-            is_held: true,
-            token: fence,
-            is_token_spent: false,
-            keys: 0,
-            depths: BTreeMap::new(),
-        }
+        Self { number, revoked_at: None, token: fence, is_token_spent: false, keys: 0, depths: BTreeMap::new() }
     }
 
     /// Returns true if a batch of this depth may run. In a revoked shard, that needs a shallower instance. `own` is the
@@ -63,13 +53,5 @@ impl HostedShard {
 
     pub(super) fn remove_instance(&mut self, depth: u8) {
         self.depths.entry(depth).and_modify(|count| *count -= 1);
-    }
-
-    /// Replaces a spent token by a newer revision at which the host still held the shard. That is a valid fencing
-    /// token, because every later grant of the shard has a greater fence.
-    pub(super) fn renew_token(&mut self, held_at: Fence) {
-        if self.is_token_spent && self.is_held && held_at > self.token {
-            (self.token, self.is_token_spent) = (held_at, false);
-        }
     }
 }

@@ -34,6 +34,13 @@ pub struct HostSettings {
 pub enum ShardHostInput {
     /// The grants of the session, as the cluster has them.
     Holding(Holding),
+    /// The cluster has responded to [`ShardHostOrder::NextToken`].
+    Token {
+        /// The fence of the shard's grant.
+        grant: Fence,
+        /// The token for the next instances. Before cluster version 11, a grant has only one token, so this is `grant`.
+        token: Fence,
+    },
     /// The node with this id is about to shut down. Accept only the messages that this node sends and the calls that
     /// handlers make, so that the present work comes to an end while all actors still run.
     Quiesce(NodeId),
@@ -86,8 +93,6 @@ pub enum ShardHostOrder {
     Start {
         /// The key.
         key: Arc<str>,
-        /// The fence of the shard's grant.
-        grant: Fence,
         /// The fencing token of the instance.
         token: Fence,
         /// The depth of the batch for which it starts.
@@ -101,9 +106,11 @@ pub enum ShardHostOrder {
     Kill(Arc<str>),
     /// Log that the actor with this key makes no progress. This comes once for each message or series of starts.
     Warn(Arc<str>, Trouble),
-    /// Tell the cluster that the work under these grants has stopped. With no grant, this still gives the session's
-    /// holding a new revision, which becomes the next fencing token.
+    /// Tell the cluster that the work under these grants has stopped.
     Release(Vec<Fence>),
+    /// Ask the cluster for a greater fencing token under this grant, and pass it back as [`ShardHostInput::Token`]. If
+    /// the grant has ended, no input follows.
+    NextToken(Fence),
     /// Send responses to a sender.
     Respond(Endpoint, Vec<Response>),
 }

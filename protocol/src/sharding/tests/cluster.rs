@@ -7,7 +7,7 @@ use crate::state::{
     Answer, ClientEnd, Command, Operation, Query, SetId, SetPurpose, ShardAction, ShardOperation, ShardQuery, ShardSet,
     State,
 };
-use crate::types::{ClusterTime, NodeId, Seq, SessionId};
+use crate::types::{ClusterTime, Fence, NodeId, Seq, SessionId};
 use crate::version::Version;
 
 /// The state of a cluster with one set of shards.
@@ -29,6 +29,18 @@ impl Cluster {
         self.execute(session, Operation::Shards(ShardOperation { set: rooms(), session, action }));
     }
 
+    /// Takes the next token of a grant. `None` if the session does not hold the grant.
+    pub(super) fn next_token(&mut self, session: SessionId, grant: Fence) -> Option<Fence> {
+        let operation = ShardOperation { set: rooms(), session, action: ShardAction::NextToken(grant) };
+        let Answer::Written(token) = self.execute(session, Operation::Shards(operation)) else { return None };
+        Some(token.into())
+    }
+
+    /// Returns true if the condition `held` accepts this token.
+    pub(super) fn is_held(&self, token: Fence) -> bool {
+        self.state.is_held(&rooms().right(), token)
+    }
+
     pub(super) fn set(&self) -> ShardSet {
         self.state.query(&Query::Shards(ShardQuery::Set { set: rooms(), known: None })).try_into().expect("a set")
     }
@@ -37,9 +49,9 @@ impl Cluster {
         self.execute(session, Operation::EndSession { session, cause: ClientEnd::Killed });
     }
 
-    fn execute(&mut self, session: SessionId, operation: Operation) {
+    fn execute(&mut self, session: SessionId, operation: Operation) -> Answer {
         self.seq = self.seq.next();
-        self.apply(&Command::Client { session, seq: self.seq, first_incomplete: self.seq, operation });
+        self.apply(&Command::Client { session, seq: self.seq, first_incomplete: self.seq, operation })
     }
 
     fn apply(&mut self, command: &Command) -> Answer {

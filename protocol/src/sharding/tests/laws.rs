@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::sharding::{DeliveryFailure, InstanceEnd};
+use crate::sharding::DeliveryFailure;
 use crate::types::Fence;
 
 /// A promise of sharded actors.
@@ -19,8 +19,11 @@ pub(super) enum Law {
     /// While all nodes and links work, a message fails only if its own handler has failed, or if it is a call whose
     /// actor could not start.
     NoNeedlessFailure,
-    /// The token of a key never falls, and rises unless the previous instance has stopped in order.
+    /// The token of a key never falls, and rises unless the previous instance has stopped in order or the cluster
+    /// is older than version 11.
     GrowingTokens,
+    /// The condition `held` accepts the token of an instance for as long as the instance runs.
+    HeldTokens,
     /// A host that has quiesced begins no handler, except for the calls that other handlers make.
     QuietAfterQuiescing,
     /// In the end, each call has had one outcome, the buffers are empty, and all actors have stopped.
@@ -41,7 +44,7 @@ pub(super) struct Ledger {
     unseen: BTreeSet<MessageId>,
     /// The last message of each sender that each key has handled.
     last: BTreeMap<(usize, Arc<str>), u64>,
-    /// The token of the last instance of each key, and true if that instance has stopped in order.
+    /// The token of the last instance of each key, and true if the next instance may have the same token.
     tokens: BTreeMap<Arc<str>, (Fence, bool)>,
 }
 
@@ -53,11 +56,11 @@ impl Ledger {
 
     pub(super) fn on_started(&mut self, key: &Arc<str>, token: Fence) -> Result<(), Law> {
         let last = self.tokens.insert(key.clone(), (token, false));
-        check(last.is_none_or(|(last, was_orderly)| token > last || (token == last && was_orderly)), Law::GrowingTokens)
+        check(last.is_none_or(|(last, may_repeat)| token > last || (token == last && may_repeat)), Law::GrowingTokens)
     }
 
-    pub(super) fn on_stopped(&mut self, key: &Arc<str>, end: &InstanceEnd) {
-        self.tokens.get_mut(key).expect("the actor has started").1 = *end == InstanceEnd::Orderly;
+    pub(super) fn on_stopped(&mut self, key: &Arc<str>, may_repeat_token: bool) {
+        self.tokens.get_mut(key).expect("the actor has started").1 = may_repeat_token;
     }
 
     pub(super) fn on_handled(&mut self, key: &Arc<str>, id @ (sender, number): MessageId) -> Result<(), Law> {

@@ -84,6 +84,12 @@ impl Script {
         self.tell_host(ShardHostInput::Stopped(key.into(), InstanceEnd::Failed("no database".into())))
     }
 
+    /// Takes the next token of a grant from the cluster, and gives it to the host.
+    fn give_token(&mut self, grant: Fence) -> Vec<ShardHostOrder> {
+        let token = self.cluster.next_token(self.session, grant).expect("the host holds the grant");
+        self.tell_host(ShardHostInput::Token { grant, token })
+    }
+
     fn wait(&mut self, duration: Duration) -> Vec<ShardHostOrder> {
         self.now = self.now + duration;
         self.tell_host(ShardHostInput::Tick)
@@ -124,7 +130,7 @@ fn sent(mut orders: Vec<SenderOrder>) -> (Batch, Callers) {
 }
 
 fn start(batch: &Batch, token: Fence, depth: u8) -> ShardHostOrder {
-    ShardHostOrder::Start { key: batch.key.clone(), grant: batch.fence, token, depth }
+    ShardHostOrder::Start { key: batch.key.clone(), token, depth }
 }
 
 fn pass(batch: &Batch, index: usize) -> ShardHostOrder {
@@ -195,7 +201,8 @@ fn h18_a_failure_costs_one_message_and_the_next_instance_has_a_greater_token() {
     let batch = script.long_batch("a", &[false; 2]);
     script.begin(&batch);
     assert_eq!(script.finish("a", MessageOutcome::Interrupted), []);
-    let [ShardHostOrder::Start { token: second, .. }] = script.fail("a")[..] else { panic!("no start") };
+    assert_eq!(script.fail("a"), [ShardHostOrder::NextToken(batch.fence)]);
+    let [ShardHostOrder::Start { token: second, .. }] = script.give_token(batch.fence)[..] else { panic!("no start") };
     assert!(second > batch.fence);
     assert_eq!(script.tell_host(ShardHostInput::Started("a".into())), [pass(&batch, 1)]);
     let failed = vec![(batch.messages[0].id, DeliveryFailure::Unknown)];
@@ -206,17 +213,37 @@ fn h18_a_failure_costs_one_message_and_the_next_instance_has_a_greater_token() {
 }
 
 #[test]
-fn h19_a_host_that_has_used_its_newest_revision_gets_another_before_the_next_start() {
+fn h19_the_tokens_of_all_instances_are_held_until_their_shard_is_released() {
+    let mut script = Script::new(SETTINGS);
+    let batch = script.long_batch("a", &[false; 4]);
+    script.begin(&batch);
+    let mut tokens = vec![batch.fence];
+    for _ in 0..3 {
+        script.finish("a", MessageOutcome::Interrupted);
+        assert_eq!(script.fail("a"), [ShardHostOrder::NextToken(batch.fence)]);
+        assert_eq!(script.show_holding(), [], "a newer holding is not a token");
+        let [ShardHostOrder::Start { token, .. }] = script.give_token(batch.fence)[..] else { panic!("no start") };
+        script.tell_host(ShardHostInput::Started("a".into()));
+        tokens.push(token);
+    }
+    assert!(tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
+    assert!(tokens.iter().all(|token| script.cluster.is_held(*token)));
+    script.change(ShardAction::Release(vec![batch.fence]));
+    assert!(!tokens.iter().any(|token| script.cluster.is_held(*token)));
+}
+
+#[test]
+fn h19_before_version_11_the_instance_after_a_failure_has_the_token_of_its_grant() {
     let mut script = Script::new(SETTINGS);
     let batch = script.long_batch("a", &[false; 3]);
+    let grant = batch.fence;
     script.begin(&batch);
-    script.finish("a", MessageOutcome::Interrupted);
-    let [ShardHostOrder::Start { token: second, .. }] = script.fail("a")[..] else { panic!("no start") };
-    script.tell_host(ShardHostInput::Started("a".into()));
-    script.finish("a", MessageOutcome::Interrupted);
-    assert_eq!(script.fail("a"), [ShardHostOrder::Release(Vec::new())]);
-    let started = script.change(ShardAction::Release(Vec::new()));
-    assert!(matches!(started[..], [ShardHostOrder::Start { token, .. }] if token > second), "{started:?}");
+    for _ in 0..2 {
+        script.finish("a", MessageOutcome::Interrupted);
+        assert_eq!(script.fail("a"), [ShardHostOrder::NextToken(grant)]);
+        assert_eq!(script.tell_host(ShardHostInput::Token { grant, token: grant }), [start(&batch, grant, 0)]);
+        script.tell_host(ShardHostInput::Started("a".into()));
+    }
 }
 
 #[test]
@@ -224,7 +251,9 @@ fn h18_a_failed_start_fails_the_calls_and_keeps_the_casts() {
     let mut script = Script::new(SETTINGS);
     let batch = script.long_batch("a", &[false, true, false]);
     script.deliver(&batch);
-    let [ShardHostOrder::Respond(_, responses)] = &script.fail("a")[..] else { panic!("no response") };
+    let [ShardHostOrder::NextToken(_), ShardHostOrder::Respond(_, responses)] = &script.fail("a")[..] else {
+        panic!("no response")
+    };
     let told = script.tell_sender(SenderInput::Responses(address(script.session), responses.clone()));
     assert_eq!(
         told,
@@ -265,7 +294,7 @@ fn the_pause_after_a_failed_start_grows() {
     script.deliver(&batch);
     for pause_ms in [250, 500, 1000, 2000, 4000, 4000] {
         script.fail("a");
-        script.change(ShardAction::Release(Vec::new()));
+        script.give_token(batch.fence);
         batch.id += 1;
         assert_eq!(script.deliver(&batch), []);
         let starts =

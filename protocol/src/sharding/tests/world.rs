@@ -14,9 +14,10 @@ use bytes::Bytes;
 use super::cluster::{Cluster, SETTINGS, address, placement};
 use super::laws::{Law, Ledger, MessageId, check};
 use crate::dice::Dice;
+use crate::mutants::{Bug, is_on};
 use crate::sharding::*;
 use crate::state::{ActorFailure, ShardAction, ShardSet};
-use crate::types::{Nanos, NodeId, SessionId};
+use crate::types::{Fence, Nanos, NodeId, SessionId};
 use crate::version::Version;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -95,6 +96,7 @@ enum Phase {
 
 struct Instance {
     number: u64,
+    token: Fence,
     /// The message that it is handling.
     message: Option<Passed>,
 }
@@ -112,6 +114,7 @@ enum Event {
     Input(SessionId, ShardHostInput),
     Actor(InstanceId, ActorEvent),
     Release(SessionId, ShardAction),
+    NextToken(SessionId, Fence),
     Expire(SessionId),
 }
 
@@ -262,6 +265,14 @@ impl World {
             (_, Event::Input(session, input)) => self.step_host(session, input)?,
             (_, Event::Actor(id, event)) => self.step_actor(id, event)?,
             (_, Event::Release(session, action)) => self.change(session, action),
+            (_, Event::NextToken(session, grant)) => {
+                let is_old = self.version < Version::V11;
+                let token = if is_old { Some(grant) } else { self.cluster.next_token(session, grant) };
+                if let Some(token) = token {
+                    self.after(40, Event::Input(session, ShardHostInput::Token { grant, token }));
+                }
+                self.publish();
+            }
             (_, Event::Expire(session)) => {
                 self.hosts.remove(&session);
                 self.cluster.end(session);
@@ -295,8 +306,9 @@ impl World {
             ActorEvent::Return => self.finish_message(&id, MessageOutcome::Handled),
             ActorEvent::End(end) => {
                 self.finish_message(&id, MessageOutcome::Interrupted)?;
-                self.process(session).instances.remove(&key);
-                self.ledger.on_stopped(&key, &end);
+                let ended = self.process(session).instances.remove(&key).expect("the actor runs");
+                check(self.cluster.is_held(ended.token) || is_on(Bug::ReleasesRunningActors), Law::HeldTokens)?;
+                self.ledger.on_stopped(&key, end == InstanceEnd::Orderly || self.version < Version::V11);
                 self.step_host(session, ShardHostInput::Stopped(key, end))
             }
         }
@@ -323,7 +335,7 @@ impl World {
                     check(self.hosts.values().all(|it| !it.instances.contains_key(&key)), Law::OneInstance)?;
                     self.ledger.on_started(&key, token)?;
                     let number = self.created;
-                    self.process(session).instances.insert(key.clone(), Instance { number, message: None });
+                    self.process(session).instances.insert(key.clone(), Instance { number, token, message: None });
                     self.tell_actor(10, session, key, ActorEvent::Start);
                 }
                 // The actor has stopped itself, and the message was still in its mailbox.
@@ -344,6 +356,7 @@ impl World {
                     self.tell_actor(10, session, key, ActorEvent::End(InstanceEnd::Failed("killed".into())))
                 }
                 ShardHostOrder::Warn(..) => {}
+                ShardHostOrder::NextToken(grant) => self.after(20, Event::NextToken(session, grant)),
                 ShardHostOrder::Release(fences) => {
                     self.after(20, Event::Release(session, ShardAction::Release(fences)))
                 }

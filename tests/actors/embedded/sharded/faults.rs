@@ -64,6 +64,12 @@ fn the_instance_after_a_failure_has_a_greater_token() {
         let tokens = diary.tokens("ada");
         assert!(tokens.len() == 5 && tokens.is_sorted_by(|earlier, later| earlier < later), "{tokens:?}");
         assert_eq!(diaries.call("ada", Request::Save).await, Ok(true), "its condition still holds");
+        // The other actors of the shard may be running with any of these tokens.
+        let (client, right) = (cluster.client(0), tenure::RightId::new(tenure::RightKind::Group, "diary"));
+        for fence in tokens {
+            let held = tenure::kv::Condition::Held { right: right.clone(), fence };
+            assert!(client.kv().txn().when(held).await.unwrap().held, "{fence:?}");
+        }
     });
 }
 

@@ -24,20 +24,13 @@ use crate::client::Client;
 pub struct ActorCx {
     kind: SetId,
     key: Arc<str>,
-    /// The fencing token of the grant under which the node runs the actor.
-    grant: Fence,
     fence: Fence,
     client: Client,
 }
 
 impl ActorCx {
     pub(in crate::actors) fn new(member: &HostSession, key: Arc<str>, fence: Fence) -> Self {
-        Self { kind: member.kind.clone(), key, grant: fence, fence, client: member.client.clone() }
-    }
-
-    /// Gives the instance a fencing token that is greater than the token of its grant.
-    pub(in crate::actors) fn with_token(self, fence: Fence) -> Self {
-        Self { fence, ..self }
+        Self { kind: member.kind.clone(), key, fence, client: member.client.clone() }
     }
 
     /// Shares the instance's call depth, the number of nested calls that led to its current message, with this
@@ -58,8 +51,9 @@ impl ActorCx {
     /// earlier instance that ran on another node, failed or was killed. After an orderly stop, a sharded actor that starts
     /// again on the same node may get the same token.
     ///
-    /// To protect a write to Tenure's own keys, use [`condition`](Self::condition). The cluster knows only the token of
-    /// a shard's grant, and this token is greater once an actor of the shard has failed.
+    /// Before cluster version 11, a sharded actor keeps its token after a failure or a kill, too.
+    ///
+    /// To protect a write to Tenure's own keys, use [`condition`](Self::condition).
     #[must_use]
     pub fn fence(&self) -> Fence {
         self.fence
@@ -78,7 +72,7 @@ impl ActorCx {
     /// ```
     #[must_use]
     pub fn condition(&self) -> Condition {
-        Condition::Held { right: self.kind.right(), fence: self.grant }
+        Condition::Held { right: self.kind.right(), fence: self.fence }
     }
 
     /// Returns the client of the node on which the actor runs.

@@ -29,6 +29,7 @@ use protocol::sharding::{
 use protocol::state::{Holding, Query, ShardAction, ShardQuery};
 use protocol::{Fence, Revision};
 use ractor::{Actor, ActorId};
+use tokio::sync::oneshot;
 
 use super::Sharded;
 use super::instance::{ErasedActor, ShardedInstance};
@@ -228,7 +229,7 @@ impl ShardHostDriver {
     fn carry_out_orders(&mut self) {
         for order in self.host.take_orders() {
             match order {
-                ShardHostOrder::Start { key, grant, token, depth } => self.start(key, (grant, token), depth),
+                ShardHostOrder::Start { key, token, depth } => self.start(key, token, depth),
                 ShardHostOrder::Pass(key, passed) => self.pass(key, &passed),
                 ShardHostOrder::Stop(key) => {
                     let stop = self.instances.get(&key).map(|instance| instance.stop(&*self.code));
@@ -245,15 +246,28 @@ impl ShardHostDriver {
                         member.change(ShardAction::Release(fences)).await.or_else(ignore_if_left)
                     });
                 }
+                ShardHostOrder::NextToken(grant) => self.request_token(grant),
                 ShardHostOrder::Respond(to, responses) => self.port.send(to, ShardFrame::Responses(responses)),
             }
         }
     }
 
-    /// Starts an instance. `grant` is the fencing token of its shard, and `token` is the instance's own fencing token.
-    /// `depth` is the call depth of the messages that cause the start.
-    fn start(&mut self, key: Arc<str>, (grant, token): (Fence, Fence), depth: u8) {
-        let cx = ActorCx::new(&self.member, key.clone(), grant).with_token(token);
+    /// Asks the cluster for the next fencing token of a grant. An error ends the host, as for every other request.
+    fn request_token(&mut self, grant: Fence) {
+        let (member, (sender, receiver)) = (self.member.clone(), oneshot::channel::<Fence>());
+        self.requests.spawn(async move {
+            if let Some(token) = member.next_token(grant).await? {
+                let _ = sender.send(token);
+            }
+            Ok(())
+        });
+        let event = move |token| HostingEvent::Input(ShardHostInput::Token { grant, token });
+        self.pending.push(async move { receiver.await.ok().map(event) }.boxed());
+    }
+
+    /// Starts an instance with this fencing token. `depth` is the call depth of the messages that cause the start.
+    fn start(&mut self, key: Arc<str>, token: Fence, depth: u8) {
+        let cx = ActorCx::new(&self.member, key.clone(), token);
         let (instance, end) = match ShardedInstance::start(&*self.code, &self.member, cx, depth) {
             Ok(started) => started,
             Err(why) => {
