@@ -92,3 +92,36 @@ fn a_service_is_listed_only_while_it_is_healthy_and_not_draining() {
     service.open();
     assert_eq!(member.code(), Some(0));
 }
+
+#[test]
+fn a_signal_spares_the_children_of_a_server_but_not_of_a_shell() {
+    let cluster = TestCluster::of_any_size();
+    // The server prints its lines, and exits with the number of the signal that has ended its worker.
+    let server = "
+import signal, subprocess
+worker = subprocess.Popen(['sleep', '600'])
+signal.signal(signal.SIGUSR2, lambda *_: print('reloaded', flush=True))
+signal.signal(signal.SIGTERM, lambda *_: worker.send_signal(signal.SIGVTALRM))
+print('started', flush=True)
+raise SystemExit(-worker.wait())";
+    std::fs::write(cluster.processes.folder().join("server.py"), server).expect("the directory exists");
+    for (name, flags) in [("plain", &[][..]), ("rejoining", &["--rejoin"][..])] {
+        let said = cluster.ledger(&format!("{name}-shell"));
+        let script = format!("trap 'exit 7' TERM; ({}; exec sleep 600); exit 1", said.append("started"));
+        let mut shell = join(&cluster, flags, &script);
+        cluster.until("the shell starts", || said.lines() == ["started"]);
+        shell.signal(Signal::SIGTERM);
+        assert_eq!(shell.code(), Some(7));
+
+        // Without Linux, the handlers of another process are unknown.
+        if !platform::is_portable() {
+            let said = cluster.ledger(name);
+            let mut server = join(&cluster, flags, &format!("exec python3 server.py > '{}'", said.path().display()));
+            cluster.until("the server starts", || said.lines() == ["started"]);
+            server.signal(Signal::SIGUSR2);
+            cluster.until("the server reloads", || said.lines() == ["started", "reloaded"]);
+            server.signal(Signal::SIGTERM);
+            assert_eq!(server.code(), Some(Signal::SIGVTALRM as i32));
+        }
+    }
+}

@@ -220,6 +220,16 @@ pub trait System: Sync {
         None
     }
 
+    /// Returns true if a process is known to have a handler for a signal.
+    fn catches(&self, _id: Pid, _signal: Signal) -> bool {
+        false
+    }
+
+    /// Returns the path of the executable that a process runs, if it is known. For a script, that is its interpreter.
+    fn program(&self, _id: Pid) -> Option<PathBuf> {
+        None
+    }
+
     /// Returns the CPU time that a process has used.
     fn processor_time(&self, id: Pid) -> Option<Duration>;
 

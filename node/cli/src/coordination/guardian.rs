@@ -47,6 +47,7 @@ use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::os::unix::process::CommandExt as _;
+use std::path::Path;
 use std::process::{Command, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -55,7 +56,7 @@ use std::time::Duration;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
 use nix::unistd::{Pid, getpid};
 use platform::ProcessSession;
@@ -201,9 +202,22 @@ impl GuardedCommand {
         self.command
     }
 
+    /// Passes on a signal that this process has received: to the command's own process if that handles the signal for
+    /// its children, and otherwise as [`Self::signal_all`] does.
+    pub(crate) fn forward(&self, signal: Signal) {
+        if self.guardian.id().is_none() || !handles_for_children(self.command, signal) {
+            return self.signal_all(signal);
+        }
+        let _ = kill(self.command, signal); // It may have ended already.
+        if signal == Signal::SIGTERM {
+            // A stopped process could not react.
+            let _ = killpg(self.command, Signal::SIGCONT);
+        }
+    }
+
     /// Sends a signal to the command's process group, and spares the filters of its output. Unless the command may use
     /// a terminal, SIGTERM also reaches its programs in other process groups.
-    pub(crate) fn signal(&self, signal: Signal) {
+    pub(crate) fn signal_all(&self, signal: Signal) {
         if let Some(guardian) = self.guardian.id() {
             ProcessSession::led_by(Pid::from_raw(guardian.cast_signed())).signal(self.command, signal);
         }
@@ -231,6 +245,24 @@ impl GuardedCommand {
         self.link = None;
         self.ended().await
     }
+}
+
+/// Returns true if a command decides what a signal means for its children. For example, gunicorn reloads on SIGHUP, and
+/// lets its workers finish their requests. The workers would die if they got the signal, too.
+///
+/// A shell does not count, because it runs a trap only after its foreground program has ended. Nor do the signals of a
+/// terminal, because programs such as `make` expect them to reach the whole process group.
+fn handles_for_children(command: Pid, signal: Signal) -> bool {
+    let system = platform::system();
+    !matches!(signal, Signal::SIGINT | Signal::SIGQUIT)
+        && system.catches(command, signal)
+        && system.program(command).is_some_and(|program| !is_shell(&program))
+}
+
+/// Returns true if an executable is a shell. Its name may have a suffix, as in `ksh93` or `bash (deleted)`.
+fn is_shell(program: &Path) -> bool {
+    let name = program.file_name().unwrap_or_default().to_string_lossy();
+    SHELLS.contains(&name.split(|letter: char| !letter.is_ascii_alphabetic()).next().unwrap_or_default())
 }
 
 /// Waits until the guardian connects. Connections of other processes are ignored.
@@ -402,6 +434,9 @@ fn address(name: &OsStr) -> std::io::Result<SocketAddr> {
 fn internal_error(why: &str) -> Diagnostic {
     Diagnostic::new(Code::Internal, why)
 }
+
+/// The names of the executables of shells.
+const SHELLS: &[&str] = &["sh", "ash", "bash", "busybox", "csh", "dash", "fish", "ksh", "mksh", "tcsh", "yash", "zsh"];
 
 /// The byte with which a guardian tells its parent that it stops the command.
 const STOPPED: u8 = 1;

@@ -342,7 +342,7 @@ pub(crate) async fn supervise(
                 let _ = guarded.kill().await;
                 return Err(lost("its claim has ended"));
             }
-            Some(signal) = signals.recv() => guarded.signal(signal),
+            Some(signal) = signals.recv() => guarded.forward(signal),
         }
     }
 }

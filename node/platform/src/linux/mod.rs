@@ -149,9 +149,7 @@ impl System for Linux {
     }
 
     fn ignores(&self, signal: Signal) -> bool {
-        // A mask of all signals in hexadecimal. The lowest bit is signal 1.
-        let mask = field(&read("/proc/self/status"), "SigIgn:").and_then(|mask| u64::from_str_radix(mask, 16).ok());
-        mask.unwrap_or_default() >> (signal as i32 - 1) & 1 == 1
+        has_signal(&read("/proc/self/status"), "SigIgn:", signal)
     }
 
     fn has_own_stdin(&self) -> bool {
@@ -247,6 +245,14 @@ impl System for Linux {
         proc::pipe(id, descriptor)
     }
 
+    fn catches(&self, id: Pid, signal: Signal) -> bool {
+        has_signal(&read(&format!("/proc/{id}/status")), "SigCgt:", signal)
+    }
+
+    fn program(&self, id: Pid) -> Option<PathBuf> {
+        fs::read_link(format!("/proc/{id}/exe")).ok()
+    }
+
     fn processor_time(&self, id: Pid) -> Option<Duration> {
         clock_getcpuclockid(id).and_then(ClockId::now).ok().map(Duration::from)
     }
@@ -285,6 +291,12 @@ fn read(path: &str) -> String {
 /// Returns the first word after a name at the beginning of a line.
 fn field<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     text.lines().find_map(|line| line.strip_prefix(name))?.split_whitespace().next()
+}
+
+/// Returns true if a signal is in a [`field`] that is a hexadecimal mask, whose lowest bit is signal 1.
+fn has_signal(text: &str, name: &str, signal: Signal) -> bool {
+    let mask = field(text, name).and_then(|mask| u64::from_str_radix(mask, 16).ok());
+    mask.unwrap_or_default() >> (signal as i32 - 1) & 1 == 1
 }
 
 /// Returns a [`field`] that counts KiB, in bytes.

@@ -109,7 +109,7 @@ async fn run_registered(
                     is_draining = true;
                     is_wanted.send_replace(false);
                 }
-                guarded.signal(signal);
+                guarded.forward(signal);
             }
         }
     }

@@ -138,12 +138,12 @@ impl<'a> ShardRunner<'a> {
             tokio::select! {
                 ended = guarded.ended() => break ended?,
                 Ok(()) = until.changed() => guarded.set_expiry(*until.borrow_and_update()),
-                Ok(signal) = signals.recv() => guarded.signal(signal),
+                Ok(signal) = signals.recv() => guarded.forward(signal),
                 () = wait_for_order(orders, if is_stopping { RunnerCommand::Kill } else { RunnerCommand::Stop }) => {
                     if *orders.borrow() == RunnerCommand::Kill {
                         break guarded.kill().await?;
                     }
-                    guarded.signal(Signal::SIGTERM);
+                    guarded.signal_all(Signal::SIGTERM);
                     grace.set(sleep(self.grace));
                     is_stopping = true;
                 }
