@@ -1,5 +1,6 @@
 //! Tests of writes and claims that need a long try, or more than one.
 
+use std::fs::File;
 use std::process::Stdio;
 use std::time::Duration;
 
@@ -100,4 +101,42 @@ fn a_limited_wait_ends_in_time_without_a_quorum() {
     cluster.processes.kill(2);
     cluster.until("it gives up", || waiter.0.try_wait().expect("it is a child").is_some());
     assert_eq!(waiter.code(), Some(4));
+}
+
+#[test]
+fn a_release_is_repeated_during_an_outage_and_warns_if_it_fails() {
+    let mut cluster = TestCluster::with(|settings| settings.nodes = 1);
+    let node = cluster.processes.https()[0].clone();
+    let start = |cluster: &TestCluster, name: &str, verb: &[&str]| {
+        let (work, messages) = (cluster.ledger(name), cluster.ledger(&format!("{name}-messages")));
+        let script = format!("{}; {}", work.append("$$"), work.until_open());
+        let args = [&["--node", &node], verb, &["--ttl=10m", "--", "sh", "-c", &script]].concat();
+        let file = File::create(messages.path()).expect("the directory exists");
+        let child = command(&args, cluster.processes.folder()).stdin(Stdio::null()).stderr(file).spawn();
+        let running = Running(child.expect("the binary starts"));
+        cluster.until("the command starts", || !work.lines().is_empty());
+        (running, work, messages)
+    };
+    let holders = |cluster: &TestCluster, path: &str| {
+        cluster.wait(cluster.client.get::<Right>(path)).expect("the cluster works").holders.len()
+    };
+    let (mut permit, permit_work, _) = start(&cluster, "permit", &["sem", "a", "1"]);
+    let (mut member, member_work, _) = start(&cluster, "member", &["group", "join", "a", "--rejoin"]);
+    let (mut impatient, impatient_work, messages) = start(&cluster, "impatient", &["lock", "a"]);
+    cluster.until("the member is listed", || holders(&cluster, "/v1/groups/a") == 1);
+
+    cluster.processes.kill_all();
+    for work in [permit_work, member_work, impatient_work] {
+        work.open();
+        cluster.until_gone("the command ends", &work.lines()[0]);
+    }
+    cluster.until("a signal ends the retries", || {
+        impatient.signal(Signal::SIGTERM);
+        impatient.0.try_wait().expect("it is a child").is_some()
+    });
+    assert!(messages.lines().iter().any(|line| line.contains("cannot end the session")), "{:?}", messages.lines());
+
+    cluster.processes.recover().expect("the node starts");
+    assert_eq!((permit.code(), member.code()), (Some(0), Some(0)));
+    assert_eq!((holders(&cluster, "/v1/semaphores/a"), holders(&cluster, "/v1/groups/a")), (0, 0));
 }

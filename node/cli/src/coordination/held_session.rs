@@ -25,6 +25,7 @@ use std::time::Duration;
 use api::client::{Cluster, LONG_POLL, Reply};
 use api::coordination::{rights, sessions};
 use api::diagnostic::{Code, Diagnostic};
+use api::parse;
 use api::types::{ClaimQuery, ClaimState, NewSession, OpenedSession, millis};
 use nix::sys::signal::Signal;
 use protocol::client::{GuardPolicy, Validity};
@@ -39,6 +40,7 @@ use crate::coordination::guardian::{GuardedCommand, GuardedEnd, GuardianWatch, V
 use crate::coordination::rights::naming::named;
 use crate::coordination::terminal::Terminal;
 use crate::shell::exit::Exit;
+use crate::shell::output::Output;
 use crate::shell::signals::is_ignored;
 
 /// A session that is renewed until it is closed. If it is dropped, the renewals stop and the session expires.
@@ -211,12 +213,24 @@ impl HeldSession {
         }
     }
 
-    /// Ends the session, and with it everything that it owns.
+    /// Ends the session with a brief try, and lets it expire if that fails. A session that has run a command uses
+    /// [`Self::release`].
     pub(crate) async fn close(self) {
         self.renewals.abort();
-        let request = sessions::END.request(&self.id, &sessions::EndSessionQuery { own: true }).repeatable();
-        // If this request is lost, the session expires.
-        let _ = self.cluster.clone().timeout(CLOSE_TIMEOUT).send(request).await;
+        let _ = end_session(&self.cluster.clone().timeout(CLOSE_TIMEOUT), &self.id).await;
+    }
+
+    /// Ends the session after work with this result, as [`release_session`] does. An error that reports an outage or a
+    /// loss is not delayed by more than a brief try.
+    pub(crate) async fn release(self, result: &Result<Exit, Diagnostic>, output: &Output) {
+        self.renewals.abort();
+        match result {
+            Err(error) if error.code.is_retryable() => {
+                let _ = tokio::time::timeout(OUTAGE_CLOSE_TIMEOUT, self.close()).await;
+            }
+            Err(error) if error.code == Code::Lost => self.close().await,
+            _ => release_session(&self.cluster, &self.id, self.ttl, output).await,
+        }
     }
 }
 
@@ -224,6 +238,47 @@ impl Drop for HeldSession {
     fn drop(&mut self) {
         self.renewals.abort();
     }
+}
+
+/// Asks the cluster to end a session of this process. Succeeds also if the session has ended already.
+pub(super) async fn end_session(cluster: &Cluster, id: &str) -> Result<(), Diagnostic> {
+    let request = sessions::END.request(id, &sessions::EndSessionQuery { own: true }).repeatable();
+    match cluster.send(request).await {
+        Err(error) if error.code != Code::NoSession => Err(error),
+        _ => Ok(()),
+    }
+}
+
+/// Ends a session before this process exits, so that other clients need not wait for its expiry. It retries for one
+/// TTL, which is chosen to outlast a failover, and prints a warning if it gives up.
+pub(super) async fn release_session(cluster: &Cluster, id: &str, ttl: Duration, output: &Output) {
+    let cluster = cluster.clone().within(ttl.clamp(CLOSE_TIMEOUT, RELEASE_TIMEOUT_MAX)).patient();
+    let why = tokio::select! {
+        ended = end_session(&cluster, id) => match ended {
+            Ok(()) => return,
+            Err(error) => error.message,
+        },
+        signal = interruption() => format!("interrupted by {signal}"),
+    };
+    output.warning(&format!(
+        "cannot end the session {id}: {why}; it may keep what it holds until its TTL of {} has passed, or until \
+         you run `tenure session kill {id}`",
+        parse::duration_text(ttl)
+    ));
+}
+
+/// Waits for a signal that ends the retries of a release. Signals during the first [`CLOSE_TIMEOUT`] do not count,
+/// because they may only repeat the signal that has stopped the command.
+async fn interruption() -> Signal {
+    tokio::time::sleep(CLOSE_TIMEOUT).await;
+    if let Ok(mut signals) = signals() {
+        while let Some(signal) = signals.recv().await {
+            if matches!(signal, Signal::SIGINT | Signal::SIGTERM) {
+                return signal;
+            }
+        }
+    }
+    std::future::pending().await
 }
 
 /// Returns the label of a session that is opened for the primitive or the set of shards at this path.
@@ -403,5 +458,11 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// of the token before the label.
 const LABEL_MAX: usize = 128;
 
-/// Time limit for the request that ends a session.
+/// Time limit for a brief try to end a session.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// Time limit for ending a session after the cluster has failed to respond.
+const OUTAGE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Maximum time for the retries of a release. It is the default TTL of the profile `wan`.
+const RELEASE_TIMEOUT_MAX: Duration = Duration::from_secs(30);

@@ -65,7 +65,7 @@ async fn open(label: &str, under: &Under, frame: &CommandFrame) -> Result<Exit, 
     let (mut session, grace) = under.open(&frame.cluster()?, label).await?;
     let environment = [("TENURE_SESSION", Some(session.id().into()))];
     let result = supervise(&mut session, None, &under.command, &environment, grace).await;
-    session.close().await;
+    session.release(&result, &frame.output).await;
     result
 }
 

@@ -15,7 +15,8 @@
 //!
 //! * A new session is opened only when the cluster has reported or confirmed the end of the previous one. A member is
 //!   therefore listed twice only after a restore, which keeps the old session under another id until it expires.
-//! * A session with another label is never used or ended. A rebuilt cluster may have given our id to another client.
+//! * A session with another label is never used, and the request that ends a session names its cluster. A rebuilt
+//!   cluster may have given our id to another client.
 
 use std::convert::Infallible;
 use std::time::{Duration, Instant};
@@ -28,7 +29,7 @@ use protocol::state::RightId;
 use sdk::os::process_watch::WatchedSession;
 use tokio::sync::watch;
 
-use crate::coordination::held_session::watched;
+use crate::coordination::held_session::{end_session, release_session, watched};
 use crate::shell::output::Output;
 use crate::shell::retry::PAUSE;
 
@@ -44,6 +45,8 @@ pub(super) struct GroupRegistration<'a> {
 }
 
 struct OwnSession {
+    /// A client that is bound to the cluster that has opened the session.
+    cluster: Cluster,
     id: String,
     ttl: Duration,
     /// Lets the session end immediately if this process is killed.
@@ -96,9 +99,11 @@ impl<'a> GroupRegistration<'a> {
         }
     }
 
-    /// Leaves the group. If the cluster does not respond soon, the membership expires with its session.
-    pub(super) async fn leave(mut self) {
-        let _ = tokio::time::timeout(LEAVE_TIMEOUT, self.reconcile(false)).await;
+    /// Leaves the group. If the cluster does not respond in time, the membership expires with its session.
+    pub(super) async fn leave(self) {
+        if let Some(session) = &self.session {
+            release_session(&session.cluster, &session.id, session.ttl, self.output).await;
+        }
     }
 
     /// Renews the session, and joins or leaves the group if that is necessary.
@@ -107,11 +112,8 @@ impl<'a> GroupRegistration<'a> {
         // Ending the session leaves the group. It also removes a duplicate claim, which arises if a delayed request
         // arrives after the request that replaced it.
         if let Some(session) = self.session.as_ref().filter(|_| !is_wanted || claims > 1) {
-            let request = sessions::END.request(&session.id, &sessions::EndSessionQuery { own: true }).repeatable();
-            match self.cluster.send(request).await {
-                Err(error) if error.code != Code::NoSession => return Err(error),
-                _ => (self.session, claims) = (None, 0),
-            }
+            end_session(&session.cluster, &session.id).await?;
+            (self.session, claims) = (None, 0);
         }
         if is_wanted && claims == 0 { self.join().await } else { Ok(()) }
     }
@@ -139,9 +141,10 @@ impl<'a> GroupRegistration<'a> {
         let session = match &self.session {
             Some(session) => session.id.clone(),
             None => {
-                let opened = self.cluster.fetch(sessions::OPEN.request((), &self.settings)).await?;
+                let reply = self.cluster.send(sessions::OPEN.request((), &self.settings)).await?;
+                let (opened, cluster) = (reply.answer()?, self.cluster.clone().bound_to(&reply));
                 let (id, ttl) = (opened.session.clone(), Duration::from_millis(opened.ttl_ms));
-                self.session = Some(OwnSession { id, ttl, _watched: watched(&opened).await });
+                self.session = Some(OwnSession { cluster, id, ttl, _watched: watched(&opened).await });
                 opened.session
             }
         };
@@ -172,6 +175,3 @@ const RENEWAL_TIMEOUT_MAX: Duration = Duration::from_secs(10);
 
 /// Time without a successful renewal after which an outage is reported. An election takes less.
 const OUTAGE_WARNING_AFTER: Duration = Duration::from_secs(5);
-
-/// Time limit for leaving the group after the command has ended.
-const LEAVE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -131,11 +131,7 @@ pub(super) async fn run_under(
         Err(error) => Err(error),
     };
     let own_session = session.id().to_owned();
-    if result.as_ref().is_err_and(|error| error.code.is_retryable()) {
-        let _ = tokio::time::timeout(OUTAGE_CLOSE_TIMEOUT, session.close()).await;
-    } else {
-        session.close().await;
-    }
+    session.release(&result, &frame.output).await;
     match result {
         Ok(exit) => Ok(exit),
         // `with_holders` adds the current holders of the primitive to the error.
@@ -201,9 +197,6 @@ fn unconfirmed_result_error(right: &RightId) -> Diagnostic {
     let why = format!("the command succeeded, but {} was lost before the cluster confirmed the result", named(right));
     Diagnostic::new(Code::Lost, why).hint("another client may do the same work again")
 }
-
-/// Time limit for closing the session after the cluster has failed to respond. Otherwise the session expires.
-const OUTAGE_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Time limit for the response to one try to settle.
 const SETTLE_TIMEOUT: Duration = Duration::from_secs(3);

@@ -52,7 +52,7 @@ pub(super) async fn run(
         ShardHolder::new(&runner).hold(&member, joined).await
     };
     let result = held.await;
-    session.close().await;
+    session.release(&result, &frame.output).await;
     result
 }
 
