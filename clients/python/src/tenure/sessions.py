@@ -15,6 +15,7 @@ a guard's end: ``_is_released`` means that it was given up, ``_ended`` that its 
 
 from __future__ import annotations
 
+import logging
 import threading
 import time
 from collections.abc import Callable, Mapping
@@ -115,10 +116,18 @@ class Session:
         self._on_end(self)
 
     def close(self) -> None:
-        """End the session. If no node responds, this is retried in the background until the session would expire."""
+        """End the session.
+
+        If no node responds, this logs a warning, and is retried in the background until the session would expire.
+        """
         if self._is_open():
             self._abandon()
             if not self._try_to_end():
+                logging.getLogger("tenure").warning(
+                    "cannot end the session %s; if this process exits before a retry succeeds, the session keeps "
+                    "what it holds until it expires",
+                    self.id,
+                )
                 self._end_in_background()
 
     def _close_later(self) -> None:

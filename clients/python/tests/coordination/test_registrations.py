@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import asyncio
+import time
+from unittest import mock
 
 from waiting import LONG, until
 
 import tenure
+from tenure._http import Transport
+from tenure._http.proxies import Unreached
+from tenure.coordination.registrations import LEAVE_TIMEOUT_MIN
 
 from .shared import SharedCluster, losing_response
 
@@ -32,6 +37,32 @@ class Registrations(SharedCluster):
         with losing_response("POST", "/v1/groups/"), self.client.group(self.name).register("a", ttl=LONG) as member:
             assert member.wait_listed(LONG)
             assert self.values() == ["a"]
+
+    def test_leaving_outlasts_a_frozen_node(self):
+        registration = self.client.group(self.name).register("a", ttl=LONG)
+        assert registration.wait_listed(LONG)
+        ask, frozen = Transport._ask, []
+
+        def freezing(transport, node, method, path, *rest):
+            if method == "DELETE" and not frozen:
+                frozen.append(node)
+                time.sleep(LEAVE_TIMEOUT_MIN + 1)
+                raise Unreached("no answer in time", sent=True)
+            return ask(transport, node, method, path, *rest)
+
+        with mock.patch.object(Transport, "_ask", freezing):
+            registration.leave()
+        assert frozen and not self.values()
+
+    def test_a_session_that_cannot_be_ended_is_logged(self):
+        registration, session = self.client.group(self.name).register("a", ttl=LONG), self.client.session(ttl=LONG)
+        assert registration.wait_listed(LONG)
+        outage = tenure.Unavailable("no quorum", code="no-quorum")
+        with self.assertLogs("tenure") as logs, mock.patch.object(Transport, "send", side_effect=outage):
+            registration.leave()
+            session.close()
+        for text in (f"cannot leave the group `{self.name}`", f"cannot end the session {session.id}"):
+            assert any(text in line for line in logs.output), logs.output
 
     def test_a_refusal_is_logged(self):
         with self.assertLogs("tenure") as logs, self.client.group(self.name).register("a", ttl=10**9) as registration:

@@ -83,11 +83,20 @@ class Registration:
         return self._is_listed()
 
     def leave(self) -> None:
-        """Leave the group. If the cluster does not respond within a few seconds, the membership expires instead."""
+        """Leave the group.
+
+        If no node responds, this retries for ``ttl`` seconds, but for at least 3 and at most 30. It then logs a
+        warning, and the membership expires instead.
+        """
         if self._process == process():
             self._stopped.set()
             self._active.discard(self)
-            self._thread.join(LEAVE_TIMEOUT)
+            was_running = self._thread.is_alive()
+            self._thread.join(self._member.leave_timeout if self._member.session else LEAVE_TIMEOUT_MIN)
+            if was_running and self._member.session:
+                logging.getLogger("tenure").warning(
+                    "cannot leave the group `%s`; the member may stay listed until its session expires", self._name
+                )
 
     def _time_left(self) -> float:
         """Return how long a wait may last: forever, or zero after :meth:`leave` and in a forked process."""
@@ -100,7 +109,7 @@ class Registration:
         log, pause, has_failed = logging.getLogger("tenure"), 0.0, False
         while not self._stopped.wait(pause):
             try:
-                self._member.reconcile(is_wanted=True)
+                self._member.reconcile()
             except Exception as error:  # The service must not lose its registration to any error.
                 self._listed.clear()
                 if not has_failed:
@@ -112,7 +121,7 @@ class Registration:
                     log.info("the membership in the group `%s` is confirmed", self._name)
                 pause, has_failed = min(self._member.ttl / 4, INTERVAL_MAX), False
         with suppress(TenureError):
-            self._member.reconcile(is_wanted=False)
+            self._member.leave()
 
 
 class AsyncRegistration:
@@ -146,33 +155,44 @@ class _Member:
         if self._ttl_ms <= 0:
             raise ValueError(f"`ttl` must be positive, not {ttl}")
         self.ttl = self._ttl_ms / 1000
+        self.leave_timeout = min(max(self.ttl, LEAVE_TIMEOUT_MIN), LEAVE_TIMEOUT_MAX)
         self._group, self._http, self._value = group, group.http, value
         self._label = f"member {secrets.token_hex(8)}"
-        self._session: str | None = None
+        self.session: str | None = None
         #: The header that names the cluster of the session.
         self._cluster: dict[str, str] = {}
 
-    def reconcile(self, *, is_wanted: bool) -> None:
-        """Renew the session, and join or leave the group. This also repairs a claim whose response was lost."""
+    def reconcile(self) -> None:
+        """Renew the session, and join the group if necessary. This also repairs a claim whose response was lost."""
         claims = self._renew()
         # A delayed claim can arrive after its replacement. The member is then listed twice, and starts over.
-        if self._session and (not is_wanted or claims > 1):
-            self._http.send("DELETE", f"/v1/sessions/{self._session}?own=true", headers=self._cluster, repeatable=True)
-            self._session, claims = None, 0
-        if is_wanted and claims == 0:
-            if not self._session:
+        if claims > 1:
+            self.leave()
+        if claims != 1:
+            if not self.session:
                 settings = {"ttl_ms": self._ttl_ms, "label": self._label}
                 opened = self._http.send("POST", "/v1/sessions", settings, repeatable=True)
-                self._session, self._cluster = opened.json()["session"], cluster_header(opened.headers.get(CLUSTER_ID))
-            claim = {**self._value, "session": self._session}
+                self.session, self._cluster = opened.json()["session"], cluster_header(opened.headers.get(CLUSTER_ID))
+            claim = {**self._value, "session": self.session}
             self._http.send("POST", self._group.path, claim, headers=self._cluster, identity=WriteIdentity())
+
+    def leave(self) -> None:
+        """End the session, if there is one."""
+        if self.session:
+            path = f"/v1/sessions/{self.session}?own=true"
+            try:
+                self._http.send("DELETE", path, headers=self._cluster, repeatable=True, timeout=self.leave_timeout)
+            except TenureError as error:
+                if error.code != "no-session":
+                    raise
+            self.session = None
 
     def _renew(self) -> int:
         """Renew the session, and return the number of its claims. Forgets a session that has ended."""
-        if not self._session:
+        if not self.session:
             return 0
         try:
-            path = f"/v1/sessions/{self._session}"
+            path = f"/v1/sessions/{self.session}"
             view = self._http.send("PUT", path, headers=self._cluster, repeatable=True, timeout=self.ttl / 3).json()
             # The label shows that the session is still ours. A node may put the prefix of a team before it.
             if view["label"].endswith(self._label):
@@ -181,7 +201,7 @@ class _Member:
             # In a rebuilt cluster, the id may belong to another team.
             if error.code not in ("no-session", "forbidden"):
                 raise
-        self._session = None
+        self.session = None
         return 0
 
 
@@ -191,5 +211,6 @@ INTERVAL_MAX = 2.0
 #: Time in seconds before a request without a response is sent again.
 RETRY_PAUSE = 0.2
 
-#: Time in seconds for which ``leave`` waits for the cluster.
-LEAVE_TIMEOUT = 3.0
+#: The bounds of the time in seconds for which ``leave`` waits for the cluster.
+LEAVE_TIMEOUT_MIN = 3.0
+LEAVE_TIMEOUT_MAX = 30.0
