@@ -19,7 +19,7 @@ use cli::cluster::roster;
 use cli::coordination::{fence, guardian, sentinel};
 use cli::shell::exit::Exit;
 use cli::shell::frame::CommandFrame;
-use cli::shell::output::Output;
+use cli::shell::output::{Output, flush_stderr};
 use cli::shell::words;
 use cli::tasks::{steps, task_verb};
 use nix::sys::signal::SigSet;
@@ -132,7 +132,7 @@ fn main() -> ExitCode {
 
 /// Returns the exit code of a verb. Prints the error if the verb returned one.
 fn exit_code(result: Result<Exit, Diagnostic>, frame: &CommandFrame) -> ExitCode {
-    match result {
+    let code = match result {
         Ok(exit) => {
             if frame.is_stale {
                 frame.output.note("this is the data of a single node; newer writes may be missing");
@@ -144,7 +144,9 @@ fn exit_code(result: Result<Exit, Diagnostic>, frame: &CommandFrame) -> ExitCode
             frame.output.error(&diagnostic);
             Exit::from(diagnostic.code).into()
         }
-    }
+    };
+    flush_stderr();
+    code
 }
 
 /// Runs `tenure step`. Its error is one line, because the last line on stderr becomes the error of the task.

@@ -1,6 +1,9 @@
 //! Tests of members that join again: `tenure group join` with `--rejoin` or a health check, and `Group::register`.
 
 use std::fs::File;
+use std::io::Write as _;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 
 use api::client::Request;
 use api::types::{Holder, Right};
@@ -124,4 +127,23 @@ raise SystemExit(-worker.wait())";
             assert_eq!(server.code(), Some(Signal::SIGVTALRM as i32));
         }
     }
+}
+
+#[test]
+fn a_full_stderr_delays_neither_the_membership_nor_a_signal() {
+    let cluster = TestCluster::of_any_size();
+    let (folder, nodes) = (cluster.processes.folder(), cluster.processes.https().join(","));
+    let (_unread, mut stderr) = UnixStream::pair().expect("a descriptor is free");
+    stderr.set_nonblocking(true).expect("it is a socket");
+    while stderr.write_all(b".").is_ok() {}
+    stderr.set_nonblocking(false).expect("it is a socket");
+    // The first check fails, which prints a note.
+    let check = "--health-check=test -e checked || ! touch checked";
+    let args = ["--node", &nodes, "group", "join", "web", check, "--health-interval=50ms", "--", "sleep", "600"];
+    let child = command(&args, folder).current_dir(folder).stderr(OwnedFd::from(stderr)).spawn();
+    let mut member = Running(child.expect("the binary exists"));
+    until_members(&cluster, 1);
+    member.signal(Signal::SIGTERM);
+    assert_eq!(member.code(), Some(143));
+    assert_eq!(members(&cluster), []);
 }

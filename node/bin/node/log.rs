@@ -16,6 +16,7 @@ use std::{fmt, io, thread};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
+use cli::shell::line_queue::LineQueue;
 use cli::shell::output::Output;
 use cli::shell::words;
 use security::without_secrets;
@@ -24,8 +25,6 @@ use tracing_subscriber::EnvFilter;
 use tracing_subscriber::field::RecordFields;
 use tracing_subscriber::fmt::FormatFields;
 use tracing_subscriber::fmt::format::{DefaultFields, Writer};
-
-use super::line_queue::LineQueue;
 
 /// The format of log lines.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -40,7 +39,7 @@ pub(crate) enum LogFormat {
 pub(crate) fn start(format: LogFormat, output: &Output) -> Result<(), Diagnostic> {
     let filter = filter(if output.is_quiet() { "warn" } else { "info" })?;
     let report = |count: u64| tracing::warn!(count, "lines of this log were dropped, because stderr did not take them");
-    let queue = LineQueue::start(io::stderr(), report)
+    let queue = LineQueue::start(io::stderr(), || metrics::counter!(DROPPED).increment(1), report)
         .map_err(|error| Diagnostic::new(Code::Internal, format!("cannot start the thread of the log: {error}")))?;
     QUEUE.get_or_init(|| queue);
     std::panic::set_hook(Box::new(log_panic));
@@ -157,6 +156,9 @@ impl io::Write for LineWriter {
         Ok(())
     }
 }
+
+/// The metric for the dropped lines.
+pub(crate) const DROPPED: &str = "tenure_log_lines_dropped_total";
 
 static QUEUE: OnceLock<Arc<LineQueue>> = OnceLock::new();
 

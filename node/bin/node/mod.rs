@@ -12,7 +12,6 @@ pub(crate) mod audit_log;
 mod conflicts;
 pub(crate) mod full_disk;
 pub(crate) mod init;
-mod line_queue;
 pub(crate) mod log;
 pub(crate) mod memory;
 pub(crate) mod notify;
@@ -307,7 +306,7 @@ async fn start(mut args: StartArgs, sources: &Sources, frame: &CommandFrame) -> 
     }
     tenure::http::monitoring::metrics::install();
     // Create the metric with the value 0, so that an alert on its increase also notices the first dropped line.
-    metrics::counter!(line_queue::DROPPED).increment(0);
+    metrics::counter!(log::DROPPED).increment(0);
     let audit_log = args.audit_log.clone().map(AuditLog::start).transpose()?;
     let (drain, has_secret, data) = (args.drain, args.secret.is_some(), args.data.clone());
     // A node that has joined with a token, in this start or an earlier one, has keys in memory, too.

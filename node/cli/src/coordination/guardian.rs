@@ -69,7 +69,7 @@ use tempfile::TempDir;
 use super::descendants::{Descendants, OrphanAdoption};
 use super::sentinel::Sentinel;
 use crate::shell::exit::Exit;
-use crate::shell::output::{Color, Format, Output};
+use crate::shell::output::{Color, Format, Output, queue_stderr};
 use crate::shell::parent;
 
 /// The hidden subcommand that starts a guardian.
@@ -334,7 +334,10 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
 /// `linger` waits a limited time for them without sending a signal, and returns true if all have ended. `ask_to_end`
 /// waits for at most its first duration, and sends SIGTERM after its second.
 fn end_leftovers(descendants: Descendants, code: u8, args: &Args, has_terminal: bool) {
-    let warn = |text: &str| Output::new(Format::Table, Color::Never, false, false).warning(text);
+    let warn = |text: &str| {
+        queue_stderr();
+        Output::new(Format::Table, Color::Never, false, false).warning(text);
+    };
     if code == 0 {
         // `keep_stdin` is set only for the commands of shards.
         if !descendants.linger() && args.keep_stdin {

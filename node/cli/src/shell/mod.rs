@@ -5,6 +5,7 @@ pub mod contexts;
 pub mod credentials;
 pub mod exit;
 pub mod frame;
+pub mod line_queue;
 pub mod live_screen;
 pub mod output;
 pub mod parent;

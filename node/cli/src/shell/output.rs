@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io::{ErrorKind, IsTerminal, Write};
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic, Tone};
@@ -28,6 +29,7 @@ use serde_json::value::RawValue;
 use serde_json::{Map, Value};
 
 use crate::shell::exit::Exit;
+use crate::shell::line_queue::LineQueue;
 pub use crate::shell::printable::Paint;
 use crate::shell::printable::{printable, width};
 
@@ -463,9 +465,33 @@ fn replace_status() {
 fn stderr_line(text: &str) {
     replace_status();
     let begin = if HAS_UNFINISHED_LINE.swap(false, Ordering::Relaxed) { "\n" } else { "" };
-    // If stderr is closed, there is no place to report that.
-    let _ = writeln!(std::io::stderr().lock(), "{begin}{}", security::without_secrets(text));
+    let line = format!("{begin}{}\n", security::without_secrets(text));
+    match STDERR_QUEUE.get() {
+        Some(Some(queue)) => queue.push(line.into_bytes()),
+        // If stderr is closed, there is no place to report that.
+        _ => _ = std::io::stderr().lock().write_all(line.as_bytes()),
+    }
 }
+
+/// Lets a thread write all later notes, warnings and errors. A process that supervises a command needs this, because
+/// the command shares its stderr and may fill it. Without a thread, the lines are still written directly.
+pub(crate) fn queue_stderr() {
+    let report = |count: u64| stderr_line(&format!("{count} messages were dropped, because stderr did not take them"));
+    STDERR_QUEUE.get_or_init(|| LineQueue::start(std::io::stderr(), || {}, report).ok());
+}
+
+/// Waits a limited time until the queued notes, warnings and errors are written. Call this before the process exits.
+pub fn flush_stderr() {
+    if let Some(Some(queue)) = STDERR_QUEUE.get() {
+        queue.flush(FLUSH_TIMEOUT);
+    }
+}
+
+/// The queue of [`queue_stderr`]. It is `None` if its thread could not be started.
+static STDERR_QUEUE: OnceLock<Option<Arc<LineQueue>>> = OnceLock::new();
+
+/// Maximum time for which an exiting process waits for a stalled reader of stderr.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns the width of each column: the width of its longest cell.
 fn widths(head: &[&str], rows: &[Vec<String>]) -> Vec<usize> {

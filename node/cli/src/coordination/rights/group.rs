@@ -18,6 +18,7 @@ use crate::coordination::held_session::signals;
 use crate::coordination::terminal::Terminal;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
+use crate::shell::output::queue_stderr;
 
 /// The verbs under `group`.
 #[derive(Debug, clap::Subcommand)]
@@ -81,6 +82,7 @@ async fn run_registered(
     under: &Under,
     frame: &CommandFrame,
 ) -> Result<Exit, Diagnostic> {
+    queue_stderr();
     let mut signals = signals()?;
     // The session and the fencing token can change while the command runs.
     let environment = [("TENURE_FENCE", None), ("TENURE_SESSION", None)];

@@ -28,6 +28,7 @@ use crate::coordination::held_session::{HeldSession, label_for, supervise};
 use crate::coordination::item::QueueItemFile;
 use crate::shell::exit::Exit;
 use crate::shell::frame::CommandFrame;
+use crate::shell::output::queue_stderr;
 use crate::shell::retry::reconnecting;
 
 /// The command that runs under a right or session, and the settings of the session.
@@ -49,6 +50,7 @@ pub struct Under {
 impl Under {
     /// Opens the session. Also returns the time that the command has between SIGTERM and SIGKILL.
     pub(crate) async fn open(&self, cluster: &Cluster, label: &str) -> Result<(HeldSession, Duration), Diagnostic> {
+        queue_stderr();
         let session = HeldSession::open(cluster, self.ttl, label).await?;
         match grace_within(self.grace, session.ttl()) {
             Ok(grace) => Ok((session, grace)),

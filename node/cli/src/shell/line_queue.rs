@@ -1,4 +1,4 @@
-//! A bounded queue of the node's log messages, with a thread that writes them to stderr.
+//! A bounded queue of messages, such as the node's log, with a thread that writes them to stderr.
 //!
 //! Suppose that stderr is a pipe whose reader has stalled. A direct write would block whichever thread logs a message.
 //! With the queue, only the queue's own thread waits, and lines are dropped when the queue is full.
@@ -16,12 +16,14 @@ use std::time::Duration;
 use parking_lot::{Condvar, Mutex};
 
 /// The queue. Its thread runs until the process ends.
-pub(crate) struct LineQueue {
+pub struct LineQueue {
     state: Mutex<QueuedLines>,
     /// Notified when an empty queue gets a line.
     filled: Condvar,
     /// Notified when all lines are written.
     drained: Condvar,
+    /// Called for each dropped line, while the lock is held.
+    on_drop: fn(),
 }
 
 #[derive(Default)]
@@ -35,21 +37,28 @@ struct QueuedLines {
 
 impl LineQueue {
     /// Starts the thread. When the output works again after lines were dropped, it calls `report` with their number.
-    pub(crate) fn start(
+    /// `on_drop` is called for each dropped line, and must not use the queue.
+    ///
+    /// # Errors
+    ///
+    /// If the thread cannot be started.
+    pub fn start(
         output: impl Write + Send + 'static,
+        on_drop: fn(),
         report: impl Fn(u64) + Send + 'static,
     ) -> io::Result<Arc<Self>> {
-        let queue = Arc::new(Self { state: Mutex::default(), filled: Condvar::new(), drained: Condvar::new() });
+        let queue =
+            Arc::new(Self { state: Mutex::default(), filled: Condvar::new(), drained: Condvar::new(), on_drop });
         let shared = Arc::clone(&queue);
         std::thread::Builder::new().name("tenure-log".into()).spawn(move || shared.write_forever(output, report))?;
         Ok(queue)
     }
 
     /// Adds a line, or drops it if the queue is full.
-    pub(crate) fn push(&self, line: Vec<u8>) {
+    pub fn push(&self, line: Vec<u8>) {
         let mut state = self.state.lock();
         if state.bytes >= BYTES_MAX {
-            return state.note_dropped();
+            return self.note_dropped(&mut state);
         }
         state.bytes += line.len();
         state.lines.push_back(line);
@@ -59,7 +68,7 @@ impl LineQueue {
     }
 
     /// Waits until all lines are written, for at most `limit`. Returns true if they are.
-    pub(crate) fn flush(&self, limit: Duration) -> bool {
+    pub fn flush(&self, limit: Duration) -> bool {
         let mut state = self.state.lock();
         self.drained.wait_while_for(&mut state, |state| state.bytes > 0, limit);
         state.bytes == 0
@@ -74,7 +83,7 @@ impl LineQueue {
             let is_written = output.write_all(&line).is_ok();
             let mut state = self.state.lock();
             if !is_written {
-                state.note_dropped();
+                self.note_dropped(&mut state);
             } else if state.dropped > 0 && state.bytes < BYTES_MAX / 2 {
                 // The queue has enough free space again, so the report will not be dropped, too.
                 let dropped = std::mem::take(&mut state.dropped);
@@ -89,17 +98,12 @@ impl LineQueue {
             }
         }
     }
-}
 
-impl QueuedLines {
-    fn note_dropped(&mut self) {
-        self.dropped += 1;
-        metrics::counter!(DROPPED).increment(1);
+    fn note_dropped(&self, state: &mut QueuedLines) {
+        state.dropped += 1;
+        (self.on_drop)();
     }
 }
-
-/// The metric for the dropped lines.
-pub(crate) const DROPPED: &str = "tenure_log_lines_dropped_total";
 
 /// The size from which the queue is full. It holds about ten thousand lines.
 const BYTES_MAX: usize = 2 << 20;
@@ -114,7 +118,7 @@ mod tests {
     #[test]
     fn a_stalled_reader_blocks_no_caller_and_learns_how_many_lines_it_has_missed() {
         let ((mut reader, writer), (reports, reported)) = (io::pipe().unwrap(), channel());
-        let queue = LineQueue::start(writer, move |dropped| reports.send(dropped).unwrap()).unwrap();
+        let queue = LineQueue::start(writer, || {}, move |dropped| reports.send(dropped).unwrap()).unwrap();
         // The pipe has no space for even one line.
         (0..10).for_each(|number| queue.push(vec![number; BYTES_MAX / 4]));
         assert!(!queue.flush(Duration::from_millis(10)));
@@ -128,7 +132,7 @@ mod tests {
     #[test]
     fn a_closed_output_holds_no_lines_back() {
         let (_, writer) = io::pipe().unwrap();
-        let queue = LineQueue::start(writer, |_| {}).unwrap();
+        let queue = LineQueue::start(writer, || {}, |_| {}).unwrap();
         queue.push(b"lost\n".to_vec());
         assert!(queue.flush(Duration::from_secs(600)));
     }
