@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import multiprocessing
+import time
 from itertools import islice
 from unittest import mock
 
@@ -50,6 +51,20 @@ class Shards(RealCluster):
                 assert self.client.kv.txn(when=[tenure.txn.held(second)])
                 assert not self.client.kv.txn(when=[tenure.txn.held(first)])
             self.assertRaises(TypeError, tenure.txn.held, member)
+
+    def test_work_that_returns_immediately_starts_again_after_a_pause(self) -> None:
+        starts = []
+
+        def work(_: tenure.Shard) -> None:
+            starts.append(time.monotonic())
+            if len(starts) == 3:
+                member.leave(0)
+
+        # Every return counts as quick, even on a slow machine.
+        patient = mock.patch("tenure.shards._membership.BACKOFF_FIRST", 600)
+        with patient, self.client.shards("idle", 1).join(ttl=60) as member:
+            member.run(work)
+        assert starts[1] - starts[0] >= 1 and starts[2] - starts[1] >= 1
 
     def test_an_error_of_one_thread_stops_the_others_before_their_shards_move(self) -> None:
         shards, fences, saved = self.client.shards("regions", 4), [], []

@@ -17,6 +17,7 @@ Invariants:
 
 from __future__ import annotations
 
+import math
 import threading
 import time
 from collections.abc import Callable, Iterator, Mapping
@@ -66,6 +67,8 @@ class ShardMembership:
         #: The shards that the application has not taken yet, and those that it has taken and not released.
         self._offered: dict[int, Shard] = {}
         self._taken: dict[int, Shard] = {}
+        #: By shard number: the monotonic time from which its latest grant may be taken, and the pause before that time.
+        self._offers: dict[int, tuple[float, float]] = {}
         #: The fencing tokens of the shards that are released here, but not yet in the cluster.
         self._released: list[int] = []
         # `_is_lost` means that the membership has ended other than by an orderly leave, and `_knows_of_loss` that
@@ -91,14 +94,21 @@ class ShardMembership:
         """Wait for the next shard, which you must release. Returns ``None`` after the timeout or :meth:`leave`.
 
         Raises :class:`Lost` if the membership has ended, which also loses all its shards. You can then join again.
+
+        If a shard is released immediately and comes back within 0.1 seconds, it is returned only after a pause. The
+        pause doubles each time, from 0.1 seconds up to one second.
         """
         self._check()
         with self._changed:
-            self._wait(lambda: self._offered or self._is_leaving, timeout)
+            for span in spans(self._valid_for, timeout):
+                if self._is_leaving or self._first_due() is not None:
+                    break
+                due = min((self._offers[shard.number][0] for shard in self._offered.values()), default=math.inf)
+                self._changed.wait(min(span, due - time.monotonic()))
             self._check()
-            if not self._offered:
+            fence = self._first_due()
+            if fence is None:
                 return None
-            fence = next(iter(self._offered))
             self._taken[fence] = self._offered.pop(fence)
             return self._taken[fence]
 
@@ -182,6 +192,18 @@ class ShardMembership:
                 return
             self._changed.wait(span)
 
+    def _first_due(self) -> int | None:
+        """Return the fencing token of the oldest offered shard that the application may take."""
+        now = time.monotonic()
+        return next((fence for fence, shard in self._offered.items() if self._offers[shard.number][0] <= now), None)
+
+    def _offer(self, number: int, fence: int) -> None:
+        """Offer a new grant. A shard that has come back quickly is delayed, so that releases do not flood the log."""
+        now, (due, pause) = time.monotonic(), self._offers.get(number, (-math.inf, 0.0))
+        pause = min(max(2 * pause, BACKOFF_FIRST), BACKOFF_MAX) if now < due + BACKOFF_FIRST else 0.0
+        self._offers[number] = (now + pause, pause)
+        self._granted[fence] = self._offered[fence] = Shard(self, number, fence)
+
     def _update(self, grants: Mapping[int, Any]) -> None:
         """Adopt the cluster's list of grants, by fencing token. A shard that is missing from it has ended."""
         for fence in self._granted.keys() - grants.keys():
@@ -189,7 +211,7 @@ class ShardMembership:
             self._granted.pop(fence)._end()
         for fence, grant in grants.items():
             if fence not in self._granted:
-                self._granted[fence] = self._offered[fence] = Shard(self, grant["shard"], fence)
+                self._offer(grant["shard"], fence)
             if grant["is_revoked"] or self._is_leaving:
                 self._revoke(self._granted[fence])
         self._changed.notify_all()
@@ -289,3 +311,7 @@ class ShardMembership:
 
 #: Time in seconds before a failed request is repeated.
 PAUSE = 0.1
+
+#: The first and the longest pause in seconds before a shard that has come back quickly is offered again.
+BACKOFF_FIRST = 0.1
+BACKOFF_MAX = 1.0

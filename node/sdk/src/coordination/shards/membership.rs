@@ -14,14 +14,17 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::panic::RefUnwindSafe;
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use protocol::Fence;
+use protocol::backoff::Backoff;
 use protocol::client::{CallWork, Consistency};
 use protocol::hosting::{GrantEvent, Grants};
 use protocol::state::bounds::MAX_SHARDS;
 use protocol::state::{Holding, Operation, Query, SetId, ShardAction, ShardOperation, ShardQuery};
 use tokio::sync::{Notify, mpsc};
+use tokio::time::Instant;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::shard::{GrantSignals, Shard};
@@ -43,8 +46,8 @@ pub struct ShardMembership {
 /// The data that the background task passes to the application.
 #[derive(Debug, Default)]
 struct ShardUpdate {
-    /// The shards that the application has not taken yet.
-    granted: Mutex<BTreeMap<Fence, Shard>>,
+    /// The shards that the application has not taken yet, each with the time from which it may take them.
+    granted: Mutex<BTreeMap<Fence, (Instant, Shard)>>,
     /// The reason why the membership has ended, if it has.
     end: OnceLock<Lost>,
     changed: Notify,
@@ -61,6 +64,14 @@ struct GrantFollower {
     update: Arc<ShardUpdate>,
 }
 
+/// The latest offer of a shard to the application.
+#[derive(Clone, Copy, Debug)]
+struct ShardOffer {
+    due: Instant,
+    /// The time between the grant and `due`.
+    pause: Duration,
+}
+
 impl ShardMembership {
     pub(super) fn new(client: Client, set: SetId, session: Session) -> Self {
         let (update, leaving) = (Arc::<ShardUpdate>::default(), CancellationToken::new());
@@ -70,6 +81,9 @@ impl ShardMembership {
 
     /// Waits until this member is assigned another shard. Cancellation safe.
     ///
+    /// If a shard is dropped immediately and comes back within 100 ms, it is returned only after a pause. The pause
+    /// doubles each time, from 100 ms up to 1 s.
+    ///
     /// # Errors
     ///
     /// [`Lost`] if the membership has ended, and all its shards with it. The process can join again.
@@ -78,13 +92,14 @@ impl ShardMembership {
             if let Some(why) = self.update.end.get() {
                 return Err(*why);
             }
-            // After a pause of this process, the background task may not have noticed yet that the session has expired.
-            if let Some((_, shard)) =
-                self.update.granted.lock().pop_first().filter(|(_, shard)| shard.valid_for().is_some())
-            {
-                return Ok(shard);
+            match self.update.take_due() {
+                // After a pause of this process, the background task may not have noticed yet that the session has
+                // expired.
+                Ok(shard) if shard.valid_for().is_some() => return Ok(shard),
+                Ok(_) => {}
+                Err(Some(due)) => _ = tokio::time::timeout_at(due, self.update.changed.notified()).await,
+                Err(None) => self.update.changed.notified().await,
             }
-            self.update.changed.notified().await;
         }
     }
 
@@ -95,6 +110,28 @@ impl ShardMembership {
         while update.end.get().is_none() {
             update.changed.notified().await;
         }
+    }
+}
+
+impl ShardUpdate {
+    /// Takes the oldest shard that is due. If there is none, returns the time at which the next one is due.
+    fn take_due(&self) -> Result<Shard, Option<Instant>> {
+        let (mut granted, now) = (self.granted.lock(), Instant::now());
+        let fence = granted.iter().find(|(_, (due, _))| *due <= now).map(|(fence, _)| *fence);
+        match fence.and_then(|fence| granted.remove(&fence)) {
+            Some((_, shard)) => Ok(shard),
+            None => Err(granted.values().map(|(due, _)| *due).min()),
+        }
+    }
+}
+
+impl ShardOffer {
+    /// Returns the offer of a shard that is granted at `now`. It is delayed if the shard has come back quickly, so that
+    /// work that ends immediately does not flood the cluster with releases.
+    fn after(previous: Option<Self>, now: Instant) -> Self {
+        let recent = previous.filter(|offer| now < offer.due + BACKOFF.first);
+        let pause = recent.map_or(Duration::ZERO, |offer| BACKOFF.after(offer.pause));
+        Self { due: now + pause, pause }
     }
 }
 
@@ -117,6 +154,7 @@ impl GrantFollower {
     async fn follow(&self, releases: mpsc::UnboundedSender<Fence>) -> Result<(), Error> {
         // For each grant, `held` has the signal that revokes it, and a guard that signals its end when it is dropped.
         let (mut grants, mut held) = (Grants::default(), BTreeMap::new());
+        let mut offers = BTreeMap::<u32, ShardOffer>::new();
         while let Some(holding) = self.next_holding(&grants).await? {
             let mut granted = self.update.granted.lock();
             for event in grants.update(&holding) {
@@ -124,7 +162,10 @@ impl GrantFollower {
                     GrantEvent::Granted(grant) => {
                         let (set, session, signals) = (self.set.clone(), self.session.clone(), GrantSignals::default());
                         held.insert(grant.fence, (signals.revoked.clone(), signals.ended.clone().drop_guard()));
-                        granted.insert(grant.fence, Shard { set, grant, session, signals, releases: releases.clone() });
+                        let offer = ShardOffer::after(offers.get(&grant.shard).copied(), Instant::now());
+                        offers.insert(grant.shard, offer);
+                        let shard = Shard { set, grant, session, signals, releases: releases.clone() };
+                        granted.insert(shard.fence(), (offer.due, shard));
                     }
                     GrantEvent::Revoked(grant) => {
                         granted.remove(&grant.fence);
@@ -167,6 +208,25 @@ impl GrantFollower {
             is_draining |= action == ShardAction::Drain;
             let operation = ShardOperation { set: self.set.clone(), session: self.session.id(), action };
             until_answered(&self.client, CallWork::Write(Operation::Shards(operation))).await?;
+        }
+    }
+}
+
+/// The pauses before a shard that has come back quickly is offered again.
+const BACKOFF: Backoff = Backoff::new(Duration::from_millis(100), Duration::from_secs(1));
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_shard_that_comes_back_quickly_is_offered_after_a_growing_pause() {
+        let mut offer = ShardOffer::after(None, Instant::now());
+        assert_eq!(offer.pause, Duration::ZERO);
+        for (held_ms, pause_ms) in [(1, 100), (1, 200), (99, 400), (1, 800), (1, 1_000), (100, 0), (1, 100)] {
+            let now = offer.due + Duration::from_millis(held_ms);
+            offer = ShardOffer::after(Some(offer), now);
+            assert_eq!(offer.due, now + Duration::from_millis(pause_ms));
         }
     }
 }
