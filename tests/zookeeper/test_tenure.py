@@ -64,6 +64,15 @@ class Tenure(Case):
         self.kv("put", f"{self.a[1:]}/x", "v")
         self.assertEqual(self.zk.take_events(), [(CREATED, self.a), (CHILDREN, self.root)])
 
+    def test_an_implicit_parent_outlasts_its_keys_only_if_it_is_written(self) -> None:
+        for parent in (self.a, self.b):
+            self.kv("put", f"{parent[1:]}/x", "v")
+        self.zk.do(set_data(self.a))
+        for parent in (self.a, self.b):
+            self.kv("del", f"{parent[1:]}/x")
+        self.assertEqual(self.zk.do(get_children(self.a)), [])
+        self.assertEqual(self.zk.error(exists(self.b)), Error.NO_NODE)
+
     def test_a_node_is_a_key(self) -> None:
         self.zk.do(create(self.a, b"one"), create(f"{self.a}/x"), create(self.b))
         self.assertEqual(self.kv("get", self.a[1:]), "one")
