@@ -86,8 +86,12 @@ type RenewalReceiver = watch::Receiver<Result<u64, Refused>>;
 impl HttpWorkers {
     /// Registers a worker. Returns its secret id and its time to live, when its lease has begun.
     pub(crate) async fn register(self: &Arc<Self>, new: RegistrationRequest) -> Result<(String, Duration), Diagnostic> {
+        let is_move = new.moved.is_some();
         let (id, sign) = self.insert(new)?;
-        let ttl = sign.await_renewal(&id).await?;
+        let ttl = sign.await_renewal(&id).await.map_err(|error| {
+            // `NotFound` tells a worker that its registration has ended. A new worker has none yet, and must retry.
+            if error.code == Code::NotFound && !is_move { stalled_registration() } else { error }
+        })?;
         self.await_brought(&id).await;
         Ok((id, ttl))
     }
@@ -334,6 +338,12 @@ impl SignOfLife {
             Ok(Err(why)) => Err(Error::from(why.clone()).into()),
         }
     }
+}
+
+/// Returns the error for a new worker that was removed before its lease began.
+fn stalled_registration() -> Diagnostic {
+    Diagnostic::new(Code::NoQuorum, "the cluster has not confirmed the registration within the worker's time to live")
+        .hint("try again, here or at another node; `tenure status` shows slow disks and broken links")
 }
 
 /// Returns the public id of a worker. It is a hash of the worker's secret id and its token, so every node derives the

@@ -381,6 +381,21 @@ async fn what_the_node_runs_itself_or_has_no_room_for_is_refused() {
 }
 
 #[tokio::test]
+async fn a_registration_that_stalls_beyond_its_ttl_can_be_retried() {
+    let expired = ExternalWorkerEvent::Ended(Some(protocol::state::Refused::SessionExpired));
+    for event in [ExternalWorkerEvent::Silent, ExternalWorkerEvent::Ended(None), expired] {
+        let fixture = Fixture::new();
+        let new = RegistrationRequest { gets_session: true, ..fixture.share(&["resize"], 1, LONG) };
+        let mut registered = pin!(fixture.workers.register(new));
+        assert!(registered.as_mut().now_or_never().is_none());
+        let address = fixture.workers.table.lock().workers.values().find_map(HttpWorkerRecord::address).unwrap();
+        fixture.workers.hear(address, event);
+        let error = registered.await.unwrap_err();
+        assert_eq!((error.status(), error.is_retryable()), (503, true), "{error:?}");
+    }
+}
+
+#[tokio::test]
 async fn workers_with_a_kind_in_common_share_their_slots() {
     let fixture = Fixture::new();
     for (kinds, slots) in [(&["a", "b"][..], 1), (&["c"][..], 2), (&["b"][..], 4)] {
