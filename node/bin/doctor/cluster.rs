@@ -181,15 +181,17 @@ fn judge_members(members: &[Member]) -> Vec<Finding> {
     // Without a master, the sessions may be unknown.
     let has_sessions = members.iter().any(|member| member.session.is_some());
     let silent = labels(members, |member| member.state == Some(Presence::Unreachable) && !is_voter(member));
-    let unlinked = labels(members, |member| {
+    // Gossip does not say why a node has no session: it may lack a link, or the master may have refused it.
+    let without_session = labels(members, |member| {
         has_sessions && is_alive(member) && member.session.is_none() && !is_voter(member) && !is_foreign(member)
     });
     let problems = [
         (silent, "no answer", "start them again, or remove them with `tenure node remove NAME`"),
         (
-            unlinked,
-            "gossip (UDP), but no link (TCP)",
-            "allow TCP on the --listen port in the firewalls between all nodes",
+            without_session,
+            "running, but without a session, so no tasks run there",
+            "upgrade such a node if its release is older than the cluster's (its log then says `this node gets no \
+             tasks`); otherwise allow TCP on the --listen port in the firewalls between all nodes",
         ),
         (
             labels(members, is_foreign),
@@ -198,7 +200,7 @@ fn judge_members(members: &[Member]) -> Vec<Finding> {
         ),
     ];
     let found = problems.into_iter().filter(|(names, ..)| !names.is_empty()).map(|(names, value, remedy)| {
-        Finding::new(FindingLevel::Warning, "members", list(&names), value).should_be("linked").remedy(remedy)
+        Finding::new(FindingLevel::Warning, "members", list(&names), value).should_be("connected").remedy(remedy)
     });
     let found: Vec<Finding> = found.collect();
     if found.is_empty() {
@@ -355,6 +357,8 @@ mod tests {
         assert_eq!(levels(&judge_members(std::slice::from_ref(&good))), [FindingLevel::Ok]);
         let unlinked = member("n2", None, Presence::Alive);
         assert_eq!(levels(&judge_members(std::slice::from_ref(&unlinked))), [FindingLevel::Ok], "no session is known");
+        let findings = judge_members(&[good.clone(), unlinked.clone()]);
+        assert!(findings[0].value.contains("without a session"), "a refused node has a link: {}", findings[0].value);
         let dead = member("n3", Some("s3"), Presence::Unreachable);
         assert_eq!(levels(&judge_members(&[good, unlinked, dead])), [FindingLevel::Warning; 2]);
     }
