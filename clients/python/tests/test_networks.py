@@ -106,6 +106,28 @@ class Networks(unittest.TestCase):
         with mock.patch("socket.getaddrinfo", side_effect=[socket.gaierror(), resolved(self.serve(Call.as_node))]):
             assert self.client("localhost:1", "localhost:2").kv.put("a", "1") == 7
 
+    def test_a_name_keeps_its_address_while_the_name_server_fails_or_hangs(self) -> None:
+        def close(call: Call) -> None:
+            call.answer(200, json.dumps(DOCUMENT).encode(), connection="close")
+
+        found, has_ended = resolved(self.serve(close)), threading.Event()
+        self.addCleanup(has_ended.set)
+        http = transport.Transport(Place(("n1.test:1",)))
+        for lookup in ([found], socket.gaierror(), lambda *_, **__: has_ended.wait() and found):
+            with mock.patch("socket.getaddrinfo", side_effect=lookup):
+                assert http.send("GET", "/v1/status", once=True).status == 200
+
+    def test_a_session_knows_the_addresses_of_all_nodes_before_it_needs_them(self) -> None:
+        found, asked = resolved(self.serve(Call.as_node)), threading.Event()
+
+        def look_up(host: str, *_: Any, **__: Any) -> list[Any]:
+            if host == "n2.test":
+                asked.set()
+            return found
+
+        with mock.patch("socket.getaddrinfo", look_up), self.client("n1.test:1", "n2.test:1").session(3600):
+            assert asked.wait(60)
+
     def test_a_guessed_address_a_chosen_node_and_the_end_of_a_session_get_few_tries(self) -> None:
         node = self.serve(Call.as_node)
         guessed, client = transport.Transport(Place((node,), is_guess=True)), self.client(node)

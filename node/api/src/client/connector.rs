@@ -21,6 +21,7 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::UnixStream;
 use tower_service::Service;
 
+use super::host_names::HostNames;
 use super::meter::{MeteredStream, TrafficMeter};
 use super::trust::Trust;
 use crate::address::{UNIX, is_local};
@@ -30,7 +31,7 @@ use crate::{address, paths};
 /// Opens connections. Cheap to clone.
 #[derive(Clone)]
 pub(super) struct NodeConnector {
-    tcp: HttpConnector,
+    tcp: HttpConnector<HostNames>,
     /// The CA certificates for HTTPS, if any are known.
     trust: Option<Trust>,
     /// True once a request has failed because connections took too long. Later connections get more time.
@@ -48,8 +49,8 @@ type BoxError = Box<dyn Error + Send + Sync>;
 
 impl NodeConnector {
     /// Creates a connector that accepts only the certificates of these CAs.
-    pub(super) fn new(trust: Option<Trust>, is_far: Arc<AtomicBool>) -> Self {
-        let mut tcp = HttpConnector::new();
+    pub(super) fn new(trust: Option<Trust>, is_far: Arc<AtomicBool>, names: HostNames) -> Self {
+        let mut tcp = HttpConnector::new_with_resolver(names);
         tcp.set_nodelay(true);
         tcp.enforce_http(false);
         Self { tcp, trust, is_far }

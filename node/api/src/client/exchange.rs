@@ -60,6 +60,8 @@ pub(super) struct Unreached {
     pub(super) is_late: bool,
     /// True if the connection was neither accepted nor refused in time, as happens with a distant node.
     pub(super) is_far: bool,
+    /// True if the time ran out during the lookup of the node's host name.
+    pub(super) is_unresolved: bool,
     /// The remedy, if only the user can help: with a certificate, the address of a proxy, or a timeout.
     pub(super) remedy: Option<&'static str>,
     /// The time during which the transfer made progress, or this process was stopped. The caller may extend the
@@ -162,7 +164,9 @@ impl Cluster {
         let mut progress = ExchangeProgress::new(request.body.len());
         let late = |limit: Duration| {
             let sent = connection.connection_metadata().is_some();
-            Unreached { is_late: true, ..Unreached::new(format!("no answer within {limit:.1?}"), sent) }
+            let is_unresolved = !sent && self.names.is_pending(at);
+            let what = if is_unresolved { "no answer from the name server" } else { "no answer" };
+            Unreached { is_late: true, is_unresolved, ..Unreached::new(format!("{what} within {limit:.1?}"), sent) }
         };
         let (begin, mut outage) = (Instant::now(), None);
         let unhealthy = async {

@@ -50,6 +50,7 @@ impl Cluster {
     /// Does the work of [`Cluster::send`]. It has no type parameter, so it is compiled once. Sets `maybe_applied` if a
     /// failed try may have been executed.
     async fn send_raw(&self, request: Request, maybe_applied: &mut bool) -> Result<Reply, Diagnostic> {
+        self.names.prepare(&self.nodes);
         if !request.gets_key {
             return self.send_in_turn(request, None, maybe_applied).await;
         }
@@ -227,6 +228,10 @@ impl Cluster {
     fn unreachable(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
         let is_late = unreached.iter().any(|(_, why)| why.is_late);
         let diagnostic = match (is_late, &*self.nodes) {
+            _ if unreached.iter().any(|(_, why)| why.is_unresolved) => {
+                Diagnostic::new(Code::Deadline, "a host name was not resolved in time")
+                    .hint("check the name servers in /etc/resolv.conf, raise --timeout, or give --node an IP address")
+            }
             (true, _) => Diagnostic::new(Code::Deadline, "no answer in time")
                 .hint("the node may be frozen or disconnected; choose another one with --node"),
             (false, nodes) => {

@@ -20,6 +20,7 @@ mod credentials;
 mod download;
 mod exchange;
 mod failover;
+mod host_names;
 mod idempotency;
 mod local;
 mod meter;
@@ -42,6 +43,7 @@ use connector::NodeConnector;
 pub use credentials::Credentials;
 pub use download::Download;
 use exchange::Unreached;
+use host_names::HostNames;
 use http_body_util::Full;
 use hyper_util::client::legacy::Client;
 use hyper_util::rt::TokioExecutor;
@@ -69,6 +71,8 @@ pub struct Cluster {
     /// The revisions that are sent with random idempotency keys (see `idempotency`).
     revisions: Arc<RecentRevisions>,
     http: Client<NodeConnector, Full<Bytes>>,
+    /// The addresses of the host names in `nodes`.
+    names: HostNames,
     /// True once a request has failed because connections took too long. Later connections get more time.
     is_far: Arc<AtomicBool>,
     credentials: Credentials,
@@ -117,13 +121,14 @@ impl Cluster {
     /// Creates a client for exactly these addresses: `host:port`, `https://host:port`, or `unix:PATH` for a socket.
     #[must_use]
     pub fn new(nodes: impl IntoIterator<Item = String>) -> Self {
-        let is_far = Arc::default();
+        let (is_far, names) = (Arc::default(), HostNames::of_system());
         Self {
             nodes: nodes.into_iter().map(|node| bare(&node).to_owned()).collect(),
             preferred: Arc::default(),
             is_preferred_up: Arc::default(),
             revisions: Arc::default(),
-            http: http_client(&Credentials::default(), &is_far),
+            http: http_client(&Credentials::default(), &is_far, &names),
+            names,
             is_far,
             credentials: Credentials::default(),
             local: None,
@@ -170,7 +175,7 @@ impl Cluster {
     /// Sets the credentials. If they include a CA certificate, nodes on other machines are contacted over HTTPS.
     #[must_use]
     pub fn with(mut self, credentials: Credentials) -> Self {
-        self.http = http_client(&credentials, &self.is_far);
+        self.http = http_client(&credentials, &self.is_far, &self.names);
         self.credentials = credentials;
         self
     }
@@ -296,8 +301,12 @@ impl Cluster {
 }
 
 /// Creates the client for the connections with these credentials.
-fn http_client(credentials: &Credentials, is_far: &Arc<AtomicBool>) -> Client<NodeConnector, Full<Bytes>> {
-    let connector = NodeConnector::new(credentials.trust().cloned(), is_far.clone());
+fn http_client(
+    credentials: &Credentials,
+    is_far: &Arc<AtomicBool>,
+    names: &HostNames,
+) -> Client<NodeConnector, Full<Bytes>> {
+    let connector = NodeConnector::new(credentials.trust().cloned(), is_far.clone(), names.clone());
     Client::builder(TokioExecutor::new()).pool_idle_timeout(Duration::from_secs(30)).build(connector)
 }
 

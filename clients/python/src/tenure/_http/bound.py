@@ -18,6 +18,7 @@ class SessionTransport:
 
     def __init__(self, http: Transport, opened: Reply) -> None:
         self._http = http.pinned()
+        self._http.prepare_failover()
         self._cluster = cluster_header(opened.headers.get(CLUSTER_ID))
 
     def send(

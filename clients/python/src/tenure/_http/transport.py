@@ -54,6 +54,7 @@ from .exchange import exchange
 from .find import Place
 from .idempotency import CHECK_HINT, KEY_PATHS, RECENT, WriteIdentity
 from .line import Line
+from .names import HostNames
 from .parent import parent_header
 from .proxies import Unreached
 
@@ -139,11 +140,12 @@ _Idle = dict[str, list[tuple[http.client.HTTPConnection, float]]]
 
 
 class _Connections:
-    """The idle connections of one process, and its settings for TLS."""
+    """The idle connections of one process, the addresses of its nodes, and its settings for TLS."""
 
     def __init__(self, place: Place) -> None:
         self.lock = threading.Lock()
         self.idle: _Idle = {}
+        self.names = HostNames()
         #: The hangups of the running watches.
         self.watches: weakref.WeakSet[Hangup] = weakref.WeakSet()
         weakref.finalize(self, _close_all, self.idle, process()).atexit = False
@@ -362,6 +364,10 @@ class Transport:
             hangup.use(None)  # Raises `HungUp` also while no node accepts a connection.
             pause, is_first_round = min(pause * 2, 0.5) if keeps_trying else pause * 2, False
 
+    def prepare_failover(self) -> None:
+        """Look up the names of all nodes in the background, because the name server may be down when a node fails."""
+        self._connections.get().names.prepare(self.place.nodes)
+
     def delete(self, path: str, *, headers: Mapping[str, str] | None = None) -> bool:
         """Delete the object at ``path``. Returns false if it did not exist."""
         try:
@@ -527,6 +533,8 @@ class Transport:
         try:
             if not is_reused:
                 connection.timeout = min(try_limit, self._connect_timeout)
+                # `http.client` has no public way to choose the address of a connection and keep its name for TLS.
+                vars(connection)["_create_connection"] = self._connections.get().names.connect
                 connection.connect()
         except (OSError, http.client.HTTPException) as error:
             connection.close()

@@ -49,6 +49,7 @@ class Link:
             plain = {name: description[name] for name in ("kinds", "slots", "ttl_ms")}
             reply = http.send("POST", "/v1/workers", plain, repeatable=True, first=first, brief=True)
         self.http = http.pinned()
+        self.http.prepare_failover()
         #: The time at which the registration request was sent. The first lease counts from then.
         self.registered_at = reply.sent_at
         #: The current node's response to the registration, which says what the node supports.
