@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import random
 import socket
 import threading
 import time
@@ -10,6 +11,7 @@ import unittest
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from typing import Any
 from unittest import mock
@@ -127,6 +129,53 @@ class Networks(unittest.TestCase):
 
         with mock.patch("socket.getaddrinfo", look_up), self.client("n1.test:1", "n2.test:1").session(3600):
             assert asked.wait(60)
+
+    def silent_nodes_and_a_last_one(self) -> tuple[str, ...]:
+        """Return three nodes. Only the last one responds, and only while the others have a request in progress."""
+        all_asked, has_ended = threading.Barrier(3), threading.Event()
+        self.addCleanup(has_ended.set)
+        self.addCleanup(all_asked.abort)
+
+        def respond(call: Call, is_silent: bool) -> None:
+            if call.command in ("PUT", "GET"):
+                with suppress(threading.BrokenBarrierError):
+                    all_asked.wait()
+                if is_silent:
+                    has_ended.wait()
+            call.as_node(valid_for_ms=3_600_000, ttl_ms=20_000)
+
+        return tuple(self.serve(partial(respond, is_silent=is_silent)) for is_silent in (True, True, False))
+
+    def test_a_renewal_reaches_the_last_node_while_the_others_are_silent(self) -> None:
+        nodes = self.silent_nodes_and_a_last_one()
+        client = self.client(*nodes)
+        with mock.patch.object(transport, "SHARE_MAX", 3600), client.session(3600) as session:
+            assert session._http.renew(session.id, 3600).node == nodes[2]
+            assert client._http.send("POST", "/v1/sessions", repeatable=True).node == nodes[2]
+
+    def test_a_refusal_from_another_address_does_not_end_a_slow_renewal(self) -> None:
+        def refuse(call: Call) -> None:
+            call.answer(410, json.dumps({**DOCUMENT, "code": "no-session"}).encode())
+
+        def slow(call: Call) -> None:
+            last_was_asked.wait(60)
+            call.as_node()
+
+        last_was_asked = threading.Event()
+        nodes = (self.serve(slow), self.serve(refuse), self.serve(lambda _: last_was_asked.set()))
+        http = transport.Transport(Place(nodes))
+        self.addCleanup(http.close)
+        assert http.send_hedged("PUT", "/v1/sessions/s1", headers={}, timeout=60).node == nodes[0]
+
+    def test_a_worker_finds_the_last_node_while_the_others_are_silent(self) -> None:
+        nodes = self.silent_nodes_and_a_last_one()
+        http = transport.Transport(Place(nodes))
+        self.addCleanup(http.close)
+        link = Link(http, {})
+        link.node = self.frozen()
+        with mock.patch.object(random.SystemRandom, "shuffle"):
+            assert link.move(dict, clock.now() + link.ttl / 5, clock.now() + 3600)
+        assert link.node == nodes[2]
 
     def test_a_guessed_address_a_chosen_node_and_the_end_of_a_session_get_few_tries(self) -> None:
         node = self.serve(Call.as_node)

@@ -212,7 +212,7 @@ class Session:
             pause = min(self._renewal_interval / 4, RETRY_PAUSE)
             try:
                 # A third of the lease is left for a retry. Even with one address, that may reach another node.
-                reply = self._http.send("PUT", f"/v1/sessions/{self.id}", repeatable=True, timeout=left * 2 / 3)
+                reply = self._http.renew(self.id, left * 2 / 3)
                 self._until = reply.sent_at + reply.json()["valid_for_ms"] / 1000
                 # The lease counts from the request, so a slow response must not delay the next one.
                 pause = max(reply.sent_at + self._renewal_interval - now(), pause)

@@ -8,7 +8,8 @@
 //! response. The share depends on the request:
 //!
 //! * A request that is not safe to repeat cannot move to another node, so its node gets all the time but the margin.
-//! * A repeatable request gives its node half of the remaining time, and at most `share_max`.
+//! * A repeatable request gives its node half of the remaining time, and at most `share_max`. If the request is hedged,
+//!   no time is kept for other nodes.
 //! * If the client has `awaits_commit`, a repeatable write gives its node all the time but the margin, because a commit
 //!   may be slow. The client moves on earlier only if the node appears to have lost the master.
 
@@ -151,7 +152,8 @@ impl Cluster {
         let margin = MARGIN_MAX.min(left / 4).min(self.share_max / 2);
         // `timeout` is the time that this client waits for the node. It includes `request.wait`, for which a long poll
         // asks the node to hold back its response.
-        let share = if request.is_repeatable { (left / 2).min(self.share_max) } else { left - margin };
+        let usable = if self.is_hedged { left - margin / 4 } else { left / 2 };
+        let share = if request.is_repeatable { usable.min(self.share_max) } else { left - margin };
         let timeout = if request.is_repeatable { request.wait.saturating_add(share + margin).min(left) } else { left };
         // A write that awaits its commit is the exception: the node gets all the remaining time. The client gives up
         // earlier only if the transfer has stalled and the node also fails a read, which `unhealthy` waits for. That

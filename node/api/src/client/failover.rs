@@ -225,7 +225,7 @@ impl Cluster {
         with_causes(diagnostic, unreached).maybe_applied(true)
     }
 
-    fn unreachable(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
+    pub(super) fn unreachable(&self, unreached: &[(&str, Unreached)]) -> Diagnostic {
         let is_late = unreached.iter().any(|(_, why)| why.is_late);
         let diagnostic = match (is_late, &*self.nodes) {
             _ if unreached.iter().any(|(_, why)| why.is_unresolved) => {

@@ -20,6 +20,7 @@ mod credentials;
 mod download;
 mod exchange;
 mod failover;
+mod hedging;
 mod host_names;
 mod idempotency;
 mod local;
@@ -84,6 +85,8 @@ pub struct Cluster {
     /// True if a write that is safe to repeat waits at its node for longer than `share_max`, as long as that node
     /// reaches the master.
     awaits_commit: bool,
+    /// True if other nodes are asked concurrently, so that a try need not leave time for them (see `hedging`).
+    is_hedged: bool,
     /// True if the timeout also ends a transfer that makes progress. `within` sets this.
     is_strict: bool,
     /// Returns true for a failure that is not worth a retry. A request ends before its timeout if every node fails in
@@ -135,6 +138,7 @@ impl Cluster {
             timeout: Duration::from_secs(10),
             share_max: exchange::SHARE_MAX,
             awaits_commit: false,
+            is_hedged: false,
             is_strict: false,
             gives_up_at: Unreached::is_lasting,
             is_stale: false,

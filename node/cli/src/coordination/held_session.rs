@@ -310,15 +310,15 @@ async fn renew(
     until: watch::Sender<Nanos>,
     is_denied: Arc<AtomicBool>,
 ) {
-    // The interval and one try at a frozen node together take half of the time to live. A command gets SIGTERM only in
-    // the last third, so one frozen node does not stop it.
+    // A renewal is hedged, so all nodes are asked in the first half of the time to live. A command gets SIGTERM only in
+    // the last third, so silent nodes do not stop it.
     let interval = if purpose == SessionPurpose::Primitives { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
-    let cluster = cluster.within(ttl / 3).patient();
+    let cluster = cluster.within(ttl / 2).patient();
     let mut pause = interval;
     loop {
         tokio::time::sleep(pause).await;
         let began = std::time::Instant::now();
-        let reply = cluster.send(sessions::RENEW.at(&session)).await;
+        let reply = cluster.send_hedged(sessions::RENEW.at(&session)).await;
         let code = reply.as_ref().err().map(|error| error.code);
         is_denied.store(matches!(code, Some(Code::Unauthorized | Code::Forbidden)), Ordering::Relaxed);
         match reply.and_then(|reply| Ok(end_of_lease(&reply, reply.answer()?.valid_for_ms.unwrap_or_default()))) {

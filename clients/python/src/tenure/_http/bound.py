@@ -33,6 +33,10 @@ class SessionTransport:
         """Send a request as :meth:`Transport.send` does."""
         return self._http.send(method, path, body, headers={**self._cluster, **(headers or {})}, **options)
 
+    def renew(self, session: str, timeout: float) -> Reply:
+        """Renew a session through the node that responds first."""
+        return self._http.send_hedged("PUT", f"/v1/sessions/{session}", headers=self._cluster, timeout=timeout)
+
     def hang_up_on_close(self, wait: Hangup) -> None:
         """Let the closing of the client end a wait."""
         self._http.hang_up_on_close(wait)

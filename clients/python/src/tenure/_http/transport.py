@@ -52,6 +52,7 @@ from . import proxies
 from .dev import Follower, OtherCluster
 from .exchange import exchange
 from .find import Place
+from .hedging import hedged
 from .idempotency import CHECK_HINT, KEY_PATHS, RECENT, WriteIdentity
 from .line import Line
 from .names import HostNames
@@ -363,6 +364,47 @@ class Transport:
             time.sleep(pause * random.uniform(0.5, 1.0))
             hangup.use(None)  # Raises `HungUp` also while no node accepts a connection.
             pause, is_first_round = min(pause * 2, 0.5) if keeps_trying else pause * 2, False
+
+    def send_hedged(self, method: str, path: str, *, headers: Mapping[str, str], timeout: float) -> Reply:
+        """Send an urgent request to the node that responded last and, until a node responds, also to the other nodes.
+
+        All nodes are asked within the first quarter of the timeout. The request must be harmless if several nodes
+        execute it.
+        """
+        nodes, first = self.place.nodes, self._first_index % len(self.place.nodes)
+        if len(nodes) == 1:
+            return self.send(method, path, headers=headers, repeatable=True, timeout=timeout)
+        end, has_ended = time.monotonic() + timeout, threading.Event()
+
+        def ask(node: str) -> Reply:
+            while True:
+                try:
+                    left = end - time.monotonic()
+                    # The node gets the whole time of the try. It needs more than a second if it has lost its link to
+                    # the master, and has to find a way through another voter.
+                    fields = {**headers, "X-Timeout-Ms": str(max(1, int(min(left, SHARE_MAX) * 1000)))}
+                    return self.send(method, path, headers=fields, repeatable=True, node=node, timeout=left, once=True)
+                except TenureError as error:
+                    # The addresses change if `tenure dev` restarts.
+                    may_retry = is_transient(error) and node in self.place.nodes
+                    if not may_retry or time.monotonic() + HEDGE_PAUSE >= end or has_ended.wait(HEDGE_PAUSE):
+                        raise
+
+        errors: list[Exception] = []
+        try:
+            for node, outcome in hedged(ask, nodes[first:] + nodes[:first], min(timeout / 4, HEDGE_SPREAD_MAX)):
+                if isinstance(outcome, Reply):
+                    self._first_index, self._last_responder = nodes.index(node), node
+                    return outcome
+                # A refusal from another address does not end the request, because the first node may only be slow, and
+                # that address may belong to another cluster.
+                if node == nodes[first] and not is_transient(outcome):
+                    raise outcome
+                errors.append(outcome)
+        finally:
+            has_ended.set()
+        self._connect_timeout = FAR_CONNECT_TIMEOUT
+        raise min(errors, key=is_transient)  # A refusal says more than a missing response.
 
     def prepare_failover(self) -> None:
         """Look up the names of all nodes in the background, because the name server may be down when a node fails."""
@@ -711,6 +753,10 @@ LONG_POLL_GRACE = 1.5
 #: The least and the most time in seconds that a repeatable request stays with a silent node.
 SHARE_MIN = 0.1
 SHARE_MAX = 4.0
+
+#: The most time in seconds until a hedged request has gone to all nodes, and the pause before it retries a node.
+HEDGE_SPREAD_MAX = 1.0
+HEDGE_PAUSE = 0.1
 
 #: The most time in seconds by which a node that waits for a commit gives up before the client does.
 MARGIN_MAX = 1.0

@@ -15,7 +15,7 @@ from __future__ import annotations
 import random
 import threading
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from contextlib import suppress
 from dataclasses import replace
 from typing import Any
@@ -24,6 +24,7 @@ from .._base.clock import now
 from .._compat import is_unknown_field
 from .._http import Reply, Transport
 from .._http.find import Place
+from .._http.hedging import hedged
 from ..errors import NotFound, TenureError, Unavailable
 
 
@@ -195,13 +196,7 @@ class Link:
         attempts. Returns the time at which the successful request was sent, or ``None`` if no try has succeeded.
         Raises an error if the registration has ended.
         """
-        others = [node for node in self.http.place.nodes if node != self.node]
-        random.SystemRandom().shuffle(others)
-        for node in [*others, self.node]:
-            if now() >= search_end:
-                break
-            if not self._reaches_master(node, min(self.ttl / 5, search_end - now())):
-                continue
+        for node in self._nodes_with_master(search_end):
             sent_at = now()
             body = {**self._description, "resume": {"worker": self._worker, **begin()}}
             try:
@@ -222,6 +217,27 @@ class Link:
     def close(self) -> None:
         """End the registration."""
         self.http.send("DELETE", f"/v1/workers/{self._worker}", node=self.node, repeatable=True, timeout=self.ttl)
+
+    def _nodes_with_master(self, search_end: float) -> Iterator[str]:
+        """Yield the nodes that pass a probe before the time ``search_end``, and the current node last.
+
+        The probes overlap, because a few silent nodes in a row would use up the lease. They begin one after the other,
+        in random order, so that the workers of a lost node do not all move to the fastest node.
+        """
+
+        def probe(node: str) -> bool:
+            left = search_end - now()
+            return left > 0 and self._reaches_master(node, min(self.ttl / 5, left))
+
+        others = [node for node in self.http.place.nodes if node != self.node]
+        random.SystemRandom().shuffle(others)
+        for node, outcome in hedged(probe, others, self.ttl / 20):
+            if isinstance(outcome, Exception):
+                raise outcome
+            if outcome and now() < search_end:
+                yield node
+        if probe(self.node):
+            yield self.node
 
     def _reaches_master(self, node: str, timeout: float) -> bool:
         """Probe a node with a linearizable read, which needs a master but no commit.

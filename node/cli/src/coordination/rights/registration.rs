@@ -121,8 +121,9 @@ impl<'a> GroupRegistration<'a> {
     /// Renews the session, and returns the number of its claims. Forgets a session that has ended.
     async fn renew(&mut self) -> Result<u32, Diagnostic> {
         let Some(session) = &self.session else { return Ok(0) };
-        let cluster = self.cluster.clone().within((session.ttl / 3).min(RENEWAL_TIMEOUT_MAX)).patient();
-        let renewed: Result<Session, _> = cluster.fetch(sessions::RENEW.at(&session.id)).await;
+        let cluster = self.cluster.clone().within((session.ttl / 2).min(RENEWAL_TIMEOUT_MAX)).patient();
+        let renewed: Result<Session, _> =
+            cluster.send_hedged(sessions::RENEW.at(&session.id)).await.and_then(|reply| reply.answer());
         match renewed {
             // Only the end of the label is compared: if the token is restricted to a prefix, the node puts that prefix
             // before the label.

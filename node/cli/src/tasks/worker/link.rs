@@ -33,6 +33,8 @@ use api::types::{
     CompleteAttempt, FailAttempt, NewWorker, PageQuery, PollTasks, PolledTasks, RecordedAttempt, RegisteredWorker,
     ReleaseAttempt, ResumedWorker, TaskQuery, TaskState, WorkerHeartbeat, millis,
 };
+use futures_util::StreamExt as _;
+use futures_util::stream::FuturesUnordered;
 use protocol::TaskId;
 use protocol::backoff::Backoff;
 use protocol::profile::shortened;
@@ -306,13 +308,14 @@ impl WorkerLink {
     /// gets all the time that the caller allows.
     async fn move_to_any_node(&self, running: &RunningAttempts, search_end: Instant) -> Result<Instant, Code> {
         let present = self.node();
-        let mut nodes: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
+        let mut others: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
         let random = RandomState::new();
-        nodes.order_by_key(|node| random.hash_one(node));
-        for node in nodes.into_iter().chain([&present]) {
-            if !timeout_at(search_end, self.reaches_master(node)).await.map_err(|_| Code::Unreachable)? {
-                continue;
-            }
+        others.order_by_key(|node| random.hash_one(node));
+        let mut last = vec![&present];
+        while !last.is_empty() {
+            let nodes = if others.is_empty() { &mut last } else { &mut others };
+            let found = timeout_at(search_end, self.take_node_with_master(nodes)).await;
+            let Some(node) = found.map_err(|_| Code::Unreachable)? else { continue };
             self.location.send_modify(|location| (location.moves, location.is_settled) = (location.moves + 1, false));
             let (sent_at, moves, (held, last_fence)) = (Instant::now(), self.location.borrow().moves, running.held());
             let resume = Some(ResumedWorker { worker: self.worker.clone(), moves, held, last_fence });
@@ -335,6 +338,28 @@ impl WorkerLink {
             }
         }
         Err(Code::Unreachable)
+    }
+
+    /// Returns the first of these nodes that passes its probe. Removes that node, and those that have failed before it.
+    ///
+    /// The probes overlap, because a few silent nodes in a row would use up the lease. They begin one after the other,
+    /// so that the workers of a lost node do not all move to the fastest node.
+    async fn take_node_with_master<'a>(&self, nodes: &mut Vec<&'a String>) -> Option<&'a String> {
+        let mut probes = FuturesUnordered::new();
+        for (step, &node) in nodes.iter().enumerate() {
+            let delay = (self.ttl / 20).mul_f64(step as f64 / nodes.len() as f64);
+            probes.push(async move {
+                sleep(delay).await;
+                (node, self.reaches_master(node).await)
+            });
+        }
+        while let Some((node, has_master)) = probes.next().await {
+            nodes.retain(|other| *other != node);
+            if has_master {
+                return Some(node);
+            }
+        }
+        None
     }
 
     /// Returns true if a node can reach the master. The probe is a linearizable read, which needs a master but no
