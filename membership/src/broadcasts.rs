@@ -17,7 +17,6 @@
 //! * An item about a process with a tombstone is not passed on.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -128,9 +127,9 @@ impl SharedBroadcasts {
 
 impl foca::BroadcastHandler<Identity> for SharedBroadcasts {
     type Key = BroadcastKey;
-    type Error = Infallible;
+    type Error = !;
 
-    fn receive_item(&mut self, data: &[u8], _: Option<&Identity>) -> Result<Option<BroadcastKey>, Infallible> {
+    fn receive_item(&mut self, data: &[u8], _: Option<&Identity>) -> Result<Option<BroadcastKey>, !> {
         let mut broadcasts = self.lock();
         let key = broadcasts.post(data);
         // foca passes an item on to other nodes if this returns its key.

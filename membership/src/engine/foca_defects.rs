@@ -27,7 +27,7 @@ struct AcceptAll;
 
 impl foca::BroadcastHandler<Identity> for AcceptAll {
     type Key = crate::broadcasts::BroadcastKey;
-    type Error = std::convert::Infallible;
+    type Error = !;
 
     fn receive_item(&mut self, _: &[u8], _: Option<&Identity>) -> Result<Option<Self::Key>, Self::Error> {
         Ok(Some(crate::broadcasts::BroadcastKey::Master))

@@ -338,7 +338,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
         #[cfg(feature = "ractor-0-16")]
         let hurry = sdk::actors::sharded::hurry_after(client, actor_time / 2, is_cluster_stopping());
         #[cfg(not(feature = "ractor-0-16"))]
-        let hurry = std::future::pending::<std::convert::Infallible>();
+        let hurry = std::future::pending::<!>();
         tokio::select! {
             () = hosts.drain(actor_time, is_cluster_stopping()) => {}
             never = hurry => match never {},

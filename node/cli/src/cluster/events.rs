@@ -4,7 +4,6 @@
 //!
 //! * Each event is printed once, even if the contacted node is lost meanwhile. Missing events are noted.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use api::client::{Cluster, LONG_POLL};
@@ -79,7 +78,7 @@ impl EventReader<'_> {
         }
     }
 
-    async fn follow(&mut self) -> Result<Infallible, Diagnostic> {
+    async fn follow(&mut self) -> Result<!, Diagnostic> {
         // The first request does not wait, and so is not retried: a wrong address fails immediately.
         let mut wait = Duration::ZERO;
         loop {

@@ -3,7 +3,6 @@
 //! The signals are SIGINT (Ctrl-C), SIGTERM and SIGHUP (a closed terminal). The first one asks for an orderly exit. A
 //! later Ctrl-C means that the user *insists*, and does not want to wait for that.
 
-use std::convert::Infallible;
 use std::os::fd::AsFd as _;
 use std::time::Duration;
 
@@ -70,9 +69,7 @@ pub async fn interrupted() -> Exit {
 }
 
 /// Runs a command that follows changes, until it fails, the user interrupts it, or the reader closes the pipe.
-pub(crate) async fn until_stopped(
-    follow: impl Future<Output = Result<Infallible, Diagnostic>>,
-) -> Result<Exit, Diagnostic> {
+pub(crate) async fn until_stopped(follow: impl Future<Output = Result<!, Diagnostic>>) -> Result<Exit, Diagnostic> {
     tokio::select! {
         result = follow => result.map(|never| match never {}),
         exit = interrupted() => Ok(exit),

@@ -1,6 +1,5 @@
 //! The lines that `tenure dev` prints while its cluster runs: the faults, the restarts, and each change of the master.
 
-use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -33,7 +32,7 @@ pub(super) fn timeline(output: Output, is_followed: Arc<AtomicBool>) -> Timeline
 
 /// Prints each new master after this epoch, and keeps the context file in place, through which other terminals find the
 /// cluster.
-pub(super) async fn masters(nodes: &[SocketAddr], mut epoch: u64, context: &Context, output: &Output) -> Infallible {
+pub(super) async fn masters(nodes: &[SocketAddr], mut epoch: u64, context: &Context, output: &Output) -> ! {
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         context.keep();

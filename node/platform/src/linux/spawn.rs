@@ -15,7 +15,6 @@
 //! * No signal handler of the parent runs in the child. All signals are blocked until the handlers are reset.
 //! * Only the child touches the directory and the program, so a start that hangs ends when the child is killed.
 
-use std::convert::Infallible;
 use std::ffi::{CString, OsStr, c_char, c_int};
 use std::os::fd::{BorrowedFd, RawFd};
 use std::os::unix::ffi::OsStrExt as _;
@@ -100,7 +99,7 @@ impl<'a> SpawnArguments<'a> {
 
     /// Becomes the program. Runs in the child.
     #[expect(unsafe_code, reason = "the safe forms of these calls allocate")]
-    fn run(&self, abort: BorrowedFd<'_>) -> nix::Result<Infallible> {
+    fn run(&self, abort: BorrowedFd<'_>) -> nix::Result<!> {
         setsid()?;
         announce(abort);
         set_pdeathsig(Signal::SIGKILL)?;

@@ -6,7 +6,6 @@
 //! Reporting the oldest awaited task is enough: either it is stuck, or it ends and the next task is reported. Each
 //! report takes an entry in the replicated log, so a wait is reported only if two checks in a row have seen it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -22,7 +21,7 @@ use super::task_cx::TaskCx;
 pub async fn follow<F: Future<Output = Result<(), Diagnostic>>>(
     oldest: impl Fn() -> Option<TaskId>,
     store: impl Fn(Option<TaskId>) -> F,
-) -> Infallible {
+) -> ! {
     let mut checks = WaitChecks::default();
     loop {
         tokio::time::sleep(CHECK_INTERVAL).await;
@@ -35,7 +34,7 @@ pub async fn follow<F: Future<Output = Result<(), Diagnostic>>>(
 }
 
 /// Follows the waits of an attempt that runs in a node.
-pub async fn follow_in(cx: &TaskCx, oldest: impl Fn() -> Option<TaskId>) -> Infallible {
+pub async fn follow_in(cx: &TaskCx, oldest: impl Fn() -> Option<TaskId>) -> ! {
     follow(oldest, |task| store_detail(cx.client(), cx, AttemptReport::Awaits(task)).err_into()).await
 }
 

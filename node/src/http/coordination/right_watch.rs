@@ -21,7 +21,6 @@
 //! * A problem ends the streams that it concerns, and not the reader. The next stream begins with a new query.
 
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::iter;
 use std::sync::Arc;
 use std::time::Duration;
@@ -60,7 +59,7 @@ pub(crate) fn respond(state: &HttpState, right: RightId, headers: &HeaderMap, fo
     let events = events.map(move |event| {
         // The node limits its open streams. The closure owns the permit, so it lasts as long as the stream.
         let _held = &permit;
-        Ok::<_, Infallible>(event)
+        Ok::<_, !>(event)
     });
     // `Sse` of axum would copy every event for every stream.
     let body = Body::from_stream(events.take_until(state.stopping.clone().cancelled_owned()));

@@ -29,7 +29,6 @@
 //!   After that time, it sends a refusal before it closes the connection, which a late request receives as its
 //!   response.
 
-use std::convert::Infallible;
 use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -233,7 +232,7 @@ where
     let service = service_fn(move |request: Request<_>| {
         newcomers::on_request();
         let (answer, stop) = (app.answer(request.map(Body::new)), stopping.clone());
-        Box::pin(async move { Ok::<_, Infallible>(close_if_stopping(answer.await, &stop)) })
+        Box::pin(async move { Ok::<_, !>(close_if_stopping(answer.await, &stop)) })
     });
     let (stream, is_flushed) = FlushWatch::new(stream);
     let mut connection = builder.serve_connection(TokioIo::new(stream), service);
@@ -382,7 +381,7 @@ mod tests {
                 tokio::time::sleep(2 * HEAD).await;
                 let parts = futures_util::stream::iter(["soon", "late"]).then(|part| async move {
                     tokio::time::sleep(2 * HEAD).await;
-                    Ok::<_, std::convert::Infallible>(Bytes::from_static(part.as_bytes()))
+                    Ok::<_, !>(Bytes::from_static(part.as_bytes()))
                 });
                 Body::from_stream(parts)
             }),

@@ -3,7 +3,6 @@
 //! A *stream* is a response that stays open, such as a watch of keys. Each one occupies a connection and memory, so a
 //! handler must take a permit from `Streams` before it responds with one.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -63,7 +62,7 @@ impl StreamPermit {
         let events = events.map(move |event| {
             // Moves the permit into the stream, so that it is released only when the stream is dropped.
             let _held = &permit;
-            Ok::<_, Infallible>(event)
+            Ok::<_, !>(event)
         });
         let events = events.take_until(async move { stopping.cancelled().await });
         (UNBUFFERED, Sse::new(events).keep_alive(KeepAlive::new().interval(KEEP_ALIVE))).into_response()
@@ -82,7 +81,7 @@ pub(crate) async fn reconnecting(request: Box<Request>, next: impl NextLayer) ->
     // A problem document is short.
     let problem = axum::body::to_bytes(response.into_body(), PROBLEM_MAX).await.unwrap_or_default();
     let event = Event::default().event("problem").retry(RETRY).data(String::from_utf8_lossy(&problem));
-    Sse::new(futures_util::stream::iter([Ok::<_, Infallible>(event)])).into_response()
+    Sse::new(futures_util::stream::iter([Ok::<_, !>(event)])).into_response()
 }
 
 /// Ends a stream at an outage, with a last event that names the cause.

@@ -10,7 +10,6 @@
 //! * Nodes may have different views. If a different node responds than before, the differences are printed as changes.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use api::client::Cluster;
@@ -33,7 +32,7 @@ pub(super) async fn run(args: &Args, frame: &CommandFrame) -> Result<Exit, Diagn
     until_stopped(follow(args, frame)).await
 }
 
-async fn follow(args: &Args, frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
+async fn follow(args: &Args, frame: &CommandFrame) -> Result<!, Diagnostic> {
     let (output, cluster) = (&frame.output, frame.cluster()?);
     let mut known = list(&cluster).await?;
     if output.is_json() {

@@ -5,7 +5,6 @@
 //! * On a terminal, the whole status stays up to date. A pipe gets a line only if the master, the voters, the readiness
 //!   or the number of tasks has changed, because the log and the lease change all the time.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use api::diagnostic::{Code, Diagnostic};
@@ -25,7 +24,7 @@ pub(super) async fn run(frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     until_stopped(follow(frame)).await
 }
 
-async fn follow(frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
+async fn follow(frame: &CommandFrame) -> Result<!, Diagnostic> {
     let (output, mut cluster) = (&frame.output, frame.cluster()?);
     let redraws = matches!(output.format(), Format::Table | Format::Wide) && can_redraw();
     let (mut drawn_lines, mut last_line, mut pause) = (0, None, PAUSE);

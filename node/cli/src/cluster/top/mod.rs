@@ -9,7 +9,6 @@
 mod snapshot;
 mod view;
 
-use std::convert::Infallible;
 use std::io;
 use std::pin::pin;
 use std::time::Duration;
@@ -109,7 +108,7 @@ async fn live(first: ClusterSnapshot, cluster: Cluster, output: &Output) -> Resu
 }
 
 /// Reads the cluster again and again.
-async fn follow(mut cluster: Cluster, updates: mpsc::Sender<ViewUpdate>) -> Infallible {
+async fn follow(mut cluster: Cluster, updates: mpsc::Sender<ViewUpdate>) -> ! {
     let (mut known_epoch, mut pause) = (None, PAUSE);
     loop {
         let next = match NodeDocuments::read(&cluster).await.and_then(ClusterSnapshot::new) {

@@ -3,7 +3,6 @@
 //! For example, a web server should be listed in its group only while it responds. The process is a member while the
 //! check succeeds, and leaves the group while it fails.
 
-use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::process::Stdio;
 use std::time::Duration;
@@ -38,12 +37,10 @@ impl HealthCheck {
     }
 
     /// Runs the check again and again, and publishes its result. Without a check, the member is always healthy.
-    pub(super) async fn report(&self, is_healthy: &watch::Sender<bool>, output: &Output) -> Infallible {
+    pub(super) async fn report(&self, is_healthy: &watch::Sender<bool>, output: &Output) -> ! {
         let Some(script) = &self.health_check else {
             is_healthy.send_replace(true);
-            loop {
-                std::future::pending::<()>().await;
-            }
+            std::future::pending::<!>().await
         };
         let mut has_failed = false;
         loop {

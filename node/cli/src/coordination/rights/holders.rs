@@ -4,8 +4,6 @@
 //! further pages exist. Such a list is *incomplete*. `Cluster::holders` reads all pages, and so returns a *complete*
 //! list.
 
-use std::convert::Infallible;
-
 use api::client::{Cluster, LONG_POLL};
 use api::coordination::rights::{self, RightQuery};
 use api::diagnostic::Diagnostic;
@@ -47,7 +45,7 @@ pub(super) async fn watch(id: &RightId, frame: &CommandFrame) -> Result<Exit, Di
     until_stopped(follow(id, frame)).await
 }
 
-async fn follow(id: &RightId, frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
+async fn follow(id: &RightId, frame: &CommandFrame) -> Result<!, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut primitive = cluster.holders(id).await?;
     loop {

@@ -18,7 +18,6 @@
 //! * A session with another label is never used, and the request that ends a session names its cluster. A rebuilt
 //!   cluster may have given our id to another client.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use api::client::Cluster;
@@ -68,7 +67,7 @@ impl<'a> GroupRegistration<'a> {
 
     /// Keeps the member listed while `wanted` is true, and unlisted otherwise. Errors become warnings. Cancellation
     /// safe.
-    pub(super) async fn follow(&mut self, mut wanted: watch::Receiver<bool>) -> Infallible {
+    pub(super) async fn follow(&mut self, mut wanted: watch::Receiver<bool>) -> ! {
         let (mut last_success, mut warned_about) = (Instant::now(), None);
         loop {
             let is_wanted = *wanted.borrow_and_update();

@@ -4,7 +4,6 @@
 //! The module `holder` runs these requests concurrently with its supervision of the commands. So a slow cluster never
 //! delays the signal that stops a command.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use api::client::{Cluster, LONG_POLL};
@@ -45,7 +44,7 @@ impl ShardSession<'_> {
     }
 
     /// Sends the latest report after each change. Returns only if the cluster refuses one.
-    pub(super) async fn report(&self, mut reports: watch::Receiver<MemberReport>) -> Result<Infallible, Diagnostic> {
+    pub(super) async fn report(&self, mut reports: watch::Receiver<MemberReport>) -> Result<!, Diagnostic> {
         let mut sent = MemberReport::default();
         loop {
             let report = reports.wait_for(|report| *report != sent).await.expect("the holder lives longer").clone();

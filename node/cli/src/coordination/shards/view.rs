@@ -1,7 +1,5 @@
 //! The list of the sets of shards, and the holders of one set.
 
-use std::convert::Infallible;
-
 use api::client::LONG_POLL;
 use api::coordination::shards::{self, ShardsQuery};
 use api::diagnostic::{Code, Diagnostic};
@@ -70,7 +68,7 @@ pub(super) async fn watch(name: &str, frame: &CommandFrame) -> Result<Exit, Diag
     until_stopped(follow(name, frame)).await
 }
 
-async fn follow(name: &str, frame: &CommandFrame) -> Result<Infallible, Diagnostic> {
+async fn follow(name: &str, frame: &CommandFrame) -> Result<!, Diagnostic> {
     let (cluster, output) = (frame.cluster()?, &frame.output);
     let mut set = cluster.call(shards::GET.document(), name, &ShardsQuery::default()).await?;
     loop {

@@ -15,7 +15,6 @@
 //! * The printed stdout of the last attempt is compared with its result. So a failure to read a log need not be
 //!   reported: the result fills in whatever is missing.
 
-use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use api::client::Cluster;
@@ -111,7 +110,7 @@ impl TaskPrinter {
     }
 
     /// Says once why the task has not begun.
-    async fn explain_wait(&self, cluster: &Cluster) -> Infallible {
+    async fn explain_wait(&self, cluster: &Cluster) -> ! {
         tokio::time::sleep(NOTE_AFTER).await;
         if let Ok(explained) = cluster.fetch(EXPLAIN.at(&self.id)).await
             && explained.explanation.state == TaskState::Pending

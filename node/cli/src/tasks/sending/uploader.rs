@@ -15,7 +15,6 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, HashMap};
-use std::convert::Infallible;
 use std::fs::File;
 use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt as _;
@@ -113,7 +112,7 @@ impl Uploader {
         Ok(missing)
     }
 
-    async fn renew_regularly(&self, paths: &[&SentPath]) -> Infallible {
+    async fn renew_regularly(&self, paths: &[&SentPath]) -> ! {
         loop {
             sleep(RENEW_INTERVAL).await;
             // If the cluster does not respond, the transfers report that.

@@ -19,7 +19,6 @@
 //! * [`WorkerLink::keep_lease`] lets no program run beyond the lease, except for tasks that survive outages.
 //! * The response to a poll counts only if no move has begun since it was sent.
 
-use std::convert::Infallible;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -184,7 +183,7 @@ impl WorkerLink {
     ///
     /// The report is a second poll. It takes no attempts and has no `held`, so the open poll stays valid. The node
     /// believes the request that arrives last, which may be a delayed one. So loans are repeated while they last.
-    async fn report_loans(&self, running: &RunningAttempts, mut reported: Vec<u64>) -> Infallible {
+    async fn report_loans(&self, running: &RunningAttempts, mut reported: Vec<u64>) -> ! {
         let mut reported_at = Instant::now();
         while running.has_resources() {
             sleep(LOAN_CHECK).await;

@@ -5,7 +5,6 @@
 //! Meanwhile, `until_outdated` watches for the events after which the cached inputs must be discarded.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::time::Duration;
 
 use protocol::sharding::{Endpoint, ShardPlacement};
@@ -19,7 +18,7 @@ use crate::error::Error;
 
 /// Calls `report` with each new placement, and with each error that is not retryable. It keeps trying even after such
 /// an error, because the cause of a refusal, such as a wrong secret, can be corrected.
-pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<ShardPlacement, Error>)) -> Infallible {
+pub(super) async fn follow(client: &Client, set: &SetId, report: impl Fn(Result<ShardPlacement, Error>)) -> ! {
     let mut known = PlacementInputs::default();
     loop {
         let (cluster, version) = (client.backend().cluster(), known.version);

@@ -4,7 +4,6 @@
 //! while the node still hosts its actors. `hurry_after` keeps handlers from waiting too long for an actor that has no
 //! host. `flush_all` sends what is left, and logs what could not be delivered. A *kind* is one type of sharded actor.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -48,7 +47,7 @@ pub async fn finish_work(client: &Client, hosts: &ActorHosts, give_up: impl Futu
 ///
 /// Otherwise a `post_stop` that calls an actor which has stopped on the last node would be killed before it has saved
 /// its state.
-pub async fn hurry_after(client: &Client, time: Duration, no_quorum: impl Future) -> Infallible {
+pub async fn hurry_after(client: &Client, time: Duration, no_quorum: impl Future) -> ! {
     let _ = tokio::time::timeout(time, no_quorum.then(|_| tokio::time::sleep(LOCAL_CALLS_MAX))).await;
     loop {
         kinds(client).iter().for_each(|kind| kind.outgoing.hurry());

@@ -17,7 +17,6 @@
 //! * After an instance has ended without an order from the host, its node leaves the set of nodes that offer to run the
 //!   singleton. So another node can run it.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -130,12 +129,7 @@ async fn run_instance<A: Actor>(
 
 /// Kills an actor whose `post_stop` hangs, or whose handler holds up a newer version, because no other instance can start
 /// meanwhile. During a shutdown, the node's time limit for the shutdown applies instead.
-async fn kill_if_stop_hangs(
-    actor: ActorCell,
-    life: Arc<ActorLifecycle>,
-    fence: Fence,
-    member: &HostSession,
-) -> Infallible {
+async fn kill_if_stop_hangs(actor: ActorCell, life: Arc<ActorLifecycle>, fence: Fence, member: &HostSession) -> ! {
     let step = tokio::select! {
         biased;
         () = life.ending.notified() => {

@@ -11,7 +11,6 @@
 //! * A shard that is revoked before the application has taken it is released immediately.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::panic::RefUnwindSafe;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
@@ -196,7 +195,7 @@ impl GrantFollower {
         &self,
         mut released: mpsc::UnboundedReceiver<Fence>,
         leaving: CancellationToken,
-    ) -> Result<Infallible, Error> {
+    ) -> Result<!, Error> {
         let mut is_draining = false;
         loop {
             let mut fences = Vec::new();

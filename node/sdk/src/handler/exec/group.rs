@@ -13,7 +13,6 @@
 //! returns true if some may not have ended yet. `mark()` is a number that all of them inherit, and by which they can be
 //! found. A `Cut` says what is missing from the captured output, such as a stream that was not read to its end.
 
-use std::convert::Infallible;
 use std::future::Future;
 use std::io::PipeWriter;
 use std::pin::pin;
@@ -153,7 +152,7 @@ impl ProcessGroup {
 
     /// Kills all processes when `event` happens. It never returns, so the `select!` in `work` continues until
     /// `supervise` has seen their end.
-    async fn kill_after(&self, event: impl Future<Output = ()>) -> Infallible {
+    async fn kill_after(&self, event: impl Future<Output = ()>) -> ! {
         event.await;
         self.leader.kill();
         future::pending().await

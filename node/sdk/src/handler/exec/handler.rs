@@ -13,7 +13,6 @@
 //! declines. When its disk is short of space, the node *evicts* large files from the directory of the report files: it
 //! empties or removes them.
 
-use std::convert::Infallible;
 use std::ffi::{OsStr, OsString};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, Read as _, Seek as _, SeekFrom};
@@ -316,7 +315,7 @@ async fn with_progress_reports<T>(work: impl Future<Output = T> + Send, files: &
 
 /// Lends the slot of the calling handler back to the worker whenever its command waits for other tasks, so that these
 /// tasks can run in it.
-async fn lend_slot(files: &ReportFiles) -> Infallible {
+async fn lend_slot(files: &ReportFiles) -> ! {
     let mut _lent = None;
     loop {
         tokio::time::sleep(WAITING_INTERVAL).await;
