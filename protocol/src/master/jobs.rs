@@ -6,10 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use super::ledger::LedgerStage;
-use super::machine::Master;
-use super::shortcuts::Shortcut;
-use crate::state::{Command, MasterCommand, WaitingTasks};
+use crate::state::WaitingTasks;
 use crate::types::{JobId, TaskId};
 
 /// The members of jobs about which a decision is in flight through the log.
@@ -53,41 +50,6 @@ impl<'a> JobRoom<'a> {
     pub(super) fn take(&mut self, job: Option<JobId>) {
         if let Some(job) = job {
             *self.taken.entry(job).or_default() += 1;
-        }
-    }
-}
-
-impl Master {
-    /// Returns true if a task has resources and [`Self::free_finished_slots`] has already freed them. Its end then
-    /// needs no new placement. Such a placement would be expensive: resources usually run out before slots do, so it
-    /// would find free slots and visit all queues in vain.
-    pub(super) fn is_freed_already(&self, task: TaskId) -> bool {
-        self.live_tasks.granted(task).is_some_and(|(granted, grant, _)| {
-            granted.options.resources().is_some()
-                && self
-                    .workers
-                    .get(&grant.node)
-                    .is_some_and(|worker| worker.ledger.stage(grant.fence) == Some(LedgerStage::Finishing))
-        })
-    }
-
-    /// Frees the slots of the tasks whose results are among these commands, so that the same proposal can grant these
-    /// slots to other tasks (J12). That saves each task one commit. The handler has returned, so the slot is free even
-    /// if the proposal is dropped.
-    pub(super) fn free_finished_slots(&mut self, commands: &[Command]) {
-        for command in commands {
-            if let Command::Master(MasterCommand::Finish { task, fence, outcome }) = command
-                && let Some((granted, grant, _)) = self.live_tasks.granted(*task)
-                && (Shortcut::Refill { options: &granted.options, outcome, waiting: self.live_tasks.fresh() })
-                    .is_allowed()
-                && grant.fence == *fence
-                && let Some(worker) = self.workers.get_mut(&grant.node)
-            {
-                let member = granted.options.job().map(|job| (*task, job.id));
-                worker.ledger.advance(*fence, LedgerStage::Finishing);
-                self.live_tasks.members.finishing.extend(member);
-                self.needs_placement |= self.live_tasks.has_any_ready();
-            }
         }
     }
 }

@@ -41,7 +41,7 @@ pub(super) use self::task_class::{SETTLED, TIMEOUT, TaskClass, TaskClassRef, Tas
 use super::faults::Faults;
 use super::jobs::{JobRoom, MembersInFlight};
 use super::resources::WaitingTask;
-use super::shortcuts::Shortcut;
+use super::shortcuts;
 use crate::state::{Assigned, Depth, FailureHistory, LiveTask, Pauses, Requirements, ReturnedTasks, WaitingTasks};
 use crate::types::{ClusterTime, JobId, NodeId, TaskId};
 use crate::version::Version;
@@ -142,8 +142,8 @@ impl LiveTasks {
 
     /// Returns true if a ready task may be granted before its worker has a free slot. Only a first attempt may.
     pub(super) fn may_prefetch(&self, id: TaskId) -> bool {
-        Shortcut::Prefetch { task: id, is_first_attempt: !self.items.contains_key(&id), waiting: &self.fresh }
-            .is_allowed()
+        let is_first_attempt = !self.items.contains_key(&id);
+        shortcuts::may_prefetch(id, is_first_attempt, &self.fresh)
     }
 
     /// Returns true if a ready task may ask for resources.

@@ -389,7 +389,7 @@ impl Master {
                 self.needs_placement = true;
             }
             ClusterChange::Ended { task, .. } => {
-                self.needs_placement |= !self.is_freed_already(task);
+                self.needs_placement |= !self.has_freed_resources_of(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
             }

@@ -77,7 +77,7 @@ mod worker_state;
 mod worker_table;
 
 pub use message::{Grant, IncomingTask, Input, Lease, ToWorker, WorkerRenewal};
-pub(crate) use shortcuts::Shortcut;
+pub(crate) use shortcuts::may_grant_early;
 
 use std::collections::BTreeMap;
 

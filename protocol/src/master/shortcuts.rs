@@ -1,40 +1,70 @@
 //! Shortcuts: three ways to save a task the time of one commit. No guarantee depends on them.
 //!
-//! To measure the gain of a shortcut, compare two release builds, in one of which [`Shortcut::is_allowed`] refuses it.
+//! * An *early grant* is in the log entry that records the task (D8 in `docs/internals/rules.md`). It lowers the
+//!   latency of a single task.
+//! * A *refill* gives a task's slot to the next task, in the entry that has the first task's result (J12). It speeds up
+//!   a job of short tasks.
+//! * A *prefetch* grants a task before its worker has a free slot (D44). It keeps an external worker busy.
+//!
+//! To measure the gain of a shortcut, compare two release builds, in one of which its `may_…` function returns false.
 //! The gain shows best with short tasks, such as `tenure.echo`, on nodes with one slot each.
 
-use crate::state::{Outcome, PackedOptions, WaitingTasks};
+use super::ledger::LedgerStage;
+use super::machine::Master;
+use crate::state::{Command, MasterCommand, Outcome, PackedOptions, WaitingTasks};
 use crate::types::TaskId;
 
-/// A shortcut, with the facts about the task on which it depends.
-#[derive(Clone, Copy)]
-pub(crate) enum Shortcut<'a> {
-    /// The entry that records the task also grants it (D8 in `docs/internals/rules.md`). This lowers the latency of a
-    /// single task.
-    EarlyGrant { options: Option<&'a PackedOptions>, has_plans: bool },
-    /// The entry with the task's result also fills its slot again (J12). This speeds up a job of short tasks.
-    Refill { options: &'a PackedOptions, outcome: &'a Outcome, waiting: &'a WaitingTasks },
-    /// The task is granted before its worker has a free slot (D44). This keeps an external worker busy.
-    Prefetch { task: TaskId, is_first_attempt: bool, waiting: &'a WaitingTasks },
+/// Returns true if the entry that records a task may also grant it.
+pub(crate) fn may_grant_early(options: Option<&PackedOptions>, has_plans: bool) -> bool {
+    // The holds and the depth of a task are known only when it is recorded. A task with resources could overtake a
+    // larger one that waits.
+    !has_plans && options.is_none_or(|it| it.parent().is_none() && it.resources().is_none())
 }
 
-impl Shortcut<'_> {
-    /// Returns true if the task may take this shortcut.
-    pub(crate) fn is_allowed(self) -> bool {
-        match self {
-            // The holds and the depth of a task are known only when it is recorded. A task with resources could
-            // overtake a larger one that waits.
-            Self::EarlyGrant { options, has_plans } => {
-                !has_plans && options.is_none_or(|it| it.parent().is_none() && it.resources().is_none())
+/// Returns true if a task may be granted before its worker has a free slot.
+pub(super) fn may_prefetch(task: TaskId, is_first_attempt: bool, waiting: &WaitingTasks) -> bool {
+    // A task that has had an attempt must not wait at a busy worker again.
+    is_first_attempt && !waiting.is_slot_bound(task)
+}
+
+/// Returns true if the entry with a task's outcome may also give its slot to another task.
+fn may_refill(options: &PackedOptions, outcome: &Outcome, waiting: &WaitingTasks) -> bool {
+    // A failure may stop the job or change the trust in the worker.
+    let Outcome::Done { effects, .. } = outcome else { return false };
+    // Outside of jobs, a task that the result submits or releases could be first in line.
+    let may_change_the_line = !effects.is_empty() || waiting.has_held_back();
+    options.job().is_some() || !may_change_the_line
+}
+
+impl Master {
+    /// Frees the slots of the tasks whose results are among these commands, so that the same proposal can refill them.
+    /// The handler has returned, so the slot is free even if the proposal is dropped.
+    pub(super) fn free_finished_slots(&mut self, commands: &[Command]) {
+        for command in commands {
+            if let Command::Master(MasterCommand::Finish { task, fence, outcome }) = command
+                && let Some((granted, grant, _)) = self.live_tasks.granted(*task)
+                && may_refill(&granted.options, outcome, self.live_tasks.fresh())
+                && grant.fence == *fence
+                && let Some(worker) = self.workers.get_mut(&grant.node)
+            {
+                let member = granted.options.job().map(|job| (*task, job.id));
+                worker.ledger.advance(*fence, LedgerStage::Finishing);
+                self.live_tasks.members.finishing.extend(member);
+                self.needs_placement |= self.live_tasks.has_any_ready();
             }
-            // A failure may stop the job or change the trust in the worker. Outside of jobs, a task that the result
-            // submits or releases could be first in line.
-            Self::Refill { options, outcome, waiting } => {
-                let Outcome::Done { effects, .. } = outcome else { return false };
-                options.job().is_some() || (effects.is_empty() && !waiting.has_held_back())
-            }
-            // A task that has had an attempt must not wait at a busy worker again.
-            Self::Prefetch { task, is_first_attempt, waiting } => is_first_attempt && !waiting.is_slot_bound(task),
         }
+    }
+
+    /// Returns true if a task has resources and [`Self::free_finished_slots`] has already freed them. Its end then
+    /// needs no new placement. Such a placement would be expensive: resources usually run out before slots do, so it
+    /// would find free slots and visit all queues in vain.
+    pub(super) fn has_freed_resources_of(&self, task: TaskId) -> bool {
+        self.live_tasks.granted(task).is_some_and(|(granted, grant, _)| {
+            granted.options.resources().is_some()
+                && self
+                    .workers
+                    .get(&grant.node)
+                    .is_some_and(|worker| worker.ledger.stage(grant.fence) == Some(LedgerStage::Finishing))
+        })
     }
 }

@@ -13,7 +13,7 @@
 use std::cmp::Reverse;
 use std::time::Duration;
 
-use crate::master::{self, Shortcut};
+use crate::master;
 use crate::state::{PackedOptions, Requirements, Submission, Ticket};
 use crate::types::{Nanos, Seq, SessionId};
 
@@ -41,7 +41,7 @@ impl EarlyGrants {
         let room = TASKS_MAX.saturating_sub(self.tasks.len());
         let mut tasks: Vec<_> = tasks.iter().zip(0..).collect();
         let has_plans = !plans.is_empty();
-        tasks.retain(|(_, place)| Shortcut::EarlyGrant { options: options.get(place), has_plans }.is_allowed());
+        tasks.retain(|(_, place)| master::may_grant_early(options.get(place), has_plans));
         tasks.sort_by_key(|(task, _)| Reverse(task.priority));
         self.tasks.extend(tasks.into_iter().take(room).map(|(task, place)| master::IncomingTask {
             ticket: Ticket { client, seq, place },
