@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
-use super::{Charged, PrefixUsage};
+use super::{Charged, UsageByOtherParts};
 use crate::mutants::{Bug, is_on};
 use crate::{Refusal, RefusalCode, Refused};
 
 /// The quotas that apply to a request, with their use by the parts of the state that the request does not change.
 #[derive(Clone, Copy)]
-pub(crate) struct Ceilings<'a>(Option<&'a PrefixUsage>);
+pub(crate) struct Ceilings<'a>(Option<&'a UsageByOtherParts>);
 
 /// The quota of one prefix and its use, in bytes.
 #[derive(Clone, Copy)]
@@ -22,10 +22,10 @@ pub(crate) struct Ceiling<'a> {
     pub(crate) taken: u64,
 }
 
-impl PrefixUsage {
+impl UsageByOtherParts {
     /// Returns the ceilings for a request that changes only the part of the state that this usage leaves out.
     pub(crate) fn ceilings(&self) -> Ceilings<'_> {
-        Ceilings(Some(self).filter(|usage| !usage.quotas.is_empty() && !is_on(Bug::IgnoresPrefixQuota)))
+        Ceilings(Some(self).filter(|others| !others.0.quotas.is_empty() && !is_on(Bug::IgnoresPrefixQuota)))
     }
 }
 
@@ -36,7 +36,7 @@ impl<'a> Ceilings<'a> {
 
     /// Returns the ceiling of a name. `changed_part` is the part of the state that the request changes.
     pub(crate) fn of(self, name: &str, changed_part: &dyn Charged) -> Option<Ceiling<'a>> {
-        let others = self.0?;
+        let UsageByOtherParts(others) = self.0?;
         let index = others.quotas.index_of(name)?;
         let ceiling = others.at(index);
         Some(Ceiling { taken: ceiling.taken + changed_part.taken_by(index), ..ceiling })
@@ -49,7 +49,7 @@ impl<'a> Ceilings<'a> {
         changed_part: &dyn Charged,
         growth: impl Iterator<Item = (&'n str, u64)>,
     ) -> Result<(), Refused> {
-        let Some(others) = self.0 else { return Ok(()) };
+        let Some(UsageByOtherParts(others)) = self.0 else { return Ok(()) };
         let mut sums = BTreeMap::<&str, u64>::new();
         for (name, bytes) in growth {
             if let Some((prefix, _)) = others.quotas.get(name) {
@@ -72,7 +72,8 @@ impl Ceiling<'_> {
         if bytes <= self.unused() {
             return Ok(());
         }
-        Err(Refusal { number: bytes, ..self.refusal(self.taken.saturating_add(bytes)) }.into())
+        let needed_quota = self.taken.saturating_add(bytes);
+        Err(Refusal { number: bytes, ..self.refusal(needed_quota) }.into())
     }
 
     /// Returns the bytes that are left of the quota.
@@ -85,9 +86,13 @@ impl Ceiling<'_> {
         self.taken.saturating_sub(self.quota)
     }
 
-    /// Returns a refusal that recommends a quota of `quota` bytes.
-    pub(super) fn refusal(self, quota: u64) -> Refusal {
-        let (prefix, prefix_quota) = (self.prefix.to_owned(), self.quota);
-        Refusal { prefix, prefix_quota, quota, ..Refusal::new(RefusalCode::PREFIX_QUOTA) }
+    /// Returns a refusal that names the prefix's present quota, and the quota that the request would need.
+    pub(super) fn refusal(self, needed_quota: u64) -> Refusal {
+        Refusal {
+            prefix: self.prefix.to_owned(),
+            prefix_quota: self.quota,
+            quota: needed_quota,
+            ..Refusal::new(RefusalCode::PREFIX_QUOTA)
+        }
     }
 }

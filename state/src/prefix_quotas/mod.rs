@@ -67,6 +67,9 @@ pub(crate) struct PrefixUsage {
     taken: Vec<u64>,
 }
 
+/// The usage by all parts of the state except the part that a request is about to change.
+pub(crate) struct UsageByOtherParts(PrefixUsage);
+
 impl State {
     /// Sets or clears the quota of a prefix. If that adds or removes a prefix, it visits all data.
     pub(super) fn set_prefix_quota(&mut self, prefix: &str, bytes: Option<u64>) -> Result<(), Refused> {
@@ -94,10 +97,10 @@ impl State {
     }
 
     /// Returns the usage by all parts of the state but one, which a request is about to change.
-    pub(super) fn usage_beside(&self, changed_part: &dyn Charged) -> PrefixUsage {
+    pub(super) fn usage_beside(&self, changed_part: &dyn Charged) -> UsageByOtherParts {
         let mut usage = self.usage();
         usage.taken.iter_mut().enumerate().for_each(|(index, taken)| *taken -= changed_part.taken_by(index));
-        usage
+        UsageByOtherParts(usage)
     }
 
     /// Recomputes the size of the steps and other attachments of the task to which an operation has added data.
