@@ -131,7 +131,7 @@ impl Tasks {
 
     /// Returns the end of the retention period of a task, if it has ended and has a record.
     fn expiry_of(&self, task: TaskId) -> Option<ClusterTime> {
-        self.records.get(&task).filter(|stored| stored.stage().is_final())?.record().end()
+        self.records.get(&task).filter(|stored| stored.stage().is_final())?.record().expires_at()
     }
 
     /// Returns the state of a task, if its record exists.

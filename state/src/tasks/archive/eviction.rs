@@ -284,7 +284,7 @@ impl Tasks {
 /// Returns the retention of a record in the archive. `of_parent` is the retention of its archived parent, if it has
 /// one.
 fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
-    let keep_until = of_parent.map(|term| term.keep_until).or(record.end()).expect("the task has ended");
+    let keep_until = of_parent.map(|term| term.keep_until).or(record.expires_at()).expect("the task has ended");
     // A member of a job without an archived parent is treated as if it had chosen its retention period. So it is
     // deleted when that period ends, and does not outlive its job.
     let is_default = record.has_default_keep() && (of_parent.is_some() || record.options.job().is_none());

@@ -213,7 +213,7 @@ impl ArchiveReader<'_> {
         let of_bundle = || self.state.catalog().bundle_of(record.id()).map(|bundle| bundle.term.keep_until);
         // A child lasts as long as its parent, whose retention period its bundle has taken over. A task that another
         // task depends on (a pinned task) does not expire.
-        let keep_until = if record.options.is_child() { of_bundle() } else { record.end() };
+        let keep_until = if record.options.is_child() { of_bundle() } else { record.expires_at() };
         keep_until <= Some(self.state.time) && !self.state.tasks.pins.has(record.id())
     }
 

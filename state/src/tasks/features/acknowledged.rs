@@ -188,7 +188,7 @@ impl Tasks {
 
     /// Keeps the idempotency key of an evicted record as a spent key, if the record still had one.
     pub(in crate::tasks) fn spend_key(&mut self, record: &Record, now: ClusterTime) {
-        let (Some(key), Some(end)) = (record.taken_key(), record.end()) else { return };
+        let (Some(key), Some(end)) = (record.taken_key(), record.expires_at()) else { return };
         let end = match record.spec().delivery {
             Delivery::AtMostOnce => end,
             Delivery::AtLeastOnce => end.min(now + SPENT_KEEP),

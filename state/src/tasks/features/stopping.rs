@@ -170,7 +170,8 @@ impl Tasks {
     pub(in crate::tasks) fn restore_stopping(&mut self, stopping: StoppingAttempt) -> bool {
         let id = stopping.attempt.task;
         let Some(record) = self.records.get(&id).map(|stored| stored.record()) else { return false };
-        let (end, waits_for_stop) = (record.end(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
+        let (end, waits_for_stop) =
+            (record.expires_at(), record.not_before() == ClusterTime::NEVER && record.attempts > 0);
         // The task has ended or waits for the stop. An image has the stopping attempts before all plans, so no plan may
         // exist yet.
         let is_sound = (end.is_some() || waits_for_stop) && !self.stopping.has(id) && self.plans.is_empty();
@@ -186,8 +187,9 @@ impl Tasks {
         let StoppingAttempt { fence, not_before, .. } = self.stopping.remove(id).expect("the caller has found it");
         step.changes.push(ClusterChange::Stopped { task: id, fence });
         let record = self.records.get(&id).expect("the record stays until the stop").record();
-        // Only a finished task has an `end`. It does the work that the stop has delayed, such as its undo tasks.
-        if let Some(end) = record.end() {
+        // Only the record of a finished task expires. That task now does the work that the stop has delayed, such as
+        // submitting its undo tasks.
+        if let Some(end) = record.expires_at() {
             let is_replayable = record.is_replayable(self.version);
             self.follow_member(id);
             self.close(id, end, is_replayable);

@@ -98,7 +98,7 @@ impl Tasks {
 
     /// Returns the time at which a record expires, if it is or will be retained for replay.
     pub(in crate::tasks) fn retained_until(&self, record: &Record) -> Option<ClusterTime> {
-        let end = record.end()?;
+        let end = record.expires_at()?;
         if record.options.is_retained_for_replay() {
             return Some(end);
         }

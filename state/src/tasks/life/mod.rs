@@ -53,7 +53,7 @@ impl Tasks {
     /// master. The caller can drop it if the task is new, restored or finished.
     pub(super) fn settle(&mut self, id: TaskId) -> Option<ClusterChange> {
         let record = self.records.get(&id).filter(|it| it.stage() != TaskStage::Assigned)?.clone().into_record();
-        let Some(end) = record.end() else { return self.settle_pending(&record) };
+        let Some(end) = record.expires_at() else { return self.settle_pending(&record) };
         if self.may_remove(id, Removal::Expiry) {
             self.queues.enter(&record);
         } else {
@@ -81,7 +81,7 @@ impl Tasks {
                 // A finished task needs no operator's decision after a restore or a recovery.
                 self.in_doubt.clear_task_marks(id, &record.spec().kind);
             }
-            (record.end(), record.is_replayable(self.version))
+            (record.expires_at(), record.is_replayable(self.version))
         });
         // Updates the counts of the task's job.
         self.follow_member(id);
@@ -141,7 +141,7 @@ impl Tasks {
     /// Changes a record in a way that may move it within its queue.
     pub(super) fn requeue(&mut self, id: TaskId, change: impl FnOnce(&mut Record)) {
         self.records.edit(id, |record| {
-            match record.end() {
+            match record.expires_at() {
                 Some(end) => self.queues.keep(end, id),
                 None => self.queues.leave(record, record.state()),
             }

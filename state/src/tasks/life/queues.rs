@@ -2,6 +2,9 @@
 //!
 //! A pending task is in `waiting` before its first attempt, and in `returned` between attempts, unless something holds
 //! it back. A running task is in `granted`, and a finished one in `expiring`, unless its record is still needed.
+//!
+//! `waiting` also counts the tasks that are held back before their first attempt. They are in none of its queues, but
+//! it reserves their memory.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -64,8 +67,7 @@ impl Queues {
     /// Adds a task to the queue of its state.
     pub(super) fn enter(&mut self, task: &Record) {
         let id = task.id();
-        // `end` is the time at which the record of a finished task expires. The other tasks have none.
-        match (task.grant(), task.end()) {
+        match (task.grant(), task.expires_at()) {
             (Some(grant), _) => {
                 // `entry` searches the map several times, so only a new session uses it.
                 match self.granted.get_mut(&grant.session) {
@@ -76,9 +78,9 @@ impl Queues {
                     self.granted_resources.insert((grant.session, id), held);
                 }
             }
-            (None, Some(end)) => {
-                self.expire_at(end, id);
-                self.retained.extend(task.options.is_retained_for_replay().then_some((end, id)));
+            (None, Some(expiry)) => {
+                self.expire_at(expiry, id);
+                self.retained.extend(task.options.is_retained_for_replay().then_some((expiry, id)));
             }
             (None, None) if task.attempts > 0 => drop(self.returned.insert(id)),
             (None, None) => self.waiting.insert(task),
@@ -96,8 +98,7 @@ impl Queues {
                     self.granted.remove(&session);
                 }
             }
-        } else if task.attempts > u32::from(task.grant().is_some()) {
-            // The task had an attempt before. If it was just granted, `attempts` already includes that new attempt.
+        } else if was_between_attempts(task) {
             self.returned.remove(&id);
         } else if !self.waiting.remove(task) {
             // The task was in no queue, so it was held back.
@@ -120,13 +121,20 @@ impl Queues {
     }
 
     /// Lets the record of a finished task expire at this time.
-    pub(super) fn expire_at(&mut self, end: ClusterTime, id: TaskId) {
-        self.expiring.insert((end, id));
+    pub(super) fn expire_at(&mut self, expiry: ClusterTime, id: TaskId) {
+        self.expiring.insert((expiry, id));
     }
 
     /// Takes a finished task out of the queues, so that its record neither expires nor is evicted.
-    pub(super) fn keep(&mut self, end: ClusterTime, id: TaskId) {
-        self.expiring.remove(&(end, id));
-        self.retained.remove(&(end, id));
+    pub(super) fn keep(&mut self, expiry: ClusterTime, id: TaskId) {
+        self.expiring.remove(&(expiry, id));
+        self.retained.remove(&(expiry, id));
     }
+}
+
+/// Returns true if a task that has just left the pending state had an attempt before it did.
+fn was_between_attempts(task: &Record) -> bool {
+    // If the task was just granted, `attempts` already includes that new attempt.
+    let new_attempts = u32::from(task.grant().is_some());
+    task.attempts > new_attempts
 }

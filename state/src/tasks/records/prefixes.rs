@@ -97,7 +97,7 @@ impl PrefixSizes {
         }
         let (kind, prefixes) = (&record.spec().kind, self.sums.len());
         let index = self.sums.index_of(kind);
-        let position = record.end().map(|end| (index.unwrap_or(prefixes), end, record.id()));
+        let position = record.expires_at().map(|end| (index.unwrap_or(prefixes), end, record.id()));
         let (is_dead, is_acknowledged) = (record.state().stage().is_dead(), self.evictable.contains(&record.id()));
         if record.options.is_retained_for_replay() || (is_dead && is_acknowledged) {
             return PrefixSum { sum: None, lists: [Some(&mut self.dead), None], position };

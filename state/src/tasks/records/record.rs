@@ -341,9 +341,8 @@ impl Record {
         }
     }
 
-    /// Returns the time at which the record expires, if the task has ended. For the end of the task itself, see
-    /// `ended`.
-    pub(in crate::tasks) fn end(&self) -> Option<ClusterTime> {
+    /// Returns the time at which the record expires, if the task has ended.
+    pub(in crate::tasks) fn expires_at(&self) -> Option<ClusterTime> {
         let ended = self.ended()?;
         let retention = if self.options.is_retained_for_replay() { DEAD_KEEP } else { self.spec.keep.max(MIN_KEEP) };
         Some(ended + retention)

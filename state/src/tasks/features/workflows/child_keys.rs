@@ -142,7 +142,7 @@ impl Tasks {
 
     /// Takes a record that was removed out of its line.
     pub(in crate::tasks) fn leave_line(&mut self, record: &Record) {
-        self.retire_once_key(record, record.end().expect("only an ended task is removed"));
+        self.retire_once_key(record, record.expires_at().expect("only an ended task is removed"));
         let Some(first) = record.options.resumes() else { return self.discard_line_if_unused(record.id()) };
         self.workflows.lines.replays.remove(&(first.task, record.id()));
         self.discard_line_if_unused(first.task);
