@@ -90,12 +90,17 @@ class OwnFuture(Future[T]):
 
     @property
     def _condition(self) -> threading.Condition:
-        """The lock that every use of a future takes first, also ``wait`` and ``as_completed``."""
+        """The future's lock. In the child of a fork, the first access also fails the future, unless it is done.
+
+        Every use of a future takes this lock first, also ``wait`` and ``as_completed``, so no use can miss a fork.
+        """
         own = process()
         condition = self._conditions.get(own) or self._conditions.setdefault(own, threading.Condition())
-        if self._process != own:
+        if self._is_inherited():
             with condition:
-                self._fail_if_inherited()
+                if self._is_inherited():  # Another thread may have been first.
+                    self._take_over()
+                    self._end_inherited()
         return condition
 
     @_condition.setter
@@ -103,13 +108,22 @@ class OwnFuture(Future[T]):
         """Keep the lock of the base class for this process alone, because a thread may hold it at a fork."""
         self._conditions[self._process] = condition
 
-    def _fail_if_inherited(self) -> None:
-        if self._process == process():
-            return
+    def _is_inherited(self) -> bool:
+        return self._process != process()
+
+    def _take_over(self) -> None:
+        """Make the future belong to this process, without the waiters and the callbacks of the parent."""
         self._process = process()
-        # The waiters and the callbacks belong to the parent.
         vars(self).update(_waiters=[], _done_callbacks=[])
+
+    def _end_inherited(self) -> None:
+        """Give the future a final state, because the thread that would complete it exists only in the parent.
+
+        The methods of ``Future`` read ``_condition`` again. That does not recurse, because ``_take_over`` has run.
+        """
         if self.cancelled():
+            # `wait` and `as_completed` count a cancelled future as done only in this state, which that thread would
+            # have set.
             self._state = CANCELLED_AND_NOTIFIED
         elif not self.done():
             hint = "wait for it there, or use `Client.submit`, whose tasks every process can wait for"

@@ -40,16 +40,24 @@ def send_transaction(
         try:
             return send(cluster)
         except Lost as error:
-            # If an earlier try may have been executed, the conditions must not be reported as false.
-            if error.code != "no-session" or error.maybe_applied or not _is_other_cluster(http, cluster):
+            if _is_refused_for_session(error) and _is_other_cluster(http, cluster):
+                refusal = error
+            else:
                 raise
-            refusal = error
     try:
         return send(None)
     except Lost as error:
-        if refusal is None or error.code != "no-session" or error.maybe_applied:
-            raise
-        raise refusal from None  # The earlier refusal gives the reason. This error names only `NO_SESSION`.
+        if refusal is not None and _is_refused_for_session(error):
+            raise refusal from None  # The earlier refusal gives the reason. This error names only `NO_SESSION`.
+        raise
+
+
+def _is_refused_for_session(error: Lost) -> bool:
+    """Return true if the cluster lacks a session of the request, and has certainly not executed the request.
+
+    If an earlier try may have been executed, the conditions must not be reported as false.
+    """
+    return error.code == "no-session" and not error.maybe_applied
 
 
 def _fields_in(cluster: str | None, part: Condition | Operation) -> Mapping[str, Any]:
