@@ -172,13 +172,12 @@ async fn submit(args: Args, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let cluster = frame.cluster()?;
     let settings = args.submission.settings(&args.kind, &cluster, &frame.output).await?;
     let task = if let Some(command) = command {
-        // `known` says which fields of a command's payload the cluster's version supports. `order` builds the payload,
-        // and `complete` adds the parts that depend on the task's settings.
+        // `known` says which fields of a command's payload the cluster's version supports.
         let known @ KnownFields { places, short_result, .. } = KnownFields::of(&cluster).await?;
         if has_piped_data() && !frame.output.is_quiet() {
             frame.output.warning("the command does not get the data on stdin; `tenure run -- COMMAND` passes it on");
         }
-        let payload = args.submission.command_options.order(command, places)?;
+        let payload = args.submission.command_options.base_payload(command, places)?;
         let payload = args.submission.command_options.complete(payload, &settings, known);
         let payload =
             args.submission.command_options.files.upload(None, &cluster, &frame.output).await?.add_to(payload);

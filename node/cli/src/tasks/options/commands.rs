@@ -2,8 +2,8 @@
 //!
 //! A *command* here is the program that a task runs. These flags become parts of the task's input, an `ExecPayload`.
 //!
-//! The payload is built in two stages: `order` needs only the command line, and `complete` adds what depends on the
-//! task and the cluster. A `Word` is an `OsString` that can be written as JSON.
+//! The payload is built in two stages: `base_payload` needs only the command line, and `complete` adds what depends on
+//! the task and the cluster. A `Word` is an `OsString` that can be written as JSON.
 //!
 //! A payload names its working directory in one of two ways. A `folder` is required, so the command runs only on a node
 //! that has it. A `preferred_folder` is used if the node has it.
@@ -50,7 +50,7 @@ impl CommandOptions {
     /// Returns the payload of a command with these options. The directory is required on the node only if the user has
     /// named it, or if the program is a relative path in it. Otherwise it is only preferred. A cluster that is too old
     /// to know preferred directories gets none.
-    pub(crate) fn order(
+    pub(crate) fn base_payload(
         &self,
         command: Vec<OsString>,
         knows_preferred_folder: bool,
@@ -150,8 +150,9 @@ mod tests {
 
     #[test]
     fn only_a_program_in_the_folder_needs_it_on_every_node() {
-        let needs_folder =
-            |program: &str| CommandOptions::default().order(vec![program.into()], true).unwrap().folder.is_some();
+        let needs_folder = |program: &str| {
+            CommandOptions::default().base_payload(vec![program.into()], true).unwrap().folder.is_some()
+        };
         assert_eq!(["./backup.sh", "bin/backup", "tar", "/bin/tar"].map(needs_folder), [true, true, false, false]);
     }
 

@@ -69,18 +69,17 @@ impl Args {
     /// Returns the task, and true if its output can be read while it runs.
     async fn task(&self, cluster: &Cluster, output: &Output) -> Result<(NewTask, bool), Diagnostic> {
         let settings = self.submission.settings(exec::KIND, cluster, output).await?;
-        // `known` says which fields of a command's payload the cluster's version supports. The payload is called
-        // `order` here.
+        // `known` says which fields of a command's payload the cluster's version supports.
         let known @ KnownFields { places, short_result, split_log, .. } = KnownFields::of(cluster).await?;
-        let order = self.submission.command_options.order(self.command.clone(), places)?;
-        let order = self.submission.command_options.complete(order, &settings, known);
-        let mut order = ExecPayload { short_result, split_log, ..order };
-        self.files.add_to(&mut order, known)?;
+        let payload = self.submission.command_options.base_payload(self.command.clone(), places)?;
+        let payload = self.submission.command_options.complete(payload, &settings, known);
+        let mut payload = ExecPayload { short_result, split_log, ..payload };
+        self.files.add_to(&mut payload, known)?;
         if !self.no_stdin {
-            input::add_stdin(&mut order, output).await?;
+            input::add_stdin(&mut payload, output).await?;
         }
-        let order = self.submission.command_options.files.upload(None, cluster, output).await?.add_to(order);
-        Ok((command_task(&order, &NewTask { retries: settings.retries.or(Some(0)), ..settings }), split_log))
+        let payload = self.submission.command_options.files.upload(None, cluster, output).await?.add_to(payload);
+        Ok((command_task(&payload, &NewTask { retries: settings.retries.or(Some(0)), ..settings }), split_log))
     }
 }
 

@@ -73,7 +73,7 @@ pub struct Args {
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
-    note_short_keep(args.choices.options.keep, output);
+    note_short_keep(args.choices.task_options.keep, output);
     // Nodes of old releases do not know all fields of a command's payload.
     let has_old_nodes = !knows_places(cluster).await?;
     let wanted = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
@@ -142,7 +142,7 @@ impl Args {
             output.note(note);
         }
         // `--name` and `--needs` are the scope: the same line under another scope becomes another schedule.
-        Ok(jobs::plan(&all, &json!([self.name, self.choices.options.task()?.needs])))
+        Ok(jobs::plan(&all, &json!([self.name, self.choices.task_options.task()?.needs])))
     }
 
     /// Tells the user how a job differs from its earlier schedule, because the user may have forgotten a flag.
@@ -181,7 +181,7 @@ impl Args {
     /// Returns the schedule of a job. The defaults match cron: one run at each scheduled time, without retries, and
     /// missed runs are skipped.
     fn schedule(&self, job: &Planned, has_old_nodes: bool) -> Result<NewSchedule, Diagnostic> {
-        let settings = self.choices.options.task()?;
+        let settings = self.choices.task_options.task()?;
         let retries = settings.retries.unwrap_or(0);
         let delivery = (retries == 0).then_some(Delivery::AtMostOnce).or(settings.delivery.clone());
         let order = if has_old_nodes { for_older_nodes(&job.order) } else { job.order.clone() };

@@ -153,7 +153,7 @@ pub struct Choices {
     #[arg(long, value_parser = ["once", "skip", "all"], value_name = "CHOICE", help_heading = headings::TIMES)]
     missed: Option<String>,
     #[command(flatten)]
-    options: TaskOptionArgs,
+    task_options: TaskOptionArgs,
     #[command(flatten)]
     hook: HookArgs,
 }
@@ -163,9 +163,9 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
     match verb {
         Verb::Add(add) => {
             // Invalid flags are reported even if no node responds.
-            add.choices.options.task()?;
+            add.choices.task_options.task()?;
             add.choices.hook.task()?;
-            note_short_keep(add.choices.options.keep, output);
+            note_short_keep(add.choices.task_options.keep, output);
             let files = add.command_options.files.upload(Some(&add.name), &cluster, output).await?;
             let (name, schedule) = add.schedule(files, KnownFields::of(&cluster).await?)?;
             let earlier = cluster.fetch(schedules::GET.at(&name)).await.ok();
@@ -222,16 +222,15 @@ impl AddScheduleArgs {
     /// which optional fields of a command all workers accept.
     fn schedule(self, files: CommandFiles, known: KnownFields) -> Result<(String, NewSchedule), Diagnostic> {
         let Self { name, cron, tz, every, choices, kind, payload, command_options, command } = self;
-        let mut settings = choices.options.task()?;
+        let mut settings = choices.task_options.task()?;
         if !command_options.files.returned.is_empty() {
             settings.keep_ms.get_or_insert(millis(RETURNED_KEEP));
         }
         let task = match kind {
             Some(kind) => NewTask { kind, payload_text: payload, ..settings },
             None => {
-                // `order` is the payload of an `exec` task: the program, its arguments and its directory.
-                let order = command_options.order(command, known.places)?;
-                command_task(&files.add_to(command_options.complete(order, &settings, known)), &settings)
+                let base = command_options.base_payload(command, known.places)?;
+                command_task(&files.add_to(command_options.complete(base, &settings, known)), &settings)
             }
         };
         let zone = cron.is_some().then(|| own_zone(tz.as_deref())).transpose()?;

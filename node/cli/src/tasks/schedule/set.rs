@@ -17,7 +17,7 @@ use api::text::listed;
 use api::types::{ChangedOptions, ConfigureSchedule, NewSchedule, Schedule, ScheduleSetting, ScheduleSettings, millis};
 use api::{compat, parse};
 use clap::builder::PossibleValuesParser;
-use protocol::state::TaskSpec;
+use protocol::state::bounds::STANDARD_KEEP;
 use sdk::handler::exec;
 use sdk::handler::word::Word;
 use serde_json::json;
@@ -68,7 +68,7 @@ pub struct Args {
 
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let old = cluster.fetch(schedules::GET.at(&args.name)).await?;
-    note_short_keep(args.choices.options.keep, &frame.output);
+    note_short_keep(args.choices.task_options.keep, &frame.output);
     let cleared = CLEARABLE.iter().filter(|(flag, _)| args.clear.iter().any(|named| named == flag));
     let files = args.command_options.files.upload(Some(&args.name), cluster, &frame.output).await?;
     let request = ConfigureSchedule {
@@ -91,7 +91,7 @@ pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> 
     }
     // The response does not show the values of these flags, because they may be secrets. So they are confirmed
     // separately.
-    let has_headers = request.set.options.is_some_and(|options| !options.headers.is_empty());
+    let has_headers = request.set.options.is_some_and(|changed| !changed.headers.is_empty());
     let has_env = !args.command_options.env().is_empty();
     let given = [
         ("--payload", args.payload.is_some()),
@@ -121,29 +121,35 @@ impl Args {
             payload_text: self.payload.clone(),
             ..self.choices.settings()?
         };
-        let (options, has_command) = (&self.command_options, !self.command.is_empty());
-        let has_default_keep = old.options.as_ref().is_some_and(|it| it.keep_ms == millis(TaskSpec::new("", "").keep));
         // A schedule that begins to return files gets a longer retention period, unless the user has chosen one.
-        if !options.files.returned.is_empty() && old.returned.is_empty() && has_default_keep {
+        let begins_to_return_files = old.returned.is_empty() && !self.command_options.files.returned.is_empty();
+        if begins_to_return_files && has_default_retention(old) {
             set.options.get_or_insert_default().keep_ms.get_or_insert(millis(RETURNED_KEEP));
         }
+        self.add_command(&mut set, old, files)?;
+        Ok(set)
+    }
+
+    /// Adds the changes of the command, its directory, its environment and its files to `set`.
+    fn add_command(&self, set: &mut ScheduleSettings, old: &Schedule, files: CommandFiles) -> Result<(), Diagnostic> {
+        let (command_options, has_command) = (&self.command_options, !self.command.is_empty());
         // The variables of `--env`, and with `--export-all` also the variables of this process.
-        let env = options.whole_env(&self.choices.options.task()?.resources);
+        let env = command_options.whole_env(&self.choices.task_options.task()?.resources);
         // A schedule of another task type needs a complete new payload. One that already runs a command gets only the
         // parts that change.
         if has_command && old.kind != exec::KIND {
-            let knows_preferred_folder = true;
-            let payload = exec::ExecPayload { env, ..options.order(self.command.clone(), knows_preferred_folder)? };
-            let task = command_task(&files.add_to(payload), &Default::default());
+            // Preferred directories are older than this request, so a node that accepts the request knows them.
+            let base = command_options.base_payload(self.command.clone(), /* knows_preferred_folder */ true)?;
+            let task = command_task(&files.add_to(exec::ExecPayload { env, ..base }), &Default::default());
             (set.kind, set.payload) = (Some(task.kind), task.payload);
-        } else if has_command || *options != CommandOptions::default() {
-            let (command, folder) =
-                (Vec::from_iter(self.command.iter().cloned().map(Word)), options.named_directory()?);
+        } else if has_command || *command_options != CommandOptions::default() {
+            let command = Vec::from_iter(self.command.iter().cloned().map(Word));
+            let folder = command_options.named_directory()?;
             let mut parts = json!({ "command": command, "folder": folder, "env": env });
             files.add_to_json(&mut parts);
             set.exec = Some(to_raw_value(&parts).expect("it is JSON already"));
         }
-        Ok(set)
+        Ok(())
     }
 }
 
@@ -152,12 +158,12 @@ impl Choices {
     fn settings(&self) -> Result<ScheduleSettings, Diagnostic> {
         // Convert the flags as `schedule add` would, and then pick the settings out of the result.
         let NewSchedule { overlap, missed, task, on_failure, .. } =
-            self.schedule(self.options.task()?, &CommandOptions::default())?;
+            self.schedule(self.task_options.task()?, &CommandOptions::default())?;
         if task.start_at.is_some() {
             return Err(Diagnostic::new(Code::Usage, "--at cannot be used with a recurring schedule")
                 .hint("change the scheduled times with --cron"));
         }
-        let options = ChangedOptions {
+        let changed = ChangedOptions {
             retries: task.retries,
             timeout_ms: task.timeout_ms,
             backoff_ms: task.backoff_ms,
@@ -180,11 +186,15 @@ impl Choices {
             survive_outage_ms: task.survive_outage_ms,
             limits: task.limits,
             queue: task.queue,
-            resources: self.options.resources.amounts()?,
-            options: (options != ChangedOptions::default()).then_some(options),
+            resources: self.task_options.resources.amounts()?,
+            options: (changed != ChangedOptions::default()).then_some(changed),
             ..ScheduleSettings::default()
         })
     }
+}
+
+fn has_default_retention(schedule: &Schedule) -> bool {
+    schedule.options.as_ref().is_some_and(|stored| stored.keep_ms == millis(STANDARD_KEEP))
 }
 
 /// Removes the default of `schedule add` from the help of a flag.
