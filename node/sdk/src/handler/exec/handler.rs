@@ -169,15 +169,15 @@ impl ExecHandler {
     async fn run_command(
         &self,
         cx: &TaskCx,
-        mut exec: ExecPayload,
+        exec: ExecPayload,
         files: &ReportFiles,
         may_pass_on: bool,
     ) -> Result<Bytes, TaskError> {
         let input = exec.stdin()?;
-        let workspace = tokio::select! {
+        let (exec, workspace) = tokio::select! {
             biased;
-            workspace = self.workspaces.prepare(&mut exec, self.store.as_deref(), cx) => {
-                workspace.map_err(|error| decline_if_unprepared(self.with_node_name(error), may_pass_on))?
+            prepared = self.workspaces.prepare(exec, self.store.as_deref(), cx) => {
+                prepared.map_err(|error| decline_if_unprepared(self.with_node_name(error), may_pass_on))?
             }
             () = cx.cancelled() => return Err(TaskError::retry("stopped")),
         };

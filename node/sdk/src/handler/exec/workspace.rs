@@ -7,6 +7,9 @@
 //! description: `send` has the hashes of its uploads, and `returned` has the paths to return. An *archive* here is a
 //! tar file, and the *store* is the place in which this worker keeps outputs.
 //!
+//! Names that are links to one file on the client arrive as separate copies. A command that writes to one of these
+//! names therefore does not change the others, as it would in a local run, and `finish` warns about that.
+//!
 //! # Invariants
 //!
 //! * Each attempt has its own copy of the files, so a command that changes them affects no other attempt.
@@ -53,21 +56,21 @@ pub(super) struct Workspace {
 }
 
 impl Workspaces {
-    /// Creates the workspace of a command, with the files that it receives, and lets the command run there. Returns
-    /// `None` if it needs none.
+    /// Creates the workspace of a command, with the files that it receives. Returns the command to run, whose directory
+    /// is that workspace. A command that needs no workspace keeps its directory.
     pub(super) async fn prepare(
         &self,
-        exec: &mut ExecPayload,
+        mut exec: ExecPayload,
         store: Option<&OutputStore>,
         cx: &TaskCx,
-    ) -> Result<Option<Workspace>, TaskError> {
+    ) -> Result<(ExecPayload, Option<Workspace>), TaskError> {
         let mut names: HashMap<_, _> = exec.send.iter().cloned().zip(std::mem::take(&mut exec.send_names)).collect();
         // A retry of a job may have added uploads. They come last, so their files replace the earlier ones.
         let task_uploads = Vec::from_iter(cx.uploads.iter().map(|hash| hex(hash)));
         exec.send.retain(|hash| !task_uploads.contains(hash));
         exec.send.extend(task_uploads);
         if !exec.has_workspace() {
-            return Ok(None);
+            return Ok((exec, None));
         }
         let mut archives = Vec::new();
         for hash in &exec.send {
@@ -83,8 +86,7 @@ impl Workspaces {
             warn(&format!("the retry has sent `{name}`, which replaces none of the command's files"), cx).await;
         }
         let folder = Some(Word(workspace.contents.root.clone().into()));
-        *exec = ExecPayload { folder, ..std::mem::take(exec).without_directory() };
-        Ok(Some(workspace))
+        Ok((ExecPayload { folder, ..exec.without_directory() }, Some(workspace)))
     }
 
     fn create(&self, archives: Vec<NamedUpload>, returned: &[Word]) -> io::Result<Workspace> {
@@ -197,15 +199,18 @@ mod tests {
 
     #[test]
     fn only_a_lack_of_room_declines_a_command_and_is_reported() {
-        for (kind, decline, is_retryable) in [
-            (ErrorKind::StorageFull, Some(false), true),
-            (ErrorKind::NotADirectory, None, true),
-            (ErrorKind::InvalidData, None, false),
+        for (kind, is_declined, is_retryable) in [
+            (ErrorKind::StorageFull, true, true),
+            (ErrorKind::NotADirectory, false, true),
+            (ErrorKind::InvalidData, false, false),
         ] {
             let store = OutputStore::new(None);
             let error = failure(&kind.into(), Some(&store));
-            assert_eq!((error.decline(), error.is_retryable()), (decline, is_retryable));
-            assert_eq!(store.lacks_scratch_space(), decline.is_some());
+            // Without disk space, this node could not run the command even if it got the task again.
+            let could_run_here = false;
+            assert_eq!(error.decline(), is_declined.then_some(could_run_here));
+            assert_eq!(error.is_retryable(), is_retryable);
+            assert_eq!(store.lacks_scratch_space(), is_declined);
         }
     }
 }
