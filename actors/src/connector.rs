@@ -91,7 +91,7 @@ pub(crate) enum Message {
     /// Begins the next round of the plan, which counts time in rounds of `LinkPlan::ROUND`.
     NextRound,
     /// The role of this node in the log. Sent when the node is in a cluster, and after each change.
-    Part(Part),
+    LogRole(Part),
     /// Looks up the names of the join list at whose addresses no node answers.
     LookUp,
     /// The lookup of the name at this index of the join list is overdue.
@@ -192,9 +192,9 @@ impl Actor for Connector {
                 state.plan.next_round();
                 myself.send_after(LinkPlan::ROUND, || Message::NextRound);
             }
-            Message::Part(part) => {
+            Message::LogRole(role) => {
                 state.is_in_cluster = true;
-                state.plan.set_part(part);
+                state.plan.set_part(role);
             }
             Message::LookUp => {
                 state.look_up(&myself);

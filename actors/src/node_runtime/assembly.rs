@@ -16,7 +16,7 @@ use ractor::{Actor, ActorRef};
 use security::Tls;
 use tokio::sync::{mpsc, watch};
 
-use super::copy_check::{known, look_for_original, refuse_copy};
+use super::copy_check::{addresses_to_ask, look_for_original, refuse_copy};
 use super::settings::{Settings, StartError, Storage, Transport};
 use crate::actor_thread::Built;
 use crate::archive::{ArchiveHandle, ArchiveThread};
@@ -32,7 +32,8 @@ use crate::mailbox::MailboxSender;
 use crate::master::MasterActor;
 use crate::outbound::{LocalActors, Outbound};
 use crate::store::{
-    self, DiskStore, LogStore, MemoryStore, NoteFile, Noting, StoreError, StoreEvent, StoreHandle, StoreThread,
+    self, DiskStore, LogStore, MemoryStore, NoteFile, NoteWritingStore, StoreError, StoreEvent, StoreHandle,
+    StoreThread,
 };
 use crate::supervisor::{ShutdownFlag, Supervisor, child_name};
 use crate::task_history::{HistoryHandle, HistoryThread};
@@ -84,125 +85,57 @@ impl Built for ActorThreadParts {
     }
 }
 
-/// Starts a node, in these steps:
-///
-/// 1. Opens the store, and checks that this process may use its identity.
-/// 2. Opens the links, and starts the threads of the store, the task history and the archive.
-/// 3. Creates the state machines, and starts an actor for each under one supervisor.
-/// 4. Starts the async tasks that feed the actors, and sends each state machine its first input.
+/// The state machines of a node, before their actors start.
+struct StateMachines {
+    replica: Replica,
+    master: master::Mastership,
+    worker: worker::Workers,
+    client: client::Client,
+}
+
+/// Starts a node.
 pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Result<ActorThreadParts, StartError> {
-    let (store, durable) = open_store(&settings)?;
-    let token_worker = token_worker_id(&settings);
-    if let Some(expected) = token_worker.filter(|worker| *worker != durable.node) {
-        return Err(StartError::OtherWorker { found: durable.node, expected });
-    }
-    // After a recovery or a restore, this node is the only voter of the new cluster.
-    if settings.offer.never_votes && durable.is_new_successor() {
-        return Err(StartError::MustVote);
-    }
-    let (identity, has_secret) = (identity(&settings, &durable), token_worker.is_none());
+    // Step 1: open the store, and check that this process may use its identity.
+    let (log_store, durable) = open_store(&settings)?;
+    check_directory_fits(&settings, &durable)?;
+    let (node, incarnation, identity) = (durable.node, durable.incarnation, identity(&settings, &durable));
+    let has_secret = token_worker_id(&settings).is_none();
     let tls = match &settings.transport {
         Transport::Tcp { keyring: Some(keyring), .. } => Some(cluster::encryption(keyring.clone(), &identity)),
         Transport::Tcp { keyring: None, .. } | Transport::Memory { .. } => None,
     };
-    // The start fails if the other nodes know of another process with this identity, as on a copied data directory.
-    let known = known(&settings).await; // The addresses from the join list and from before the restart.
-    refuse_copy(&settings, &identity, tls.as_ref(), &known).await?;
+    let other_nodes = addresses_to_ask(&settings).await;
+    refuse_copy(&settings, &identity, tls.as_ref(), &other_nodes).await?;
     // The notes, small files beside the log, cannot be written earlier: until the store was open, the directory could
     // belong to another process.
     settings.notes.at_start.iter().try_for_each(NoteFile::write)?;
-    let store = Box::new(Noting { store, at_genesis: settings.notes.at_genesis.clone() });
-    let (node, incarnation) = (durable.node, durable.incarnation);
+    let store_with_notes = NoteWritingStore { store: log_store, at_genesis: settings.notes.at_genesis.clone() };
+
+    // Step 2: open the links, and start the threads of the store, the task history and the archive.
     // `workers` will have the list of the workers that have joined with a token. The links admit only these, and pass
     // their requests for certificates on to `admission`.
     let workers = watch::Sender::new(None);
     let (requests, credential_requests) = mpsc::channel(admission::REQUESTS_MAX);
     let (gate, known_workers) = (JoinGate { workers: workers.subscribe(), requests }, workers.subscribe());
     let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
-
     // The store's callback needs `Outbound`, which needs a handle to the store. So the callback gets it later.
     let outbound_slot = Arc::new(OnceLock::new());
-    let store = StoreThread::start(store, on_store(Arc::clone(&outbound_slot)))?;
-    let clock = settings.clock.clone();
-    let outbound = Outbound::new(node, incarnation, clock.clone(), Arc::clone(&links), Some(store.handle()));
+    let store_thread = StoreThread::start(Box::new(store_with_notes), on_store(Arc::clone(&outbound_slot)))?;
+    let outbound =
+        Outbound::new(node, incarnation, settings.clock.clone(), Arc::clone(&links), Some(store_thread.handle()));
     assert!(outbound_slot.set(outbound.clone()).is_ok(), "set once");
-    let data = match &settings.storage {
-        Storage::Folder(folder) => Some(folder.as_path()),
-        Storage::Memory => None,
-    };
+    let data = settings.storage.directory();
     let history = data.map(|data| HistoryThread::start(data, settings.history, outbound.clone(), fatal.clone()));
     let history = history.transpose()?.flatten();
     let archive = ArchiveThread::start(data, settings.archive, outbound.clone(), fatal.clone())?;
     let violations = Violations::new(data);
 
-    let now = clock.now();
-    let Settings {
-        cluster,
-        join,
-        is_join_recalled,
-        had_others,
-        voters,
-        profile,
-        mut offer,
-        gpu_ids,
-        replace_after,
-        cron,
-        compaction,
-        build,
-        ..
-    } = settings;
-    offer.build = Some(build.clone());
+    // Step 3: create the state machines, and start an actor for each under one supervisor.
     let mastership = watch::Sender::new(KnownMaster { cluster: durable.cluster(), ..KnownMaster::default() });
-    let is_idle = watch::Sender::new(false);
-    let is_ephemeral = matches!(settings.storage, Storage::Memory);
-    // A node that was in a cluster waits for that cluster and does not create one. But if the operator gives a new join
-    // list of several addresses, they may create a cluster if there is none.
-    let expects_existing_cluster = had_others && (join.len() <= 1 || is_join_recalled);
-    // True if the directory contains a damaged log that was set aside.
-    let has_damaged_log = matches!(&settings.storage, Storage::Folder(folder) if store::has_given_up(folder));
-    // `genesis` is missing if the store belongs to no cluster yet.
-    let has_lost_its_log = durable.genesis.is_none() && (expects_existing_cluster || has_damaged_log);
-    let mut replica = Replica::new(
-        replica::Config {
-            node,
-            profile,
-            name: cluster,
-            join: join.clone(),
-            voters,
-            seed: rand::random(),
-            cluster: ClusterId(rand::random()),
-            replace_after,
-            is_ephemeral,
-            compaction,
-            speaks: build.speaks,
-        },
-        durable,
-        now,
-    )
-    .with_cron(cron);
-    if offer.never_votes {
-        replica.never_vote();
-    }
-    if has_lost_its_log {
-        tracing::warn!(
-            target: "actors::host",
-            "this node was in a cluster and has no log: it waits for the other nodes, and creates no cluster while \
-             its data directory has a file `members` or `*.damaged-*`"
-        );
-    }
-    // Such a node must not bootstrap a cluster. Nor must a worker with a join token: its cluster exists, because that
-    // cluster has issued its certificate.
-    if has_lost_its_log || token_worker.is_some() {
-        replica.step(now, replica::Input::ClusterExists, &mut Effects::new());
-    }
+    let StateMachines { replica, master, worker, client } = state_machines(&settings, durable);
     // The channels and handles through which the actor of the replica publishes what it learns.
     let views =
         Views { mastership: mastership.clone(), links: Arc::clone(&links), fatal: fatal.clone(), workers, violations };
-    let master = master::Mastership::new(node, profile);
-    let worker = worker::Workers::new(worker::Config { node, incarnation, offer, gpu_ids, profile }, now);
-    let has_local_replica = true;
-    let client = client::Client::new(client_config(node, has_local_replica, profile, now));
-
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();
     let driver = MachineDriver::new(replica, outbound.clone())?;
@@ -211,7 +144,7 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         MailboxSender::spawn(ElectionActor::new(driver, views.clone(), history_feed, archive.handle.clone()), parent())
             .await;
     let master = MailboxSender::spawn(MasterActor::new(MachineDriver::new(master, outbound.clone())?), parent()).await;
-    let duty = watch::Sender::new(Duty::default());
+    let (is_idle, duty) = (watch::Sender::new(false), watch::Sender::new(Duty::default()));
     let driver = MachineDriver::new(worker, outbound.clone())?;
     let worker = WorkerActor { driver, executor, is_idle: is_idle.clone(), duty: duty.clone() };
     let worker = MailboxSender::spawn(worker, parent()).await;
@@ -223,40 +156,35 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         client: client.mailbox.clone(),
     });
     let (known_addresses, join_addresses) = watch::channel(JoinAddresses::default());
+    let join = settings.join.clone();
     let arguments =
         connector::Arguments { outbound: outbound.clone(), node, fatal: fatal.clone(), join, known_addresses };
-    let name = child_name(&supervisor, "connector");
-    let spawned = Actor::spawn_linked(Some(name), connector::Connector, arguments, parent()).await;
-    let (connector, _) = spawned.expect("the name is unique, and the start cannot fail");
-    tokio::spawn(
-        fatal.guard(
-            "the watch of this node's part",
-            report_role_to_connector(mastership.subscribe(), connector.clone()),
-        ),
-    );
+    let connector = start_connector(arguments, &supervisor).await;
+
+    // Step 4: start the async tasks that feed the actors, and send each state machine its first input.
+    let role_reports = report_role_to_connector(mastership.subscribe(), connector.clone());
+    tokio::spawn(fatal.guard("the watch of this node's role", role_reports));
     let kind = inbound::ProcessKind::Node(views);
     let inbound = inbound::run(node, inbox, outbound.clone(), Some(connector.clone()), kind);
     tokio::spawn(fatal.guard("the task that receives messages", inbound));
-    let search = look_for_original(identity, tls, known, Arc::clone(&links), fatal.clone());
+    let search = look_for_original(identity, tls, other_nodes, Arc::clone(&links), fatal.clone());
     tokio::spawn(fatal.guard("the search for a copy of this node", search));
     outbound.wake_all();
-
-    let address = links.address();
     if let Transport::Tcp { keyring: Some(keyring), .. } = &settings.transport {
         let admission = admission::run(credential_requests, known_workers, client.clone(), keyring.clone());
         tokio::spawn(fatal.guard("the admission of workers", admission));
     }
-    let timeout = profile.election_timeout;
+
     let parts = RuntimeParts {
         node,
         incarnation,
-        address,
+        address: links.address(),
         has_secret,
         outbound,
         history: history.as_ref().map(|history| history.handle(client.clone())),
         archive: archive.handle.clone(),
         client,
-        store: store.handle(),
+        store: store_thread.handle(),
         election,
         connector,
         join_addresses,
@@ -264,9 +192,9 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
         is_idle,
         duty,
         fatal,
-        timeout,
+        timeout: settings.profile.election_timeout,
     };
-    Ok(ActorThreadParts { parts, links, supervisor, store, history, archive })
+    Ok(ActorThreadParts { parts, links, supervisor, store: store_thread, history, archive })
 }
 
 /// Closes the links with a leave message, then stops the actors, then the store. In this order, nothing is acknowledged
@@ -320,6 +248,87 @@ fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), Store
     }
 }
 
+/// Returns an error if the data directory contradicts the node's credentials or settings.
+fn check_directory_fits(settings: &Settings, durable: &Durable) -> Result<(), StartError> {
+    if let Some(expected) = token_worker_id(settings).filter(|worker| *worker != durable.node) {
+        return Err(StartError::OtherWorker { found: durable.node, expected });
+    }
+    // After a recovery or a restore, this node is the only voter of the new cluster.
+    if settings.offer.never_votes && durable.is_new_successor() {
+        return Err(StartError::MustVote);
+    }
+    Ok(())
+}
+
+fn state_machines(settings: &Settings, durable: Durable) -> StateMachines {
+    let (node, incarnation, profile, now) = (durable.node, durable.incarnation, settings.profile, settings.clock.now());
+    let (mut offer, gpu_ids) = (settings.offer.clone(), settings.gpu_ids.clone());
+    offer.build = Some(settings.build.clone());
+    StateMachines {
+        replica: new_replica(settings, durable, now),
+        master: master::Mastership::new(node, profile),
+        worker: worker::Workers::new(worker::Config { node, incarnation, offer, gpu_ids, profile }, now),
+        client: client::Client::new(client_config(node, /* local_replica */ true, profile, now)),
+    }
+}
+
+fn new_replica(settings: &Settings, durable: Durable, now: Nanos) -> Replica {
+    let is_log_lost = has_lost_its_log(settings, &durable);
+    let config = replica::Config {
+        node: durable.node,
+        profile: settings.profile,
+        name: settings.cluster.clone(),
+        join: settings.join.clone(),
+        voters: settings.voters,
+        seed: rand::random(),
+        cluster: ClusterId(rand::random()),
+        replace_after: settings.replace_after,
+        is_ephemeral: matches!(settings.storage, Storage::Memory),
+        compaction: settings.compaction,
+        speaks: settings.build.speaks,
+    };
+    let mut replica = Replica::new(config, durable, now).with_cron(settings.cron);
+    if settings.offer.never_votes {
+        replica.never_vote();
+    }
+    if is_log_lost {
+        tracing::warn!(
+            target: "actors::host",
+            "this node was in a cluster and has no log: it waits for the other nodes, and creates no cluster while \
+             its data directory has a file `members` or `*.damaged-*`"
+        );
+    }
+    // Such a node must not bootstrap a cluster. Nor must a worker with a join token: its cluster exists, because that
+    // cluster has issued its certificate.
+    if is_log_lost || token_worker_id(settings).is_some() {
+        replica.step(now, replica::Input::ClusterExists, &mut Effects::new());
+    }
+    replica
+}
+
+/// Returns true if the store belongs to no cluster, although the data directory shows that this node was in one.
+fn has_lost_its_log(settings: &Settings, durable: &Durable) -> bool {
+    let has_damaged_log = settings.storage.directory().is_some_and(store::has_damaged_log);
+    durable.genesis.is_none() && (expects_former_cluster(settings) || has_damaged_log)
+}
+
+/// Returns true if this node knew other nodes before it restarted, and must wait for their cluster. It need not wait if
+/// the operator has given it a join list of several addresses, because these nodes may create a cluster together.
+fn expects_former_cluster(settings: &Settings) -> bool {
+    let is_given_several_addresses = settings.join.len() > 1 && !settings.is_join_recalled;
+    settings.had_others && !is_given_several_addresses
+}
+
+async fn start_connector(
+    arguments: connector::Arguments,
+    supervisor: &ActorRef<ShutdownFlag>,
+) -> ActorRef<connector::Message> {
+    let name = child_name(supervisor, "connector");
+    let spawned = Actor::spawn_linked(Some(name), connector::Connector, arguments, supervisor.get_cell()).await;
+    let (connector, _) = spawned.expect("the name is unique, and the start cannot fail");
+    connector
+}
+
 /// Returns the id of this node if it is a worker that has joined with a token. The id then follows from its key.
 fn token_worker_id(settings: &Settings) -> Option<NodeId> {
     match &settings.transport {
@@ -370,10 +379,10 @@ async fn report_role_to_connector(
     let mut last_sent = None;
     loop {
         let current = *mastership.borrow_and_update();
-        let part = (current.cluster != ClusterId::NONE).then_some(current.part);
-        if let Some(part) = part.filter(|_| part != last_sent) {
-            last_sent = Some(part);
-            if connector.cast(connector::Message::Part(part)).is_err() {
+        let role = (current.cluster != ClusterId::NONE).then_some(current.part);
+        if let Some(role) = role.filter(|_| role != last_sent) {
+            last_sent = Some(role);
+            if connector.cast(connector::Message::LogRole(role)).is_err() {
                 return;
             }
         }

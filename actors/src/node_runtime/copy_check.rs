@@ -1,7 +1,7 @@
 //! The search for another process with the identity of this node. If there is one, one of the two runs on a copy of the
 //! data directory, such as a cloned disk image.
 //!
-//! A starting node collects the addresses of other nodes (`known`), and asks them before it opens its links
+//! A starting node collects the addresses of other nodes (`addresses_to_ask`), and asks them before it opens its links
 //! (`refuse_copy`). It then keeps asking in the background until it has a link (`look_for_original`). The probe itself
 //! is in `links/cluster/copies.rs`.
 
@@ -20,7 +20,7 @@ use crate::links::{self, Links, cluster};
 
 /// Returns the addresses of other nodes, from the join list and from before the restart. Leaves out those to which this
 /// node must not connect.
-pub(super) async fn known(settings: &Settings) -> BTreeSet<SocketAddr> {
+pub(super) async fn addresses_to_ask(settings: &Settings) -> BTreeSet<SocketAddr> {
     let Transport::Tcp { insecure, keyring, .. } = &settings.transport else { return BTreeSet::new() };
     // A node without a directory has a new identity, so it cannot be a copy.
     if matches!(settings.storage, Storage::Memory) {

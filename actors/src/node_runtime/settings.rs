@@ -1,7 +1,7 @@
 //! The settings of a node, and the reasons why it may not start with them.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -77,6 +77,17 @@ pub enum Storage {
     Folder(PathBuf),
     /// Memory only. After a restart, the node has a new identity.
     Memory,
+}
+
+impl Storage {
+    /// Returns the data directory, if the node has one.
+    #[must_use]
+    pub fn directory(&self) -> Option<&Path> {
+        match self {
+            Self::Folder(directory) => Some(directory.as_path()),
+            Self::Memory => None,
+        }
+    }
 }
 
 /// The network between the nodes.

@@ -50,9 +50,9 @@ pub use error::StoreError;
 pub use inspect::{StoredLog, inspect};
 pub use memory::MemoryStore;
 pub use note::NoteFile;
-pub(crate) use note::Noting;
+pub(crate) use note::NoteWritingStore;
 pub use recovery::{Recovery, RecoveryError, complete_recovery};
-pub use repair::{Replaced, has_given_up, has_log, open_or_replace};
+pub use repair::{Replaced, has_damaged_log, has_log, open_or_replace};
 pub use restoration::{Restoration, RestoreError, restore};
 pub use thread::{StoreEvent, StoreHandle, StoreThread};
 

@@ -53,13 +53,13 @@ impl NoteFile {
 
 /// A wrapper around a store that writes the notes at the moment at which the node becomes part of a cluster. That is
 /// the commit that contains the cluster's genesis. The notes are durable before this commit is acknowledged.
-pub(crate) struct Noting {
+pub(crate) struct NoteWritingStore {
     pub(crate) store: Box<dyn LogStore>,
     /// The notes to write after that commit.
     pub(crate) at_genesis: Vec<NoteFile>,
 }
 
-impl LogStore for Noting {
+impl LogStore for NoteWritingStore {
     fn load(&mut self) -> Result<Durable, StoreError> {
         self.store.load()
     }

@@ -11,7 +11,7 @@
 //! * A log is never replaced if it may be the only copy. That is the log of the only voter. It is also a log whose
 //!   voters cannot be read, if no other voter is known.
 //! * A node that gave up its log never creates a cluster, not even after another restart. All nodes may have lost their
-//!   logs at the same time, and a new cluster would replace data that can still be saved. See [`has_given_up`].
+//!   logs at the same time, and a new cluster would replace data that can still be saved. See [`has_damaged_log`].
 //! * Only damage is handled in this way. If a disk fails, is full or cannot be reached, that may be temporary.
 
 use std::fmt;
@@ -71,9 +71,9 @@ pub fn open_or_replace(
     Ok((store, durable, Some(Replaced { node, damage, aside })))
 }
 
-/// Returns true if `directory` contains a log that was given up.
+/// Returns true if `directory` contains a damaged log that was set aside.
 #[must_use]
-pub fn has_given_up(directory: &Path) -> bool {
+pub fn has_damaged_log(directory: &Path) -> bool {
     let names = fs::read_dir(directory).into_iter().flatten().flatten().map(|entry| entry.file_name());
     names.into_iter().any(|name| name.to_string_lossy().contains(".damaged-"))
 }

@@ -6,7 +6,7 @@ use std::path::Path;
 use protocol::{Incarnation, NodeId};
 
 use super::super::journal_file::JournalFile;
-use super::super::{DiskStore, LogStore, StoreChange, StoreError, has_given_up, journal, open_or_replace, tables};
+use super::super::{DiskStore, LogStore, StoreChange, StoreError, has_damaged_log, journal, open_or_replace, tables};
 use super::thread::batch;
 
 #[test]
@@ -132,7 +132,7 @@ fn a_log_that_is_missing_beside_a_journal_in_use_is_not_replaced_by_an_empty_one
     assert_eq!(fs::read(file("tenure.journal")).unwrap(), journal, "it is left alone");
     let (_, durable, replaced) = open_or_replace(folder.path(), 0, true, || NodeId(9)).unwrap();
     assert_eq!((durable.node, replaced.unwrap().aside), (NodeId(9), file("tenure.journal.damaged-0")));
-    assert!(has_given_up(folder.path()));
+    assert!(has_damaged_log(folder.path()));
 }
 
 /// A node that stopped cleanly left nothing in the journal. A killed node may have left commits there.
@@ -199,7 +199,7 @@ fn files_of_later_versions_are_refused_and_left_as_they_are() {
         let error = open_or_replace(folder.path(), 0, true, || NodeId(8)).map(drop).unwrap_err();
         assert!(error.to_string().ends_with(words), "{error}");
         assert!(files() == before, "{error}: the files have changed");
-        assert!(!has_given_up(folder.path()));
+        assert!(!has_damaged_log(folder.path()));
     }
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use protocol::durable::{Ballot, Genesis, Persist};
 use protocol::{ClusterId, Incarnation, NodeId};
 
-use super::super::note::Noting;
+use super::super::note::NoteWritingStore;
 use super::super::{LogStore, MemoryStore, NoteFile, StoreChange, StoreError};
 use super::thread::batch;
 
@@ -27,7 +27,7 @@ fn the_notes_of_a_genesis_are_there_before_it_is_acknowledged() {
     let ballot = Ballot { round: 1, node: NodeId(7) };
     let genesis = Genesis { cluster: ClusterId(1), ballot, voters: vec![NodeId(7)], target: 1 };
     let accept = [StoreChange::Batch(Persist { seq: 2, genesis: Some(genesis), ..Persist::default() })];
-    let store = |path: &std::path::Path| Noting {
+    let store = |path: &std::path::Path| NoteWritingStore {
         store: Box::new(MemoryStore::new(NodeId(7), Incarnation(1))),
         at_genesis: vec![NoteFile { path: path.to_owned(), text: "photos\n".to_owned() }],
     };
