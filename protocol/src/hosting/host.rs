@@ -174,7 +174,7 @@ impl ActorHost {
                 let work = HostWork::Reply(id, storable(result));
                 self.unsent.push_back(HostReport { key: "".into(), fence, stamp: NO_STAMP, work });
             }
-            HostInput::Judged(number, verdicts) => {
+            HostInput::ReportVerdicts(number, verdicts) => {
                 for (id, is_accepted) in self.sent.remove(&number).into_iter().flatten().zip(verdicts) {
                     self.on_verdict(id, is_accepted);
                 }

@@ -1,8 +1,8 @@
 //! The inputs and orders of an [`ActorHost`](super::ActorHost).
 //!
-//! The host is the state machine that runs the durable actors or the singleton of one type on a node. It is a *member*
-//! of a set of shards, and each *grant* of a shard to it has a fence. It fetches the waiting messages of its actors
-//! from the cluster, has them handled, and *reports* the results to the log.
+//! The host is the state machine that runs the durable actors or the singleton of one type on a node. The host is a
+//! *member* of a set of shards, and each *grant* of a shard to the host has a fence. The host fetches the waiting
+//! messages of its actors from the cluster, has them handled, and *reports* the results to the log.
 //!
 //! The host's driver carries out each [`HostOrder`], and passes its result back as a [`HostInput`]. The module `host`
 //! explains batches, stamps and turns.
@@ -24,7 +24,8 @@ pub enum HostInput {
     Version(Version),
     /// The singleton with this fence has started. No message is taken before that, so a failed start loses none.
     Started(Fence),
-    /// The singleton can handle this many messages soon. It takes no more, because they would be lost with it.
+    /// The singleton can handle this many messages soon. The host takes no more than that from the mailbox, because
+    /// the messages that it has taken are lost if the singleton fails.
     Capacity(usize),
     /// The end of [`HostOrder::Run`].
     Ran {
@@ -32,14 +33,15 @@ pub enum HostInput {
         fence: Fence,
         /// The stamp of the batch.
         stamp: Revision,
-        /// The turns of a durable actor. `None` for a singleton.
+        /// The work to report for a durable actor: [`HostWork::Turns`] or [`HostWork::TurnsUnder`]. `None` for a
+        /// singleton.
         turns: Option<HostWork>,
     },
     /// The singleton with this fence has answered a call.
     Reply(Fence, MessageId, TurnResult),
-    /// The response to the [`HostOrder::Report`] with this number. It has one value for each report: true if the log
-    /// has accepted it.
-    Judged(u64, Vec<bool>),
+    /// The response to the [`HostOrder::Report`] with this number. The list has one verdict for each report of that
+    /// write, in order: true if the log has accepted the report.
+    ReportVerdicts(u64, Vec<bool>),
     /// The singleton with this fence has failed or is stopping itself. Further messages stay in the log for the next
     /// one.
     Ending(Fence),
@@ -56,7 +58,8 @@ pub enum HostOrder {
     Start(Fence),
     /// Runs a batch of a durable actor, or passes it to the singleton.
     Run(MessageBatch),
-    /// Writes reports, under this number.
+    /// Writes an operation that contains one or more reports to the log. The driver returns the number of this write in
+    /// [`HostInput::ReportVerdicts`].
     Report(u64, ActorOperation),
     /// Stops the singleton with this fence.
     Stop(Fence),

@@ -534,7 +534,7 @@ impl HostSession {
             }
             HostOrder::Report(number, operation) => {
                 let verdicts = self.request(CallWork::Write(Operation::Actors(operation)));
-                self.spawn(jobs, async move { Ok(HostInput::Judged(number, verdicts.await?)) });
+                self.spawn(jobs, async move { Ok(HostInput::ReportVerdicts(number, verdicts.await?)) });
             }
             HostOrder::Release(operation) => {
                 jobs.spawn(

@@ -167,7 +167,7 @@ impl World {
     }
 
     pub(super) fn on_verdicts(&mut self, id: MemberId, number: u64, answer: Answer) {
-        self.drive(id, [HostInput::Judged(number, answer.try_into().expect("reports are judged"))]);
+        self.drive(id, [HostInput::ReportVerdicts(number, answer.try_into().expect("reports are judged"))]);
     }
 
     fn on_holding(&mut self, id: MemberId, holding: &Holding) {

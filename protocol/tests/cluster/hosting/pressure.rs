@@ -171,7 +171,7 @@ impl Bank {
                 HostInput::Ran { fence, stamp, turns: Some(run.finish()) }
             }
             HostOrder::Report(number, ActorOperation { action, .. }) => {
-                HostInput::Judged(number, self.act(action).try_into().expect("verdicts"))
+                HostInput::ReportVerdicts(number, self.act(action).try_into().expect("verdicts"))
             }
             HostOrder::Release(operation) => return drop(self.change(session, operation.action)),
             HostOrder::Start(_) | HostOrder::Stop(_) => unreachable!("the bank is no singleton"),

@@ -95,7 +95,7 @@ impl Stage {
             HostOrder::Fetch(fetch) => self.fetch = Some(fetch),
             HostOrder::Report(number, operation) => {
                 let verdicts = self.act(operation.action).try_into().unwrap();
-                self.host.step(HostInput::Judged(number, verdicts));
+                self.host.step(HostInput::ReportVerdicts(number, verdicts));
             }
             HostOrder::Run(batch) => {
                 let (fence, stamp, mut run) = (
