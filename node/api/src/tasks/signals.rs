@@ -138,8 +138,8 @@ pub struct ResumeTask {
     /// A new input for the task. The stored steps are kept, unless `restart` is set.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub input: Option<String>,
-    /// True to run every step again with new step keys, without undoing anything. Use this for a task that has reached
-    /// the maximum number of steps.
+    /// True to run every step again, without undoing anything. The steps get new idempotency keys (`step_key`). Use
+    /// this for a task that has reached the maximum number of steps.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub restart: bool,
     /// A result with which to finish the task. No step is undone.
@@ -163,8 +163,9 @@ pub struct ResumedTask {
     pub schema: Schema,
     /// The id of the task, such as `t42`.
     pub task: String,
-    /// A warning about a `rerun`: the step keeps the undo task of its first run, or finished steps follow a wait and do
-    /// not run again for its next signal.
+    /// A warning about a `rerun`, in two cases. If the step has an undo task, it keeps the undo task of its first run.
+    /// If the step is a wait that has taken a queued signal, it takes the next signal, but the steps that have finished
+    /// after the wait do not run again.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
 }
