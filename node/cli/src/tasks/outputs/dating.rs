@@ -4,8 +4,8 @@
 //! result gets the time of its arrival, so it is newer than anything that was made from its previous version. That also
 //! makes it newer than a source that was edited while the command ran. `make` would then consider the result up to
 //! date, although it was built from the old source. So such sources are touched after the results have arrived. They
-//! keep their order among themselves. A rule may also depend on a directory, so a directory that has gained or lost an
-//! entry is touched too.
+//! keep their order among themselves. A rule of a makefile may also depend on a directory, so a directory that has
+//! gained or lost an entry is touched too.
 //!
 //! # Invariants
 //!
@@ -43,6 +43,8 @@ impl Dating {
     pub(super) fn add<'a>(&mut self, staging: &Staging, root: &Path, files: impl Iterator<Item = &'a StagedFile>) {
         self.trees.extend(staging.sent_trees().iter().cloned());
         self.newest_ns = self.newest_ns.max(staging.arrival_ns());
+        // `written` mainly saves reading: `touch_changed` also recognizes a result by its content, with `is_result`. A
+        // result that both have forgotten is touched like a source. No file's content depends on this.
         if self.written.len() >= NAMES_MAX {
             self.written.clear();
         }
@@ -69,18 +71,7 @@ impl Dating {
                 Err(error) => outcomes.push((tree.path().join("."), Err(error))),
             }
         }
-        let mut sources = BTreeSet::<(u64, PathBuf)>::new();
-        for file in changed.iter().filter(|file| file.modified_ns <= self.newest_ns) {
-            let path = root.join(&file.path);
-            let is_written = || version_of(&path).is_none_or(|version| self.written.contains(&version));
-            if path.is_dir() || !(is_written() || is_result(file)) {
-                // The time of `root` needs no change, because every fetch writes to that directory.
-                let directory = file.added_to.as_ref().filter(|name| !name.as_os_str().is_empty());
-                for name in [&file.path].into_iter().chain(directory) {
-                    sources.extend(self.rank_of(&root.join(name)).map(|rank| (rank, name.clone())));
-                }
-            }
-        }
+        let sources = self.sources_to_touch(root, &changed, is_result);
         let mut time_ns = self.newest_ns;
         for (_, name) in sources {
             let touched = resolve_inside(root, &root.join(&name)).and_then(|path| touch_after(&path, time_ns));
@@ -90,9 +81,38 @@ impl Dating {
         outcomes
     }
 
-    /// Returns the number by which a source is sorted for touching, which is usually its modification time. A directory
-    /// that has received results has lost its own time, and may be a target, so it comes first. Returns `None` if the
-    /// source is missing, or is already newer than the results.
+    /// Returns the sources among the changed files, and the directories to which they were added, each with its rank.
+    fn sources_to_touch(
+        &self,
+        root: &Path,
+        changed: &BTreeSet<ChangedFile>,
+        is_result: impl Fn(&ChangedFile) -> bool,
+    ) -> BTreeSet<(u64, PathBuf)> {
+        let is_source = |file: &ChangedFile| {
+            let path = root.join(&file.path);
+            path.is_dir() || (self.is_written_by_others(&path) && !is_result(file))
+        };
+        let mut sources = BTreeSet::new();
+        for file in changed.iter().filter(|file| file.modified_ns <= self.newest_ns && is_source(file)) {
+            // The time of `root` needs no change, because every fetch writes to that directory.
+            let directory = file.added_to.as_ref().filter(|name| !name.as_os_str().is_empty());
+            for name in [&file.path].into_iter().chain(directory) {
+                sources.extend(self.rank_of(&root.join(name)).map(|rank| (rank, name.clone())));
+            }
+        }
+        sources
+    }
+
+    /// Returns true if a file exists, and this process does not remember writing its present version.
+    fn is_written_by_others(&self, path: &Path) -> bool {
+        version_of(path).is_some_and(|version| !self.written.contains(&version))
+    }
+
+    /// Returns the number by which a source is sorted for touching, which is usually its modification time. Returns
+    /// `None` if the source is missing, or is already newer than the results.
+    ///
+    /// A directory that has received results has lost its own time. It comes first, because `make` may build it from
+    /// the other sources, and must then find it older than they are.
     fn rank_of(&self, path: &Path) -> Option<u64> {
         let version @ (_, _, time_ns) = version_of(path)?;
         (time_ns <= self.newest_ns).then(|| if self.written.contains(&version) { 0 } else { time_ns })
