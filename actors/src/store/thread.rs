@@ -422,7 +422,8 @@ impl StoreThreadState {
         for chunks_added in 0..CHUNKS_MAX {
             let Some(saving) = self.saving.front_mut() else { break };
             // Usually a commit gets one chunk, and only after the pause. A snapshot that lags behind the log gets more.
-            if !saving.lags_behind_log() && (chunks_added > 0 || !has_pause_ended) {
+            let is_chunk_due = saving.lags_behind_log() || (chunks_added == 0 && has_pause_ended);
+            if !is_chunk_due {
                 break;
             }
             let change = saving.next();

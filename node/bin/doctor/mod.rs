@@ -211,7 +211,8 @@ impl MachineMeasurements {
             .extend(self.certificates.unwrap_or_else(|| timed_out("secret", "secret and certificates", disk_remedy)));
         // If a node is already running, and the default directory neither exists nor was named, that node's directory
         // is elsewhere. The default directory is then not judged.
-        if !self.is_ephemeral && (self.has_folder || !is_node_running) {
+        let is_directory_elsewhere = is_node_running && !self.has_folder;
+        if !self.is_ephemeral && !is_directory_elsewhere {
             let folder = self.folder.map(|folder| folder.judge(is_node_running));
             let disk = self.disk.map(|disk| disk.judge(quota, profile));
             findings.extend(folder.unwrap_or_else(|| timed_out("data", "data folder", disk_remedy)));

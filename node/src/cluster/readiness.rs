@@ -212,7 +212,8 @@ fn vacancy(
     let is_eligible = !own.is_ephemeral || !roster.voters.is_disjoint(ephemeral);
     // The nodes that an operator has promoted (`preferred`) get the vacancies first. An `excluded` node must not vote.
     let may_fill_vacancy = is_eligible && !roster.excluded.contains(&own.node) && vacancies > roster.preferred.len();
-    if own.never_votes || (!is_preferred && !may_fill_vacancy) {
+    let may_become_voter = !own.never_votes && (is_preferred || may_fill_vacancy);
+    if !may_become_voter {
         return None;
     }
     let unready = Diagnostic::new(Code::NoQuorum, "this node may have to become a voter: not all voters are available");

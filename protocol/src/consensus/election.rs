@@ -213,10 +213,11 @@ impl Consensus {
     /// Starts the election if a quorum would vote for this node. A sticky node does not count its own pre-vote and
     /// never starts an election (F3). The same holds for a node that lacks a committed entry (E10).
     fn count_pre_votes(&mut self, effects: &mut Vec<Effect>) {
-        let may_not_stand = (self.is_sticky() && !is_on(Bug::BreaksOwnPromise)) || !self.is_electable(self.log.last());
-        let own_vote = (!may_not_stand).then_some(true);
+        let is_bound_by_promise = self.is_sticky() && !is_on(Bug::BreaksOwnPromise);
+        let may_stand = !is_bound_by_promise && self.is_electable(self.log.last());
+        let own_vote = may_stand.then_some(true);
         match self.tally(own_vote) {
-            VoteTally::Won if !may_not_stand => self.campaign(/* transfer */ false, effects),
+            VoteTally::Won if may_stand => self.campaign(/* transfer */ false, effects),
             VoteTally::Lost => self.role = Role::Follower,
             VoteTally::Won | VoteTally::Pending => {}
         }

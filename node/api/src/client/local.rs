@@ -48,8 +48,9 @@ impl LocalNodes {
                 read
             }
         };
-        // Prefer the Unix socket, within the two invariants of this module, if it admits this process.
-        if !credentials.has_token() && (self.is_default || !directions.needs_token) && admits(&directions, user) {
+        // These are the two invariants of this module.
+        let must_use_token = credentials.has_token() || (directions.needs_token && !self.is_default);
+        if !must_use_token && admits(&directions, user) {
             return Some(format!("{UNIX}{}", directions.socket.to_str()?));
         }
         // A node that listens at all addresses, such as `0.0.0.0`, is also reached at the loopback address.

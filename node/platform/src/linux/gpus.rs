@@ -24,8 +24,12 @@ pub(super) fn count() -> usize {
 /// files do not exist yet.
 pub(super) fn counts_all() -> bool {
     let exists = |path| Path::new(path).exists();
+    if OTHER_DRIVERS.into_iter().any(exists) {
+        return false;
+    }
     // NVIDIA's driver creates the files of its devices at their first use.
-    !OTHER_DRIVERS.into_iter().any(exists) && (!exists("/proc/driver/nvidia") || count() > 0)
+    let lacks_device_files = exists("/proc/driver/nvidia") && count() == 0;
+    !lacks_device_files
 }
 
 fn is_gpu(name: &str) -> bool {

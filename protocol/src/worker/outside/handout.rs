@@ -163,8 +163,8 @@ impl Handout {
     /// Ends the attempt, and hands it back to the master unless its loss counts as a failure.
     fn lose(&mut self, message: &str) -> Unreported {
         let may_have_started = !self.is_queued();
-        let goes_back =
-            !self.is_stopping && (!may_have_started || AttemptLoss::Program { tries: self.tries }.is_free());
+        let costs_a_retry = may_have_started && !AttemptLoss::Program { tries: self.tries }.is_free();
+        let goes_back = !self.is_stopping && !costs_a_retry;
         let hand_back = goes_back.then_some(Input::Lost { fence: self.fence, may_have_started });
         Unreported { hand_back, ..self.fail(message) }
     }

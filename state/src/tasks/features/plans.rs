@@ -410,13 +410,12 @@ impl Tasks {
         // Only a task that has had no attempt can still wait for its start or for other tasks.
         let may_wait =
             stage == Some(TaskStage::Pending) && !self.queues.returned().contains(&id) && !self.workflows.is_asleep(id);
-        let is_sound = stage.is_some_and(|stage| !stage.is_final())
-            && (may_wait || (conditions.start.is_none() && after.is_empty()))
-            && !self.plans.conditions.contains_key(&id)
-            && !self.permits.knows(id)
-            && !self.in_doubt.is_held(id)
-            && after.len() <= MAX_AFTER
-            && after.iter().all(|task| *task < id);
+        let is_unfinished = stage.is_some_and(|stage| !stage.is_final());
+        let waits = conditions.start.is_some() || !after.is_empty();
+        let is_held_already =
+            self.plans.conditions.contains_key(&id) || self.permits.knows(id) || self.in_doubt.is_held(id);
+        let has_valid_dependencies = after.len() <= MAX_AFTER && after.iter().all(|task| *task < id);
+        let is_sound = is_unfinished && (may_wait || !waits) && !is_held_already && has_valid_dependencies;
         if is_sound {
             self.add_plan(id, conditions, after);
         }
