@@ -30,7 +30,7 @@ use protocol::effects::Part;
 use protocol::replica::Compaction;
 use protocol::state::WorkerOffer;
 use protocol::version::Build;
-use protocol::{ClusterId, Profile};
+use protocol::{ClusterId, NodeId, Profile};
 use sdk::actors::host::{ActorHosts, Hosted};
 use sdk::client::Client;
 use sdk::error::StartError;
@@ -110,19 +110,11 @@ impl Node {
         Self::begin(plan).boxed()
     }
 
-    /// Starts the parts of a node in this order: the service threads and the executor; the credentials and the join
-    /// list from the data directory; the actors; gossip and the background checks; the file service; the client and the
-    /// hosts of the application's actors; and finally the ZooKeeper and HTTP servers.
+    /// Starts the parts of a node, each after the parts that it needs.
     async fn begin(mut plan: LaunchPlan) -> Result<Self, StartError> {
-        if platform::partition::is_possible() {
-            tracing::info!("a test can partition this node, because {} is set", platform::partition::VARIABLE);
-        }
-        if platform::conditions::are_possible() {
-            tracing::info!(
-                "a test can inject faults of this node's disk, because {} is set",
-                platform::conditions::VARIABLE
-            );
-        }
+        log_test_switches();
+
+        // Step 1: the service threads and the executor.
         let fatal = Fatal::default();
         let service_thread = ServiceThread::start(fatal.clone()).map_err(start_errors::thread)?;
         let file_thread = ServiceThread::named("tenure-files", fatal.clone()).map_err(start_errors::thread)?;
@@ -133,21 +125,17 @@ impl Node {
         let (attachments, attachment_requests) = SessionWatcher::new();
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
         let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
-        let log_directory = match &plan.storage {
-            Storage::Folder(directory) => Some(directory.join(spare::OUTPUT)),
-            Storage::Memory => None,
-        };
+        let directory = plan.storage.directory();
+        let log_directory = directory.map(|directory| directory.join(spare::OUTPUT));
         let task_logs = TaskLogs::start(log_directory, plan.task_logs, fatal.clone()).map_err(start_errors::thread)?;
         let handlers = handlers.attached(attachments);
         let handlers = handlers.relaying_to(Arc::clone(&http_workers), service_thread.handle().clone());
         let handlers = Arc::new(handlers.logging_to(task_logs.clone()));
-        if let Storage::Folder(directory) = &plan.storage {
+
+        // Step 2: the credentials and the join list, from the data directory.
+        if let Some(directory) = directory {
             actors::store::complete_recovery(directory).map_err(|error| start::node_runtime(error.into()))?;
         }
-        let directory = match &plan.storage {
-            Storage::Folder(directory) => Some(directory.as_path()),
-            Storage::Memory => None,
-        };
         let name_file = directory.map(NameFile::new);
         name_file.as_ref().map_or(Ok(()), |file| file.check(&plan.cluster)).map_err(StartError::new)?;
         // A node without the cluster's secret may be a worker that joins with a token.
@@ -170,6 +158,8 @@ impl Node {
         let known = member_file.as_ref().map_or_else(Vec::new, MemberFile::read);
         let startup_join_list = StartupJoinList::new(directory, JoinList { addresses: plan.join, voters: plan.voters });
         let JoinList { addresses: join, voters } = startup_join_list.list;
+
+        // Step 3: the actors.
         // Gossip must use the same port as the links, because other nodes expect it there. If the port is 0, one free
         // port is reserved for both, until membership binds it.
         let (listen, reserved) = if plan.listen.port() == 0 {
@@ -210,6 +200,8 @@ impl Node {
         let node_runtime = NodeRuntime::start(settings, handlers).await.map_err(start::node_runtime)?;
         let worker_feed = node_runtime.worker_feed();
         http_workers.connect(move |input| worker_feed.tell(input));
+
+        // Step 4: gossip and the background checks.
         let http = plan.http.as_ref().and_then(|http| http.listener.local_addr().ok());
         let link = node_runtime.address();
         let http = http.map(|http| address::advertised_http(http, plan.advertise_http, link));
@@ -285,6 +277,8 @@ impl Node {
                 restore_cluster_name(file, identity.cluster.clone(), node_runtime.mastership()),
             );
         }
+
+        // Step 5: the file service, and the checks of the disk, the links and the outputs.
         let (peers, mastership) = (peers_of(&node_runtime, &membership, plan.profile), node_runtime.mastership());
         let history = ClusterHistory::new(node_runtime.history(), peers.clone(), mastership.clone());
         let parts = Parts {
@@ -313,6 +307,8 @@ impl Node {
         service_thread.spawn("the check of the disk's speed and of the links", self_check.run());
         file_thread.spawn("the checks of the outputs", alarms::watch_files(files.clone(), alarm_sender));
         files_of_handlers.set(Arc::downgrade(&files)).expect("a node starts once");
+
+        // Step 6: the client, and the hosts of the application's actors.
         let local = LocalBackend::new(&node_runtime).watched(&node_runtime).reading(&files);
         let client = Client::new(Arc::new(local), plan.profile);
         client_of_handlers.set(client.clone()).expect("a node starts once");
@@ -321,20 +317,7 @@ impl Node {
             "the schedule ticker",
             schedule_ticker::run(client.clone(), identity.node, node_runtime.mastership()),
         );
-        match process_watch::WatchServer::open(identity.node) {
-            Ok(server) => service_thread.spawn("the watch of client processes", server.serve(client.clone())),
-            Err(_) if platform::is_portable() => {
-                tracing::info!(
-                    "only Linux can watch client processes: the session of a killed one ends when it expires"
-                )
-            }
-            Err(error) => {
-                tracing::warn!(
-                    %error,
-                    "cannot watch client processes on this machine: their sessions end only when they expire"
-                )
-            }
-        }
+        watch_client_processes(identity.node, &client, &service_thread);
         let is_leaving = AtomicBool::new(false);
         let (probe, mastership) = (node_runtime.probe(), node_runtime.mastership());
         let hosts = ActorHosts::start(&client, &identity.name, plan.hosted);
@@ -370,6 +353,8 @@ impl Node {
         let node: Arc<dyn NodeAccess> = inside.clone();
         service_thread.spawn("the report of a waiting node", waiting::log_until_ready(Arc::downgrade(&node)));
         service_thread.spawn("the reader of gossip", until_leaving(gossip, Arc::downgrade(&node), fatal.clone()));
+
+        // Step 7: the ZooKeeper and HTTP servers.
         let certificate = plan.keyring.clone().map(|keyring| (keyring, &plan.hosts));
         let zookeeper = plan
             .zookeeper
@@ -389,6 +374,35 @@ impl Node {
             _service_thread: service_thread,
             _file_thread: file_thread,
         })
+    }
+}
+
+/// Logs the environment variables that let a test inject faults into this node.
+fn log_test_switches() {
+    if platform::partition::is_possible() {
+        tracing::info!("a test can partition this node, because {} is set", platform::partition::VARIABLE);
+    }
+    if platform::conditions::are_possible() {
+        tracing::info!(
+            "a test can inject faults of this node's disk, because {} is set",
+            platform::conditions::VARIABLE
+        );
+    }
+}
+
+/// Starts the server that ends the session of a local client process when that process dies, or logs why it cannot.
+fn watch_client_processes(node: NodeId, client: &Client, service_thread: &ServiceThread) {
+    match process_watch::WatchServer::open(node) {
+        Ok(server) => service_thread.spawn("the watch of client processes", server.serve(client.clone())),
+        Err(_) if platform::is_portable() => {
+            tracing::info!("only Linux can watch client processes: the session of a killed one ends when it expires")
+        }
+        Err(error) => {
+            tracing::warn!(
+                %error,
+                "cannot watch client processes on this machine: their sessions end only when they expire"
+            )
+        }
     }
 }
 

@@ -114,14 +114,7 @@ pub(super) async fn run(
     let (mut ended, ..) = tokio::join!(run, watch, has_ended.run_until_cancelled(waits));
     running.note_exit(task.fence);
     if time_limit_exceeded.is_cancelled() {
-        let (attempt, message) = (task.attempt.clone(), format!("timed out after {limit:?}"));
-        ended = Err(FailAttempt {
-            attempt,
-            fence: task.fence,
-            message,
-            retry: Some(true),
-            ..ended.err().unwrap_or_default()
-        });
+        ended = Err(timed_out(task, limit, ended.err().unwrap_or_default()));
     }
     // A warning about the result is also printed in the worker's own output.
     if let Ok(CompleteAttempt { warning: Some(warning), .. }) = &ended {
@@ -157,6 +150,22 @@ pub(super) async fn run(
         link.output.note(format!("{}: is handed back: {STALLED}", task.attempt));
         return release(link, task.fence, STALLED).await;
     }
+    report_end(link, ended, outage, stop).await
+}
+
+/// Returns the failure of an attempt that has exceeded its time limit, with the details of its program's own failure.
+fn timed_out(task: &PolledTask, limit: Duration, own_failure: FailAttempt) -> FailAttempt {
+    let (attempt, message) = (task.attempt.clone(), format!("timed out after {limit:?}"));
+    FailAttempt { attempt, fence: task.fence, message, retry: Some(true), ..own_failure }
+}
+
+/// Reports the result or the failure of an attempt. `outage` is the longest outage that the attempt survives.
+async fn report_end(
+    link: &WorkerLink,
+    ended: Result<CompleteAttempt, FailAttempt>,
+    outage: Duration,
+    stop: &CancellationToken,
+) -> Result<(), Diagnostic> {
     // The report of an attempt that survives outages is retried for a long time. If the attempt is stopped meanwhile,
     // the worker gives the report up after one more lease period.
     let given_up = async {
