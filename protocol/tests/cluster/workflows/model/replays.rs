@@ -19,8 +19,9 @@ impl Task {
         if matches!(self.end, None | Some(TaskStage::Done)) {
             return replay;
         }
+        replay.restarts = self.restarts;
         if !self.steps.values().any(|step| step.has_undo) {
-            (replay.resumes, replay.restarts) = (self.resumes.or(Some(id)), self.restarts);
+            replay.resumes = self.resumes.or(Some(id));
         }
         let is_first = |name: &String| Some(name.as_str()) == from_step || self.steps[name].has_undo;
         let is_chosen = |name: &String| kept.contains(name) && self.stands(name);

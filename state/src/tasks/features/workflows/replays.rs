@@ -141,9 +141,10 @@ impl Tasks {
         if (has_undone_steps && self.version < Version::V10) || !stage.is_final() || stage == TaskStage::Done {
             return Options { has_steps: false, resumes: None, key_round: 0, ..options };
         }
-        // Both counters are part of the keys of the steps. They begin at zero again if the steps get new keys.
-        let Options { key_round, restarts, .. } =
-            if has_undone_steps { Options::new() } else { record.options.unpack() };
+        let Options { key_round, restarts, .. } = record.options.unpack();
+        let key_round = if has_undone_steps { 0 } else { key_round };
+        // The work of earlier rounds is final, so the replay stays in the last round even if that was undone.
+        let restarts = if has_undone_steps && self.version < Version::V11 { 0 } else { restarts };
         // The keys of the steps are derived from the task in `resumes`. Without it, they are derived from the new task,
         // so other systems do not mistake the repetition of undone work for a duplicate.
         let resumes = (!has_undone_steps).then(|| Box::new(Resumed::of(&record)));

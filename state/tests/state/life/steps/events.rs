@@ -86,7 +86,7 @@ fn races_rests_and_queues_go_on_in_a_restored_cluster() {
 }
 
 #[test]
-fn a_replay_keeps_the_queue_and_goes_on_with_the_round_unless_it_starts_afresh() {
+fn a_replay_keeps_the_queue_and_continues_the_round_even_after_an_undo() {
     for is_undone in [false, true] {
         let mut world = limited();
         let live = world.start();
@@ -102,7 +102,7 @@ fn a_replay_keeps_the_queue_and_goes_on_with_the_round_unless_it_starts_afresh()
         let replay = world.replay(id);
         world.reload();
         assert_eq!(world.input_of(replay), "newest");
-        assert_eq!(world.details(replay).definition.options.restarts, u32::from(!is_undone));
+        assert_eq!(world.details(replay).definition.options.restarts, 1);
         let live = world.grant_next(replay);
         let taken = ["a", "b"].map(|name| world.take_item(live, name));
         assert_eq!(taken, ["tea", "cups"].map(|item| Some(Bytes::from(item))));
