@@ -255,7 +255,18 @@ impl Laws {
             Command::Client { operation: Operation::Replay(it), .. } => (it.from_step.clone(), it.kept_steps.clone()),
             _ => (None, Vec::new()),
         };
-        Ok(task.replay(dead, (&records(state, dead), &records(state, id)), from_step.as_deref(), &kept))
+        let mut replay = task.replay(dead, (&records(state, dead), &records(state, id)), from_step.as_deref(), &kept);
+        if let Some(later) = replay.entity.as_deref().and_then(|key| self.last_of_key(key, state)) {
+            replay.learn_ids_of(&self.tasks[&later]);
+        }
+        Ok(replay)
+    }
+
+    /// Returns the last task that signals have started for a key, unless it has a replay.
+    fn last_of_key(&self, key: &str, state: &State) -> Option<TaskId> {
+        let mut recorded = self.tasks.iter().rev().filter(|(id, _)| state.task_stage(**id).is_some());
+        let (last, _) = recorded.find(|(_, task)| task.entity.as_deref() == Some(key))?;
+        details(state, *last).is_some_and(|it| it.replay.is_none()).then_some(*last)
     }
 
     /// Returns a new child. It is done immediately if, and only if, it continues a child that is done (W9).
@@ -279,14 +290,12 @@ impl Laws {
     fn start(&mut self, id: TaskId, command: &Command, state: &State) -> Task {
         let origin = details(state, id).and_then(|it| it.definition.options.origin).filter(|first| first.task == id);
         let Some(key) = origin.and_then(|first| first.once_key) else { return Task::default() };
-        let mut recorded = self.tasks.iter_mut().rev().filter(|(id, _)| state.task_stage(**id).is_some());
-        let last = recorded.find(|(_, task)| task.entity.as_ref() == Some(&key));
-        let previous = last.filter(|(id, _)| details(state, **id).is_some_and(|it| it.replay.is_none()));
+        let previous = self.last_of_key(&key, state).and_then(|last| self.tasks.get_mut(&last));
         let first = match command {
             Command::Client { operation: Operation::SignalWithStart(request), .. } => Some(&**request),
             _ => None,
         };
-        Task::started(key, previous.map(|(_, task)| task), first, state.time())
+        Task::started(key, previous, first, state.time())
     }
 
     /// Checks that the task in the answer has the key and the signal (W24).

@@ -55,6 +55,13 @@ impl Task {
         self.sent.iter().any(|signal| signal.name == name && signal.id == id)
     }
 
+    /// Adds the ids of another task's signals.
+    pub fn learn_ids_of(&mut self, other: &Self) {
+        let unknown = other.sent.iter().filter(|signal| !self.knows(&signal.name, &signal.id));
+        let taken = Vec::from_iter(unknown.map(Sent::as_taken));
+        self.sent.extend(taken);
+    }
+
     pub(super) fn send(&mut self, name: &str, id: &str, value: &Bytes, time: ClusterTime) -> Option<()> {
         if self.knows(name, id) {
             return Some(());

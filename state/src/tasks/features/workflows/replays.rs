@@ -212,6 +212,13 @@ impl Tasks {
             })
             .collect();
         self.workflows.inbox.copy(from, to, returned);
+        // The replay becomes the newest task of its key, so it must recognise the signals of the tasks in between.
+        if self.version >= Version::V11
+            && let Some(later) = self.later_task_of_key(from)
+        {
+            let held = self.workflows.steps_after(to, "").filter_map(|stored| stored.record.queued_as).collect();
+            self.workflows.inbox.merge_ids(later, to, &held);
+        }
     }
 
     /// Returns the steps that the replay of a task inherits, in their order.

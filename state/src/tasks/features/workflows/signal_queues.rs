@@ -15,7 +15,7 @@
 //! * The rows of a task are numbered. A signal gets the next number when it arrives, and moves to a new number when it
 //!   is taken. Its first number stays free, so that the signal can return to its old position.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -139,7 +139,11 @@ impl SignalQueues {
         let next = self.next_number(task);
         let signal = self.remove(task, number);
         self.insert(task, next, QueuedSignal { value: None, queued_as: Some(number), ..signal });
-        if self.usage(task).taken > KEPT_SIGNAL_IDS {
+        self.forget_old_ids(task);
+    }
+
+    fn forget_old_ids(&mut self, task: TaskId) {
+        while self.usage(task).taken > KEPT_SIGNAL_IDS {
             let &(_, oldest) = self.taken.get_next(&(task, 0)).expect("the load agrees with the index");
             self.remove(task, oldest);
         }
@@ -186,6 +190,26 @@ impl SignalQueues {
                 QueuedSignal { value: None, queued_as: None, ..self.rows[&(from, number)].clone() },
             );
         }
+    }
+
+    /// Lets a task that has its own rows also recognise duplicates of another task's signals. `held` has the first
+    /// numbers of the signals that its waits have taken.
+    pub(super) fn merge_ids(&mut self, from: TaskId, to: TaskId, held: &BTreeSet<u64>) {
+        for number in Vec::from_iter(self.numbers(from)) {
+            let signal = QueuedSignal { value: None, queued_as: None, ..self.rows[&(from, number)].clone() };
+            if !self.is_duplicate(to, &signal) {
+                self.push(to, signal);
+            }
+        }
+        // A held signal needs its row to return to the queue, so these rows must be the last to be forgotten.
+        for number in Vec::from_iter(self.numbers(to)) {
+            if self.rows[&(to, number)].queued_as.is_some_and(|first| held.contains(&first)) {
+                let next = self.next_number(to);
+                let signal = self.remove(to, number);
+                self.insert(to, next, signal);
+            }
+        }
+        self.forget_old_ids(to);
     }
 
     /// Returns the name of an untaken signal of a task.

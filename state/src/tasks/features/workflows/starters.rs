@@ -168,6 +168,16 @@ impl Tasks {
         self.newest_with_key(key).filter(is_own_origin)
     }
 
+    /// Returns the newest task of a dead task's key, if signals have started other tasks for that key since.
+    pub(super) fn later_task_of_key(&self, dead: TaskId) -> Option<TaskId> {
+        let record = self.records[&dead].record();
+        let key = record.key_of_work()?;
+        let newest = self.newest_with_key(key).filter(|task| *task != dead && self.stage(*task).is_some())?;
+        let has_starter = [dead, newest].iter().any(|task| self.workflows.starters.contains_key(task));
+        let is_started = has_starter || self.last_started(key).is_some();
+        (is_started && self.is_of_kind(newest, &record.spec().kind)).then_some(newest)
+    }
+
     /// Gives a replay the starter of its original.
     pub(super) fn pass_starter(&mut self, from: TaskId, to: TaskId) {
         if let Some(starter) = self.workflows.starters.get(&from).cloned() {

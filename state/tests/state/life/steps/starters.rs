@@ -71,3 +71,28 @@ fn the_signals_of_a_dead_task_are_still_reported_when_a_new_submission_supersede
     assert_eq!((world.details(dead).replay, world.details(next).queued_signals), (Some(next), 0));
     assert_eq!(reported(&world), [dead]);
 }
+
+#[test]
+fn a_replay_recognises_the_signals_of_the_later_tasks_of_its_key() {
+    let (mut world, spec) = (limited(), keyed(&task().kind));
+    let mut tasks = Vec::new();
+    for (signal, outcome) in [("1", failed("no", false)), ("2", done("")), ("3", done(""))] {
+        let (id, _) = only(send(&mut world, spec.clone(), signal));
+        let live = world.grant_next(id);
+        world.take_item(live, "next");
+        world.finish(id, live.1, outcome);
+        tasks.push(id);
+    }
+    let replay = world.replay(tasks[0]);
+    world.reload();
+    for signal in ["1", "2", "3"] {
+        assert_eq!(only(send(&mut world, spec.clone(), signal)), (replay, false));
+    }
+    assert_eq!(world.details(replay).queued_signals, 0);
+
+    let (_, fence) = world.grant_next(replay);
+    world.finish(replay, fence, failed("no", false));
+    let again = world.replay_from(replay, "next");
+    world.reload();
+    assert_eq!(world.details(again).queued_signals, 1, "the signal of an inherited wait can still return");
+}
