@@ -130,7 +130,7 @@ pub struct Step {
     /// The state of the step.
     pub state: StepState,
     /// False if no attempt has reached the step yet: a client has sent its signal or skipped it, it is a wait that was
-    /// withdrawn, or a replay will continue its children.
+    /// withdrawn, or a replay will continue its children or run its interrupted code again.
     pub is_reached: bool,
     /// The number of the last attempt that changed the step. It is 0 if no attempt has, for example after a replay.
     pub attempt: u32,

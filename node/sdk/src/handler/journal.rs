@@ -318,12 +318,15 @@ impl StepJournal {
     /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet. A step that
     /// followed a failure does not count once a replay has repeated the failed step with success.
     pub(crate) fn is_behind(&self) -> bool {
-        // A withdrawn wait has lost its beginning, but its `attempt` shows that an attempt has changed it.
-        let is_withdrawn = |step: &StepRecord| step.kind == StepKind::Signal && step.attempt > 0;
+        // A step that a replay or a remedy has reopened has lost its beginning, and so has a withdrawn wait. A signal or
+        // skip that a client has sent early differs from both: it has an outcome, and no attempt has changed it.
+        let was_reached = |step: &StepRecord| {
+            step.began.is_some() || step.outcome.is_none() || (step.kind == StepKind::Signal && step.attempt > 0)
+        };
         let facts = self.facts.lock();
         let is_bypassed =
             |step: &StepRecord| step.after_failure_of.as_ref().is_some_and(|failed| facts.succeeded.contains(failed));
-        facts.stored.values().any(|step| (step.began.is_some() || is_withdrawn(step)) && !is_bypassed(step))
+        facts.stored.values().any(|step| was_reached(step) && !is_bypassed(step))
     }
 
     /// Returns the stored step with this name, or counts a new one. Call this once for each name.

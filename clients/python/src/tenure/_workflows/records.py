@@ -93,6 +93,8 @@ class Records:
         self._reading, self._changing = threading.Lock(), threading.Lock()
         #: The steps that earlier attempts have reached, including the waits that they have withdrawn.
         self.earlier: list[Record] = []
+        #: The same steps, and the reopened ones, which an earlier attempt or the original of a replay has reached.
+        self._passed: list[Record] = []
         #: The earlier steps that had ended and that this attempt is still expected to reach, by their end numbers.
         self._expected: deque[tuple[int, str]] = deque()
         #: The end numbers that this attempt knows, which are the values of ``orders`` below.
@@ -140,6 +142,7 @@ class Records:
                 self.unreceived = frozenset(it["name"] for it in listed if it.get("is_unreceived"))
                 # A reopened step is stored as pending, but is not marked as reached.
                 self.reopened = {it["name"] for it in listed if not it["is_reached"] and it["state"] == "pending"}
+                self._passed = [*self.earlier, *(it for it in listed if it["name"] in self.reopened)]
                 # A withdrawn wait keeps its timeout (`until`), so a wait without one counts as opened by a remedy.
                 waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
                 self.discarded_waits = {it["name"] for it in waits if not it.get("until")}
@@ -197,7 +200,7 @@ class Records:
         A step that followed a failure does not count once a replay has repeated the failed step, and the function has
         ``received`` its success.
         """
-        failures = (it.get("after_failure_of") for it in self.earlier if it["name"] not in reached)
+        failures = (it.get("after_failure_of") for it in self._passed if it["name"] not in reached)
         return any(name is None or name not in received or not _has_succeeded(self.get(name)) for name in failures)
 
     def left_out(self, reached: Container[str]) -> list[Record]:

@@ -27,8 +27,7 @@ impl Task {
         let is_chosen = |name: &String| kept.contains(name) && self.stands(name);
         let leads_to_chosen = |name: &String| self.path.iter().skip_while(|it| *it != name).any(is_chosen);
         let stays = |name: &String| is_chosen(name) || (self.steps[name].is_patch && leads_to_chosen(name));
-        let is_repeated =
-            |name: &&String| (self.steps[*name].has_begun || self.steps[*name].former.is_some()) && !stays(name);
+        let is_repeated = |name: &&String| self.steps[*name].was_reached() && !stays(name);
         let repeated = Vec::from_iter(self.path.iter().skip_while(|name| !is_first(name)).filter(is_repeated).cloned());
         replay.sent.clone_from(&self.sent);
         repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[name]));
@@ -54,6 +53,9 @@ impl Task {
                 step.has_lent = true;
                 let former = Some(step.former.as_ref().unwrap_or(&step.children).clone());
                 replay.steps.insert(name, Step { former, ..Step::new(StepKind::Children, replay.path.len() as u32) });
+            } else if step.is_interrupted() && !step.has_undo {
+                replay.path.push(name.clone());
+                replay.steps.insert(name, Step::new(StepKind::Run, replay.path.len() as u32));
             }
         }
         let reached = Vec::from_iter(replay.path.iter().filter(|name| replay.steps[*name].has_begun).cloned());
@@ -82,6 +84,14 @@ impl Task {
 }
 
 impl Step {
+    fn was_reached(&self) -> bool {
+        self.has_begun || self.former.is_some() || self.is_interrupted()
+    }
+
+    fn is_interrupted(&self) -> bool {
+        self.kind == StepKind::Run && self.outcome.is_none()
+    }
+
     fn can_continue(&self) -> bool {
         self.kind == StepKind::Children && !self.has_undo && (self.former.is_some() || self.total.is_some())
     }

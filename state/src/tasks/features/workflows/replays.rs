@@ -18,7 +18,8 @@
 //! A race whose winner is repeated is decided again, so the timers that have lost it start again: see [`super::wins`].
 //!
 //! If some children of a step have no result, the replay *continues* that step with these *former children*: see
-//! [`super::former_children`].
+//! [`super::former_children`]. It inherits such a step, and a step whose code was interrupted, without an outcome and
+//! without a beginning. Workers then know that the task has taken the branch with that step when they decide a patch.
 //!
 //! The code reads these fields of a `StepRecord`. `began` is `None` for a signal that no attempt has reached yet.
 //! `position()` is the order in which attempts reached the steps, and `end_order` the order in which the steps ended.
@@ -64,7 +65,8 @@ impl Tasks {
     pub(in crate::tasks) fn check_first_step(&self, dead: TaskId, name: &str) -> Result<(), Refused> {
         let is_possible = self.version >= Version::V10 || !self.workflows.has_undoable_steps(dead);
         require(is_possible, RefusalCode::REPLAYED_UNDONE, dead.0)?;
-        let is_reached = self.workflows.step(dead, name).is_some_and(|stored| stored.record.was_reached());
+        let counts = |step: &StepRecord| step.began.is_some() || (self.version >= Version::V11 && step.was_reached());
+        let is_reached = self.workflows.step(dead, name).is_some_and(|stored| counts(&stored.record));
         require(is_reached, RefusalCode::REPLAYED_STEP, dead.0)
     }
 
@@ -194,7 +196,9 @@ impl Tasks {
         let blamed = steps.filter(|step| step.blamed_by == Some(dead.attempts) && is_failure(step));
         let Some(failed) = blamed.min_by_key(|step| (step.ended, step.end_order)) else { return };
         for StoredStep { record: step, .. } in inherited {
-            if step.position() > failed.position() && step.began >= failed.ended {
+            // A reopened step has lost its beginning, so this reads the step of the original.
+            let began = self.workflows.step(dead.id(), &step.name).and_then(|stored| stored.record.began);
+            if step.position() > failed.position() && began >= failed.ended {
                 step.after_failure_of.get_or_insert_with(|| failed.name.clone());
             }
         }
@@ -225,8 +229,8 @@ impl Tasks {
     ///
     /// This first drops the step that matches `is_first_repeated` and the later ones, except for those that are
     /// `also_kept`. Of the remaining steps, it keeps the values and the failures that decided a branch, and reopens the
-    /// steps whose children can be continued. Finally, it drops the timers that have lost to a repeated step, and the
-    /// signals whose waits were dropped.
+    /// interrupted steps and those whose children can be continued. Finally, it drops the timers that have lost to a
+    /// repeated step, and the signals whose waits were dropped.
     fn kept_steps(
         &self,
         dead: &Record,
@@ -267,11 +271,14 @@ impl Tasks {
         steps.retain_mut(|StoredStep { record: step, .. }| {
             let is_kept = is_kept(step);
             let former_children = self.children_to_continue(dead.id(), step).filter(|_| !is_kept);
-            if former_children.is_some() {
-                *step = step.reopened_as(StepKind::Children);
+            let is_interrupted = self.version >= Version::V11 && step.is_interrupted() && !step.has_undo;
+            let is_reopened = former_children.is_some() || is_interrupted;
+            if is_reopened {
+                let after_failure_of = step.after_failure_of.take();
+                *step = StepRecord { after_failure_of, ..step.reopened_as(step.kind) };
             }
             step.former_children = former_children;
-            is_kept || former_children.is_some()
+            is_kept || is_reopened
         });
         let ended = steps.iter().map(|stored| &stored.record).filter(|step| step.outcome.is_some());
         let ended = BTreeSet::from_iter(ended.map(|step| step.name.clone()));
@@ -310,7 +317,12 @@ impl Tasks {
 impl StepRecord {
     /// Returns true if an attempt of its task, or of a task that this one replays, has reached it.
     fn was_reached(&self) -> bool {
-        self.began.is_some() || self.former_children.is_some()
+        self.began.is_some() || self.former_children.is_some() || self.is_interrupted()
+    }
+
+    /// Returns true if its code has begun and has no outcome, so that it may have done its work.
+    fn is_interrupted(&self) -> bool {
+        self.kind == StepKind::Run && self.outcome.is_none()
     }
 }
 

@@ -226,3 +226,20 @@ fn a_replay_marks_the_steps_that_followed_the_failure_that_it_repeats() {
     let marks = Vec::from_iter(world.steps(replay).into_iter().map(|step| (step.name, step.after_failure_of)));
     assert_eq!(marks, [("open".to_owned(), None), ("notify".to_owned(), Some("lookup".to_owned()))]);
 }
+
+#[test]
+fn a_replay_reopens_an_interrupted_step_unless_it_starts_from_that_step() {
+    let mut world = limited();
+    let (mut id, fence) = world.start();
+    world.step(id, "charge", retrying(fence, 1, SECOND));
+    world.finish(id, fence, failed("no", false));
+    for _ in 0..2 {
+        id = world.replay(id);
+        world.reload();
+        assert_eq!(world.steps(id), [StepRecord::new("charge".into(), StepKind::Run, 1)]);
+        let (_, fence) = world.grant_next(id);
+        world.finish(id, fence, failed("no", false));
+    }
+    let replay = world.replay_from(id, "charge");
+    assert!(world.steps(replay).is_empty());
+}
