@@ -32,7 +32,7 @@ from ._submission.previews import preview
 from ._submission.released import describe as describe
 from ._submission.released import planned as planned
 from ._submission.released import running as running
-from ._submission.replays import warning_of_failed_undos, warning_of_repeats
+from ._submission.replays import warnings_before_replay
 from ._submission.signals import describe_signal
 from ._submission.unserved import Unserved
 from .attempts import Wait
@@ -129,14 +129,15 @@ class Task(Generic[R_co]):
         If steps were undone, the replay repeats the first of them and all later steps, with new idempotency keys. That
         includes finished steps without an undo task, such as a payout. Name those in ``keep_steps`` to keep their
         values. Before the replay, a :class:`RuntimeWarning` lists the ones that you have not named. Another one lists
-        the failed undo tasks of the task and of its descendants, which you should replay first.
+        the failed undo tasks of the task and of its descendants, which you should replay first. A third lists the
+        steps that keep their values, although they ran after a failure that the replay repeats.
+
+        If ``keep_steps`` names a ``map`` or a ``call`` with failed children, only those children run again.
         """
         kept = [keep_steps] if isinstance(keep_steps, str) else list(keep_steps)
         fields = changed_fields(changes, resources) | ({} if from_step is None else {"from_step": from_step})
         fields |= {"keep_steps": kept} if kept else {}
-        if warning := warning_of_repeats(self._http, self.id, [*kept, from_step]):
-            warnings.warn(warning, RuntimeWarning, stacklevel=2)
-        if warning := warning_of_failed_undos(self._http, self.id):
+        for warning in warnings_before_replay(self._http, self.id, kept, from_step):
             warnings.warn(warning, RuntimeWarning, stacklevel=2)
         response = self._http.send("POST", "/v1/tasks:replay", {"tasks": [self.id], **fields}, repeatable=True)
         [found] = response.json()["tasks"]

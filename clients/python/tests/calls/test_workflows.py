@@ -80,8 +80,30 @@ def sum_all() -> list[object]:
     return [one, plain, named]
 
 
+@tenure.task
+def charge_seat(account: str, seat: int) -> None:
+    if seat == 2:
+        print_receipt(account)
+    book(account, f"seat {seat}")
+
+
+@tenure.task
+def charge_seats(account: str, *, raises_cause: bool) -> None:
+    run = tenure.current()
+    if GATES[account].is_set() and run.patched("flat-rate"):
+        run.step("flat", book, account, "flat rate")
+        return
+    for outcome in run.map("seats", [charge_seat.with_args(account, seat) for seat in (1, 2)]):
+        if isinstance(outcome, tenure.ChildFailed):
+            run.step("alert", book, account, "alert")
+            raise outcome if raises_cause else tenure.Fatal("no paper")
+
+
 class Workflows(RealCluster):
-    functions = (mail_one_event, release_funds, transfer_funds, receipt_then_event, sum_down, sum_all)
+    functions = (
+        *(mail_one_event, release_funds, transfer_funds, receipt_then_event, sum_down, sum_all),
+        *(charge_seat, charge_seats),
+    )
 
     def failed(self, task: tenure.Task) -> tenure.Task:
         self.assertRaisesRegex(tenure.TaskFailed, "no paper", task.result, 60)
@@ -125,6 +147,15 @@ class Workflows(RealCluster):
             replay = asyncio.run(tenure.AsyncClient(self.client).replay(task, keep_steps=["payout", "fee"]))
             assert task.replay().id == replay.id
         assert replay.result(60) == "cy" and BOOKED["cy"] == ["hold", "payout", "fee", "release", "hold"]
+
+    def test_a_continued_map_stays_in_its_branch_and_its_kept_followers_are_named(self) -> None:
+        for account, kept in (("dee", ()), ("eve", ("seats",))):
+            task = self.failed(self.client.submit(charge_seats.with_args(account, raises_cause=not kept)))
+            GATES[account].set()
+            with self.assertWarnsRegex(RuntimeWarning, "outcome of `seats`, .*: `alert`;"):
+                replay = task.replay(keep_steps=kept)
+            replay.result(60)
+            assert BOOKED[account] == ["seat 1", "alert", "seat 2"]
 
     def test_a_child_restarts_with_a_new_input(self) -> None:
         with mock.patch("tenure._workflows.children.logging") as logging:

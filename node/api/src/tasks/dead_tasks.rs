@@ -5,7 +5,7 @@
 //! finished steps, so that these steps do not run again. If the undo task of a step has run, that step and the later
 //! steps do run again, except for later steps that the request lists in `keep_steps`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
 
 use serde::{Deserialize, Serialize};
@@ -60,11 +60,12 @@ pub struct WantedDeadTasks {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_step: Option<String>,
     /// For a replay only: finished steps that keep their values, although an earlier step was undone. If the request
-    /// lists a single task, each name must belong to a finished step without an undo task.
+    /// lists a single task, each name must belong to a finished step without an undo task. The name of a step with
+    /// children that have not all succeeded makes the replay continue those children.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_steps: Vec<String>,
-    /// For a replay only: true to replay nothing, and to return only `repeated_steps`, `kept_in_children` and
-    /// `failed_undos`.
+    /// For a replay only: true to replay nothing, and to return only `repeated_steps`, `kept_in_children`,
+    /// `kept_after_failures` and `failed_undos`.
     #[serde(default, skip_serializing_if = "Not::not")]
     pub preview: bool,
 }
@@ -95,6 +96,10 @@ pub struct ReplayedTasks {
     /// such as `import/read`. A path that ends with `*` stands for further steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_in_children: Vec<String>,
+    /// In a preview: the failed steps that the replays would run again or continue, each with the later steps that
+    /// would keep their values, although they may depend on the failure.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub kept_after_failures: BTreeMap<String, BTreeSet<String>>,
     /// In a preview: the undo tasks without a result, of the dead tasks and of their descendants. Replay them first.
     /// For the children of one step, at most 16 are listed.
     #[serde(skip_serializing_if = "Vec::is_empty")]

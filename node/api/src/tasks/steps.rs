@@ -517,6 +517,8 @@ impl Step {
     #[must_use]
     pub fn new(record: &StepRecord, calendar: &Calendar) -> Self {
         let date = |time: Option<ClusterTime>| calendar.date_of(time?).and_then(date_text);
+        let is_continued = record.outcome.is_none() || record.is_discarded_failure;
+        let if_continued = |paths: &[String]| if is_continued { paths.to_vec() } else { Vec::new() };
         let mut step = Self {
             name: record.name.clone(),
             kind: record.kind.into(),
@@ -547,8 +549,8 @@ impl Step {
             is_open_race: record.is_open_race,
             after_failure_of: record.after_failure_of.clone(),
             is_repeated_by_replay: record.is_repeated_by_replay,
-            repeated_in_children: record.repeated_in_children.clone(),
-            kept_in_children: record.kept_in_children.clone(),
+            repeated_in_children: if_continued(&record.repeated_in_children),
+            kept_in_children: if_continued(&record.kept_in_children),
             can_withdraw: record.can_withdraw,
             is_unreceived: record.is_unreceived,
             is_patch: record.is_patch,

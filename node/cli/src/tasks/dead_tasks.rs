@@ -74,7 +74,8 @@ pub struct ReplayArgs {
     /// Run this step and all later steps again, regardless of their stored outcomes
     #[arg(long, value_name = "STEP")]
     from_step: Option<String>,
-    /// Keep the value of this finished step, although an earlier step was undone. Can be repeated
+    /// Keep the value of this finished step, although an earlier step was undone. For a step with failed children, keep
+    /// the results so far and run only the other children again. Can be repeated
     #[arg(long, value_name = "STEP")]
     keep_step: Vec<String>,
     #[command(flatten)]

@@ -141,6 +141,9 @@ impl Client {
     /// step here if its work still stands, such as a payout. In the [steps](Self::steps) of a dead task, such steps
     /// have the flag [`is_repeated_by_replay`](protocol::state::StepRecord::is_repeated_by_replay).
     ///
+    /// If you name a step with failed children, only those children run again, even if the task has handled their
+    /// failure.
+    ///
     /// # Errors
     ///
     /// The same as for [`Self::replay_tasks`], and [`Error::Invalid`] if a task has not finished one of the steps, or

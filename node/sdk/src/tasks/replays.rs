@@ -9,8 +9,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use protocol::TaskId;
 use protocol::state::bounds::MAX_FORGOTTEN;
 use protocol::state::{
-    Operation, Query, Replay, ReplayChoice, Replayed, StepPage, StepQuery, StepRecord, Submitted, TaskChanges,
-    TaskDetails, TaskStage,
+    Operation, Query, Replay, ReplayChoice, Replayed, StepKind, StepOutcome, StepPage, StepQuery, StepRecord,
+    Submitted, TaskChanges, TaskDetails, TaskStage,
 };
 
 use super::submission;
@@ -73,6 +73,8 @@ pub struct Preview {
     pub repeated: BTreeMap<(String, bool), Vec<TaskId>>,
     /// The paths of the steps that do not run again, in descendants that ended without a result.
     pub kept_in_children: BTreeSet<String>,
+    /// The failed steps that run again, each with the later steps that keep their values all the same.
+    pub kept_after_failures: BTreeMap<String, BTreeSet<String>>,
     /// The undo tasks without a result, of the dead tasks and of their descendants. Each has the task and the name of
     /// the step that it undoes.
     pub failed_undos: BTreeMap<TaskId, (TaskId, String)>,
@@ -88,20 +90,46 @@ pub async fn preview(client: &Client, known: &[TaskDetails], wanted: &ReplaySett
         // The position of `from_step`. That step and all later ones run again because the operator asks for it.
         let rerun_from =
             steps.iter().find(|step| Some(&step.name) == wanted.from_step.as_ref()).map(StepRecord::position);
+        let is_before_rerun = |step: &StepRecord| rerun_from.is_none_or(|from| step.position() < from);
+        // The finished steps that the replay keeps although the operator has not named them.
+        let is_unnamed = |step: &StepRecord| is_before_rerun(step) && !wanted.kept_steps.contains(&step.name);
+        let staying = Vec::from_iter(steps.iter().filter(|step| keeps_its_work(step) && is_unnamed(step)));
         for step in &steps {
-            let is_kept = wanted.kept_steps.contains(&step.name);
+            let can_be_kept = step.kind != StepKind::Run || matches!(step.outcome, Some(StepOutcome::Value(_)));
+            let is_kept = can_be_kept && wanted.kept_steps.contains(&step.name);
+            let is_continued_by_name = is_kept && matches!(step.outcome, Some(StepOutcome::Joined { failed: 1.. }));
+            let runs_again = step.is_discarded_failure || is_continued_by_name;
             let mut repeat = |name: &String, is_in_child: bool| {
                 preview.repeated.entry((name.clone(), is_in_child)).or_default().push(dead.task);
             };
             if step.is_repeated_by_replay && !is_kept {
                 repeat(&step.name, false);
-            } else if is_kept || rerun_from.is_none_or(|from| step.position() < from) {
+            } else if (runs_again || step.outcome.is_none()) && (is_kept || is_before_rerun(step)) {
                 step.repeated_in_children.iter().for_each(|path| repeat(path, true));
                 preview.kept_in_children.extend(step.kept_in_children.iter().cloned());
+            }
+            for later in staying.iter().filter(|later| runs_again && follows(later, step)) {
+                preview.kept_after_failures.entry(step.name.clone()).or_default().insert(later.name.clone());
             }
         }
     }
     Ok(preview)
+}
+
+/// Returns true if a step has finished work that was not undone, and does not follow an undone step.
+fn keeps_its_work(step: &StepRecord) -> bool {
+    let has_finished_work = match step.outcome {
+        Some(StepOutcome::Value(_)) => step.kind == StepKind::Run && !step.is_patch,
+        Some(StepOutcome::Joined { failed }) => failed == 0,
+        _ => false,
+    };
+    has_finished_work && !step.has_undo && !step.is_repeated_by_replay
+}
+
+/// Returns true if a step has begun after a failure, in this task or in one that it replays.
+fn follows(step: &StepRecord, failed: &StepRecord) -> bool {
+    let is_later = step.position() > failed.position() && step.began >= failed.ended;
+    is_later || step.after_failure_of.as_ref() == Some(&failed.name)
 }
 
 /// Returns the undo tasks without a result that the steps of a task name, in the form of [`Preview::failed_undos`].

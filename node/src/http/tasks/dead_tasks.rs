@@ -63,7 +63,15 @@ async fn replay(
             (undo.id, undo.task, undo.step) = (id.to_string(), task.to_string(), step);
             undo
         }));
-        return Ok(ReplayedTasks { next, repeated_steps, kept_in_children, failed_undos, ..ReplayedTasks::default() });
+        let kept_after_failures = preview.kept_after_failures;
+        return Ok(ReplayedTasks {
+            next,
+            repeated_steps,
+            kept_in_children,
+            kept_after_failures,
+            failed_undos,
+            ..ReplayedTasks::default()
+        });
     }
     let keys = Vec::from_iter(dead.iter().map(|it| (it.task, it.definition.chosen_key().map(str::to_owned))));
     let results = state.answer(replays::replay(&client, dead, &wanted)).await?;

@@ -21,9 +21,9 @@ use super::{may_proceed, timeline};
 use crate::compat;
 use crate::shell::output::Output;
 
-/// Warns of the finished steps that these requests would run again although they were not undone, and of failed undo
-/// tasks. Also names the steps that failed child tasks keep. In a terminal, fails unless the operator agrees to the
-/// repetitions.
+/// Warns of the steps that these requests would run again although they were not undone, of the steps that they keep
+/// after a repeated failure, and of failed undo tasks. Also names the steps that failed child tasks keep. In a
+/// terminal, fails after a warning unless the operator agrees.
 pub(crate) async fn announce(
     cluster: &Cluster,
     requests: &[WantedDeadTasks],
@@ -32,7 +32,8 @@ pub(crate) async fn announce(
     for request in requests {
         check_kept_steps(cluster, request).await?;
     }
-    let CombinedPreview { repeated, kept_in_children, failed_undos } = preview(cluster, requests).await?;
+    let CombinedPreview { repeated, kept_in_children, kept_after_failures, failed_undos } =
+        preview(cluster, requests).await?;
     if !kept_in_children.is_empty() {
         output.note(note_on_kept_steps(&kept_in_children));
     }
@@ -57,11 +58,16 @@ pub(crate) async fn announce(
         output.warning(&format!("the same applies to {}", counted(more as u64, "further step")));
     }
     warn_of_failed_undos(&failed_undos, output);
-    if (repeated.is_empty() && failed_undos.is_empty()) || may_proceed("Run these steps again?").await {
+    for (failed, later) in kept_after_failures.iter().take(NAMED_STEPS_MAX) {
+        output.warning(&warning_of_kept_followers(failed, later));
+    }
+    let is_harmless = repeated.is_empty() && failed_undos.is_empty() && kept_after_failures.is_empty();
+    if is_harmless || may_proceed("Run these steps again?").await {
         return Ok(());
     }
     let hint = match failed_undos.first() {
         Some(FailedUndoTask { id, .. }) => format!("replay the undo tasks first, as in `tenure task replay {id}`"),
+        None if repeated.is_empty() => "to run kept steps again, name the first one with --from-step STEP".to_owned(),
         None => "name the steps to keep with --keep-step STEP".to_owned(),
     };
     Err(Diagnostic::new(Code::Usage, "no task was replayed").hint(hint))
@@ -106,17 +112,32 @@ struct CombinedPreview {
     repeated: BTreeMap<(String, bool), Vec<String>>,
     /// The steps of failed child tasks whose values the replay keeps.
     kept_in_children: BTreeSet<String>,
+    /// The failed steps that run again, each with the later steps that keep their values.
+    kept_after_failures: BTreeMap<String, BTreeSet<String>>,
     failed_undos: Vec<FailedUndoTask>,
 }
 
 fn note_on_kept_steps(paths: &BTreeSet<String>) -> String {
-    let named = Vec::from_iter(paths.iter().take(NAMED_STEPS_MAX).map(|path| format!("`{}`", path.escape_debug())));
-    let more = if paths.len() > named.len() { " and more" } else { "" };
     format!(
-        "the children that have not succeeded keep the values of {}{more}; to run children from the beginning, use \
+        "the children that have not succeeded keep the values of {}; to run children from the beginning, use \
          --from-step with the name of their map or call",
-        named.join(", ")
+        listed(paths)
     )
+}
+
+fn warning_of_kept_followers(failed: &str, later: &BTreeSet<String>) -> String {
+    format!(
+        "the replay may change the outcome of `{}`, but skips the steps that ran after its failure, even if their \
+         arguments change: {}; check that their names still stand for the same work, or repeat them with --from-step",
+        failed.escape_debug(),
+        listed(later)
+    )
+}
+
+fn listed(names: &BTreeSet<String>) -> String {
+    let named = Vec::from_iter(names.iter().take(NAMED_STEPS_MAX).map(|name| format!("`{}`", name.escape_debug())));
+    let more = if names.len() > named.len() { " and more" } else { "" };
+    named.join(", ") + more
 }
 
 /// Asks the cluster which steps the replays would repeat, without replaying anything. An old node refuses such a
@@ -134,6 +155,9 @@ async fn preview(cluster: &Cluster, requests: &[WantedDeadTasks]) -> Result<Comb
                 preview.repeated.entry((name, is_in_child)).or_default().extend(tasks);
             }
             preview.kept_in_children.extend(part.kept_in_children);
+            for (failed, later) in part.kept_after_failures {
+                preview.kept_after_failures.entry(failed).or_default().extend(later);
+            }
             preview.failed_undos.extend(part.failed_undos);
             let Some(next) = part.next else { break };
             request.after = Some(next);
@@ -159,9 +183,11 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
     if let Some(kept) = last_setback(&inherited) {
         let name = kept.name.escape_debug();
         let outcome = if kept.state == StepState::Elapsed { "timeout" } else { "failure" };
+        let for_children =
+            if kept.children.is_some() { ", or `--keep-step STEP` to run only the failed children again" } else { "" };
         output.note(format!(
             "{replay} keeps the {outcome} of `{name}`, because later steps have followed; if the task fails again, use \
-             `tenure task replay {replay} --from-step STEP`"
+             `tenure task replay {replay} --from-step STEP`{for_children}"
         ));
     }
 }

@@ -33,7 +33,8 @@ impl Task {
         repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[name]));
         let keeps_outcome = |name: &&String| {
             let is_built_on = self.steps[*name].is_taken_over || self.is_followed(name, records);
-            self.steps[*name].is_kept(is_built_on && !self.blamed.contains(*name))
+            let is_continued = kept.contains(*name) && self.steps[*name].can_continue();
+            self.steps[*name].is_kept(is_built_on && !self.blamed.contains(*name) && !is_continued)
         };
         let staying = self.path.iter().filter(|name| !repeated.contains(name));
         let ended = Vec::from_iter(staying.filter(keeps_outcome).cloned());

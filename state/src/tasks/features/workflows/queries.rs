@@ -71,7 +71,8 @@ impl Tasks {
         query.check()?;
         self.stage(query.task).ok_or(Refused::NotFound)?;
         let is_repeated = self.repeated_by_replay(query.task);
-        let (last_reached, continued) = (self.workflows.last_reached(query.task), self.continued_by_replay(query.task));
+        let (last_reached, has_failed) = (self.workflows.last_reached(query.task), self.has_failed(query.task));
+        let discarded_failures = self.failures_discarded_by_replay(query.task);
         // For a task that has failed, the response also previews what its replay would repeat or keep. The budget
         // bounds the number of children and steps that this preview visits.
         let budget = Cell::new(PREVIEW_BUDGET);
@@ -79,10 +80,11 @@ impl Tasks {
         let view = |stored: &Arc<StoredStep>| {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
             record.is_repeated_by_replay = is_repeated(&stored.record);
+            record.is_discarded_failure = discarded_failures.contains(&record.name);
             record.is_unreceived = record.can_withdraw
                 && record.is_unreceived_at(last_reached, self.records[&query.task].record().attempts);
             record.failed_undos_in_children = failed_undos.get(record.name.as_str()).cloned().unwrap_or_default();
-            if let Some(&job) = continued.get(&record.name) {
+            if has_failed && let Some((job, _)) = self.children_to_continue(query.task, &stored.record) {
                 let mut left = budget.get();
                 self.preview_children(job, &stored.record.name, &mut left, &mut record);
                 budget.set(left);

@@ -123,7 +123,7 @@ numbered! {
         /// In a replay, until all its children are submitted: the job with the former children that they continue, and
         /// the parent of those former children.
         35, V11 => pub former_children: Option<(JobId, TaskId)>,
-        /// The paths of finished steps of its descendants that a replay runs again although it continues this step,
+        /// The paths of finished steps of its descendants that a replay runs again if it continues this step,
         /// such as `seller/payout`. A path that ends with `*` stands for further ones. Only in the response to a query.
         36, V11 => pub repeated_in_children: Vec<String>,
         /// The paths of the finished steps that a replay keeps in the descendants that it continues, in the same form.
@@ -143,6 +143,9 @@ numbered! {
         /// If a replay has inherited it: the step after whose failure it began, provided that the replay repeats that
         /// step. Once that step succeeds, the handler may never reach this one.
         43, V11 => pub after_failure_of: Option<String>,
+        /// True if it has ended with an error, a timeout or failed children, and a replay discards that outcome even if
+        /// it names no step. Only in the response to a query about a task that has ended.
+        44, V11 => pub is_discarded_failure: bool,
     }
 }
 

@@ -96,6 +96,21 @@ impl Tasks {
         steps.filter_map(|StoredStep { record, .. }| Some((record.name, record.former_children?.0))).collect()
     }
 
+    /// Returns the names of the failed steps of a task whose outcomes its replay does not inherit.
+    pub(super) fn failures_discarded_by_replay(&self, task: TaskId) -> BTreeSet<String> {
+        if self.version < Version::V11 || !self.workflows.has_steps(task) || !self.has_failed(task) {
+            return BTreeSet::new();
+        }
+        let failures = self.workflows.steps_after(task, "").filter(|stored| stored.record.is_failure());
+        let mut names = BTreeSet::from_iter(failures.map(|stored| stored.record.name.clone()));
+        for StoredStep { record, .. } in self.kept_steps(&self.records[&task].record(), |_| false, &[]) {
+            if record.outcome.is_some() {
+                names.remove(&record.name);
+            }
+        }
+        names
+    }
+
     /// Returns a predicate for the steps of a task whose work was not undone, but which its replay runs again.
     pub(super) fn repeated_by_replay(&self, task: TaskId) -> impl Fn(&StepRecord) -> bool {
         let has_failed = self.has_failed(task);
@@ -153,7 +168,7 @@ impl Tasks {
         let is_first_repeated =
             |step: &StepRecord| Some(&step.name) == first_step.as_ref() || (has_undone_steps && step.has_undo);
         let mut steps = self.kept_steps(&record, is_first_repeated, &also_kept);
-        self.mark_steps_after_failure(&record, &mut steps);
+        self.mark_steps_after_failure(&record, &also_kept, &mut steps);
         let (has_steps, attempts) = (!steps.is_empty() || restarts > 0, record.attempts);
         // The inherited steps are numbered from 1 again, so the positions that they refer to are converted, too.
         let positions = Vec::from_iter(steps.iter().map(|stored| stored.record.position()));
@@ -180,21 +195,19 @@ impl Tasks {
         Options { has_steps, resumes, key_round, restarts, ..options }
     }
 
-    /// Marks the inherited steps that began after a failure that the last attempt has blamed, such as the steps of an
-    /// `except` block. They keep their outcomes, so that their work is not done twice. But they do not show how far the
-    /// task has come on the path that it takes if the failed step succeeds.
-    fn mark_steps_after_failure(&self, dead: &Record, inherited: &mut [StoredStep]) {
+    /// Marks the inherited steps that began after a failure that the last attempt has blamed, or after failed children
+    /// that the operator continues, such as the steps of an `except` block. They keep their outcomes, so that their
+    /// work is not done twice. But they do not show how far the task has come on the path that it takes if the failed
+    /// step succeeds.
+    fn mark_steps_after_failure(&self, dead: &Record, also_kept: &[String], inherited: &mut [StoredStep]) {
         if self.version < Version::V11 {
             return;
         }
-        let is_failure = |step: &StepRecord| match step.outcome {
-            Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) => true,
-            Some(StepOutcome::Elapsed) => step.kind != StepKind::Sleep,
-            _ => false,
-        };
+        let is_named = |step: &StepRecord| step.kind == StepKind::Children && also_kept.contains(&step.name);
         let steps = self.workflows.steps_after(dead.id(), "").map(|stored| &stored.record);
-        let blamed = steps.filter(|step| step.blamed_by == Some(dead.attempts) && is_failure(step));
-        let Some(failed) = blamed.min_by_key(|step| (step.ended, step.end_order)) else { return };
+        let repeated =
+            steps.filter(|step| step.is_failure() && (step.blamed_by == Some(dead.attempts) || is_named(step)));
+        let Some(failed) = repeated.min_by_key(|step| (step.ended, step.end_order)) else { return };
         for StoredStep { record: step, .. } in inherited {
             // A reopened step has lost its beginning, so this reads the step of the original.
             let began = self.workflows.step(dead.id(), &step.name).and_then(|stored| stored.record.began);
@@ -261,9 +274,11 @@ impl Tasks {
             (None, _) => false,
             (Some(StepOutcome::Value(_)), _) => true,
             // A step that has waited for children stays if all have succeeded, or if the task has acted on their
-            // failure. Children that were only stopped because the task ended do not count as such a failure.
+            // failure. Children that were only stopped because the task ended do not count as such a failure. The
+            // operator can name the step to continue its children all the same.
             (Some(StepOutcome::Joined { failed }), Some(StepChildren { job, .. })) => {
-                let is_whole = || *failed == 0 || (is_decision(step) && !self.jobs.is_cut_short(*job));
+                let is_named = also_kept.contains(&step.name) && self.children_to_continue(dead.id(), step).is_some();
+                let is_whole = || *failed == 0 || (is_decision(step) && !is_named && !self.jobs.is_cut_short(*job));
                 self.jobs.owner(*job) == Some(dead.id()) && is_whole()
             }
             _ => step.kind == StepKind::Sleep || is_decision(step),
@@ -318,6 +333,15 @@ impl StepRecord {
     /// Returns true if an attempt of its task, or of a task that this one replays, has reached it.
     fn was_reached(&self) -> bool {
         self.began.is_some() || self.former_children.is_some() || self.is_interrupted()
+    }
+
+    /// Returns true if it has ended with an error, a timeout or failed children.
+    fn is_failure(&self) -> bool {
+        match self.outcome {
+            Some(StepOutcome::Error(_) | StepOutcome::Joined { failed: 1.. }) => true,
+            Some(StepOutcome::Elapsed) => self.kind != StepKind::Sleep,
+            _ => false,
+        }
     }
 
     /// Returns true if its code has begun and has no outcome, so that it may have done its work.

@@ -172,7 +172,7 @@ impl Tasks {
     pub(super) fn later_task_of_key(&self, dead: TaskId) -> Option<TaskId> {
         let record = self.records[&dead].record();
         let key = record.key_of_work()?;
-        let newest = self.newest_with_key(key).filter(|task| *task != dead && self.stage(*task).is_some())?;
+        let newest = self.newest_with_key(key).filter(|task| *task != dead)?;
         let has_starter = [dead, newest].iter().any(|task| self.workflows.starters.contains_key(task));
         let is_started = has_starter || self.last_started(key).is_some();
         (is_started && self.is_of_kind(newest, &record.spec().kind)).then_some(newest)

@@ -152,3 +152,27 @@ fn the_failed_undo_task_of_a_descendant_is_named_until_its_replay_is_done() {
     world.end(replay, done(""));
     assert_eq!(named(&world), []);
 }
+
+#[test]
+fn failed_children_that_the_task_has_handled_continue_only_if_the_replay_names_their_step() {
+    let mut world = limited();
+    let live @ (dead, fence) = world.start();
+    let children = world.pack(live, (2, 1), &["tea", "pot"]);
+    world.end(children[0], done("packed"));
+    world.end(children[1], failed("no", false));
+    world.store(live, "alert");
+    world.finish(dead, fence, failed("no", false));
+    assert!(!world.steps(dead)[0].is_discarded_failure);
+    let second = world.replay(dead);
+    world.end(second, failed("no", false));
+
+    let mut request = state::Replay::new(vec![second], [task().kind].into(), state::ReplayChoice::Named);
+    request.kept_steps.push("pack".into());
+    world.client(Operation::Replay(Box::new(request)));
+    let third = world.submitted()[0];
+    world.reload();
+    assert_eq!(world.steps(third)[1].after_failure_of.as_deref(), Some("pack"));
+    let live = world.grant_next(third);
+    let children = world.pack(live, (2, 1), &["tea", "pot"]);
+    assert_eq!(world.stages(&children), [TaskStage::Done, TaskStage::Pending]);
+}

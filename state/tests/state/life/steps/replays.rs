@@ -221,6 +221,7 @@ fn a_replay_marks_the_steps_that_followed_the_failure_that_it_repeats() {
     world.store(live, "notify");
     world.step(id, "lookup", StepAction::Blame { fence });
     world.finish(id, fence, failed("no", false));
+    assert_eq!(Vec::from_iter(world.steps(id).iter().map(|step| step.is_discarded_failure)), [false, true, false]);
     let replay = world.replay(id);
     world.reload();
     let marks = Vec::from_iter(world.steps(replay).into_iter().map(|step| (step.name, step.after_failure_of)));
