@@ -89,7 +89,7 @@ pub struct ReplayedTasks {
     /// in particular the replays themselves.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub before: Option<String>,
-    /// In a preview: the finished steps that the replays would run again, although they were not undone.
+    /// In a preview: the finished or interrupted steps that the replays would run again, although they were not undone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeated_steps: Vec<RepeatedStep>,
     /// In a preview: the finished steps whose values the replays would keep in children that have not succeeded, as paths
@@ -120,7 +120,7 @@ pub struct FailedUndoTask {
     pub step: String,
 }
 
-/// A finished step that a replay runs again with a new idempotency key, because an earlier step was undone.
+/// A finished or interrupted step that a replay runs again with a new idempotency key, because another step was undone.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(test, derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -128,7 +128,7 @@ pub struct FailedUndoTask {
 pub struct RepeatedStep {
     /// The name of the step.
     pub name: String,
-    /// The ids of the dead tasks that have finished it.
+    /// The ids of the dead tasks that have run it.
     pub tasks: Vec<String>,
     /// True if it is the step of a descendant, which `keep_steps` cannot name. `name` is then its path, as in the
     /// `repeated_in_children` of a step.

@@ -212,8 +212,9 @@ pub struct Step {
     /// handler may never reach this one, so it does not show that the task has passed a patch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after_failure_of: Option<String>,
-    /// True if the step has finished and was not undone, but a replay of the task would run it again, because an earlier
-    /// step was undone. To prevent that, list the step in the replay's `keep_steps`.
+    /// True if the step has finished or was interrupted, and was not undone, but a replay of the task would run it again
+    /// with a new idempotency key, because another step was undone. To prevent that for a finished step, list it in the
+    /// replay's `keep_steps`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_repeated_by_replay: bool,
     /// If a replay continues the children of the step: the finished steps of those children and their descendants that

@@ -48,10 +48,10 @@ pub(crate) async fn announce(
             "it follows an undone step of a child, so its code runs again with a new idempotency key"
         } else {
             "code runs again with a new idempotency key, and a signal that was not queued must be sent again; to keep its \
-             value instead, use --keep-step"
+             value instead, use --keep-step, and if it has none, first check whether its work was done"
         };
         output.warning(&format!(
-            "the step `{name}` of {first}{others} has finished and was not undone, but the replay repeats it: {consequence}"
+            "the step `{name}` of {first}{others} has run and was not undone, but the replay repeats it: {consequence}"
         ));
     }
     if let Some(more @ 1..) = repeated.len().checked_sub(NAMED_STEPS_MAX) {
@@ -96,6 +96,7 @@ async fn check_kept_steps(cluster: &Cluster, request: &WantedDeadTasks) -> Resul
         let why = match steps.iter().find(|step| step.name == *name) {
             None => "has no such step",
             Some(step) if step.has_undo => "has undone that step",
+            Some(step) if step.kind == StepKind::Run && step.state != StepState::Done => "has no value for that step",
             Some(_) => continue,
         };
         let why = format!("the replay cannot keep `{}`, because {task} {why}", name.escape_debug());

@@ -24,7 +24,7 @@ use super::{NewChildren, StepKind, StepRecord};
 use crate::tasks::Tasks;
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
-use crate::{Options, Step, TaskDefinition, TaskSpec, TaskState};
+use crate::{Options, Step, TaskDefinition, TaskSpec, TaskStage, TaskState};
 
 /// The job with the former children of a step, and the task that has submitted them.
 type Former = (JobId, TaskId);
@@ -98,12 +98,14 @@ impl Tasks {
         }
     }
 
-    /// Returns true if one of these children has a result or has steps, so that a new start would repeat work.
+    /// Returns true if one of these children has a result, has steps or was interrupted, so that a new start may repeat
+    /// work.
     pub(super) fn has_progress(&self, job: JobId) -> bool {
         let Some(counts) = self.jobs.counts(job) else { return false };
+        let has_begun = |child| self.workflows.has_steps(child) || self.has_restarted(child);
         counts.done > 0
             || counts.total() > VISITED_MAX as u64
-            || self.jobs.tasks_of(job).any(|child| self.workflows.has_steps(child) || self.has_restarted(child))
+            || self.jobs.tasks_of(job).any(|child| has_begun(child) || self.was_interrupted(child))
     }
 
     /// Adds to the `view` of a step the paths of the finished steps that a replay repeats or keeps in these children
@@ -145,6 +147,12 @@ impl Tasks {
         } else {
             None
         }
+    }
+
+    /// Returns true if an attempt of a task without a result was retried, lost or cancelled.
+    fn was_interrupted(&self, task: TaskId) -> bool {
+        let record = self.records[&task].record();
+        record.attempts > u32::from(record.state().stage() == TaskStage::Failed)
     }
 
     fn has_restarted(&self, task: TaskId) -> bool {

@@ -104,8 +104,8 @@ numbered! {
         /// All its children with their inputs, if it has ended and they are small. Only in
         /// [`NewSteps`](super::NewSteps).
         28, V10 => pub small_children: Vec<MemberView>,
-        /// True if it has finished and was not undone, but a replay runs it again because an earlier step was undone.
-        /// Only in the response to a query about a task that has ended.
+        /// True if it has finished or was interrupted, and was not undone, but a replay runs it again under a new key
+        /// because another step was undone. Only in the response to a query about a task that has ended.
         29, V10 => pub is_repeated_by_replay: bool,
         /// True if its value only decides which version of the code the task runs. A replay that keeps any later step
         /// keeps it, too.

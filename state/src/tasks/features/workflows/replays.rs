@@ -120,8 +120,14 @@ impl Tasks {
             // Before cluster version 10, a replay inherits no steps at all if one was undone.
             let is_repeated = first_undone.is_some_and(|first| step.position() > first || self.version < Version::V10);
             let is_half_done = || self.children_to_continue(task, step).is_some_and(|(job, _)| self.has_progress(job));
+            // A step without a value may have done its work if a try has failed in a way that allows a retry, such as a
+            // timeout, or if it was interrupted. An interrupted step gets a new key even if it precedes the undone one.
+            let has_run_out = is_repeated && step.tries > 0 && step.is_failure();
+            let is_in_doubt = !step.has_undo && (has_run_out || (first_undone.is_some() && step.is_interrupted()));
             // A queued signal returns to the queue, so its wait gets it again.
-            is_repeated && step.queued_as.is_none() && (self.workflows.has_lasting_work(task, step) || is_half_done())
+            let has_work =
+                || step.queued_as.is_none() && (self.workflows.has_lasting_work(task, step) || is_half_done());
+            is_in_doubt || (is_repeated && has_work())
         }
     }
 

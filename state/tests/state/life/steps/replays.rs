@@ -244,3 +244,19 @@ fn a_replay_reopens_an_interrupted_step_unless_it_starts_from_that_step() {
     let replay = world.replay_from(id, "charge");
     assert!(world.steps(replay).is_empty());
 }
+
+#[test]
+fn a_step_that_may_have_done_its_work_is_named_if_a_replay_gives_it_a_new_key() {
+    let mut world = limited();
+    let (id, fence) = world.start();
+    let failing = StepAction::Fail { fence, message: "no".into(), took: Duration::ZERO };
+    world.step(id, "beside", StepAction::Blame { fence });
+    world.step(id, "reserve", undoing(fence, task()));
+    world.step(id, "refused", failing.clone());
+    world.step(id, "timed out", retrying(fence, 1, Duration::ZERO));
+    world.step(id, "timed out", failing);
+    world.step(id, "payout", StepAction::Blame { fence });
+    world.finish(id, fence, failed("no", false));
+    let repeated = world.steps(id).into_iter().filter(|step| step.is_repeated_by_replay);
+    assert_eq!(Vec::from_iter(repeated.map(|step| step.name)), ["beside", "timed out", "payout"]);
+}
