@@ -273,7 +273,11 @@ impl<'a, T: Send + 'a> Child<'a, T> {
             task.spec.once_key.get_or_insert_with(|| key_of_detached(&task.spec.kind, step.once_key()));
             // `record` submits task definitions, and returns their ids.
             let submitted = cx.client().record(vec![task]).await?;
-            submitted.first().map(|it| it.task).ok_or_else(|| TaskError::retry("the cluster has recorded no task"))
+            let first = submitted.first().ok_or_else(|| TaskError::retry("the cluster has recorded no task"))?;
+            if !first.fresh {
+                cx.log(format!("warning: {} was already submitted with its key, and keeps its input", first.task));
+            }
+            Ok::<_, TaskError>(first.task)
         };
         cx.step(name, submit).undone_by(undo).into_future()
     }

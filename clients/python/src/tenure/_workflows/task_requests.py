@@ -14,6 +14,7 @@ from .._submission.describe import describe
 from .._submission.hooks import tell_submitted
 from ..attempts import Attempt
 from ..errors import Lost, Stopped, TenureError
+from ..steps._mistakes import warn
 from ..steps.errors import Suspended
 from ..tasks import Call
 from .records import Record
@@ -26,7 +27,10 @@ class TaskRequests:
 
     def spawn(self, call: Call[Any], key: str, options: Mapping[str, Any]) -> str:
         new = describe(call, (), {**options, "key": key})
-        id: str = self._send("POST", "/v1/tasks", new, f"the task `{new['kind']}` cannot be spawned")["id"]
+        recorded = self._send("POST", "/v1/tasks", new, f"the task `{new['kind']}` cannot be spawned")
+        id: str = recorded["id"]
+        if not recorded.get("fresh", True):
+            warn(self._attempt, f"{id} was already spawned with the key `{key}`, and keeps its original input")
         tell_submitted(new, id)
         return id
 
