@@ -54,7 +54,8 @@ fn a_script_that_is_killed_repeats_no_stored_step(cluster: &TestCluster) {
     }
     assert_eq!(runs.lines(), ["fetch", "large", "unread", "load", "load"]);
     assert_eq!(cluster.get("fetched"), Some(format!("{task}#1")));
-    assert_eq!(out(&ask(cluster, &["task", "steps", &task, "-o", "name"])), "fetch\nflaky\nlarge\nunread\nload");
+    let names = out(&ask(cluster, &["task", "steps", &task, "-o", "name"]));
+    assert_eq!(names, "fetch\nflaky\nouter\nstopped\nlarge\nunread\nload");
     let shown = out(&ask(cluster, &["task", "get", &task]));
     assert!(shown.contains("\nsteps\n") && shown.contains("base64:aW4K/w=="), "{shown}");
 

@@ -1,5 +1,7 @@
 //! Tests of the branches that the replay of a handler takes.
 
+use std::time::Duration;
+
 use tenure::prelude::*;
 use tenure::testing::Builder;
 
@@ -68,5 +70,30 @@ fn the_steps_after_a_repeated_failure_do_not_hide_a_patch() {
         let replay = client.replay_tasks(&[task]).await.unwrap()[0].task;
         client.task(replay).result().await.unwrap();
         assert_eq!(notes("looked up"), ["lookup", "notify", "lookup", "screen"]);
+    });
+}
+
+/// Charges at an old gateway, which times out twice. A patch with a new gateway is deployed after the first time.
+#[task]
+async fn charged(cx: &TaskCx, case: String) -> Result<(), TaskError> {
+    let case = &case;
+    if !notes(case).is_empty() && cx.patched("new gateway").await? {
+        cx.step("new", |_| async { Ok(note(case, "new")) }).await?;
+        return Ok(());
+    }
+    cx.step("old", |_| async { if note(case, "old") < 3 { Err(TaskError::retry("timed out")) } else { Ok(()) } }).await
+}
+
+#[test]
+fn an_interrupted_step_keeps_retries_and_replays_in_the_old_branch() {
+    with_one_slot(Builder::task::<charged>, async |client| {
+        for (case, retries) in [("charged in a retry", 2), ("charged in a replay", 0)] {
+            let submit = client.submit::<charged>(case.into()).retries(retries).backoff(Duration::from_millis(1));
+            let mut task = submit.await.unwrap().id();
+            while client.task(task).result().await.is_err() {
+                task = client.replay_tasks(&[task]).await.unwrap()[0].task;
+            }
+            assert_eq!(notes(case), ["old"; 3]);
+        }
     });
 }

@@ -110,7 +110,7 @@ async fn uneven(cx: &TaskCx) -> Result<(), TaskError> {
 async fn a_sibling_is_stored_before_a_failure(client: &Client) {
     let task = client.submit::<uneven>(()).retries(0).await.unwrap();
     assert_eq!(task.result().await, Err(Error::Task(TaskEnd::Failed("no".into()))));
-    assert_eq!(client.steps(task.id()).await.unwrap()[0].name, "slow");
+    assert!(client.steps(task.id()).await.unwrap().iter().any(|step| step.name == "slow" && step.outcome.is_some()));
 }
 
 async fn hang(case: &str) -> Result<(), TaskError> {

@@ -12,6 +12,7 @@ from real_cluster import RealCluster
 from test_cluster import Cluster
 
 import tenure
+import tenure.testing
 
 #: The work that the tasks have done, by their accounts.
 BOOKED: defaultdict[str, list[str]] = defaultdict(list)
@@ -99,10 +100,25 @@ def charge_seats(account: str, *, raises_cause: bool) -> None:
             raise outcome if raises_cause else tenure.Fatal("no paper")
 
 
+def time_out_once(account: str) -> None:
+    book(account, "old gateway")
+    if len(BOOKED[account]) == 1:
+        raise TimeoutError
+
+
+@tenure.task(backoff=0.001)
+def change_gateway(account: str) -> None:
+    run = tenure.current()
+    if BOOKED[account] and run.patched("new-gateway"):
+        run.step("new", book, account, "new gateway")
+    else:
+        run.step("old", time_out_once, account)
+
+
 class Workflows(RealCluster):
     functions = (
         *(mail_one_event, release_funds, transfer_funds, receipt_then_event, sum_down, sum_all),
-        *(charge_seat, charge_seats),
+        *(charge_seat, charge_seats, change_gateway),
     )
 
     def failed(self, task: tenure.Task) -> tenure.Task:
@@ -156,6 +172,11 @@ class Workflows(RealCluster):
                 replay = task.replay(keep_steps=kept)
             replay.result(60)
             assert BOOKED[account] == ["seat 1", "alert", "seat 2"]
+
+    def test_an_interrupted_step_keeps_the_task_in_the_old_branch(self) -> None:
+        self.client.submit(change_gateway, "fay").result(60)
+        tenure.testing.run(change_gateway.with_args("gus"))
+        assert BOOKED["fay"] == BOOKED["gus"] == ["old gateway"] * 2
 
     def test_a_child_restarts_with_a_new_input(self) -> None:
         with mock.patch("tenure._workflows.children.logging") as logging:

@@ -240,7 +240,7 @@ class InThreads(Base):
     def test_a_sibling_is_stored_before_an_error_is_reported(self) -> None:
         task = self.client.submit(events.fail_beside_code)
         self.fails(task, "OSError: down")
-        assert [(step.name, step.state) for step in task.steps()] == [("slow", "done")]
+        assert [step.name for step in task.steps() if step.state == "done"] == ["slow"]
 
     def test_a_wait_within_a_timeout_is_watched_until_that_expires(self) -> None:
         task = self.client.submit(events.limited_wait, 3600)

@@ -59,10 +59,10 @@ class InThreads(Mocked, cases.InThreads):
     def requests_of(self, task: tenure.Task) -> list[str]:
         return [line for line in self.cluster.requests if f"/v1/tasks/{task.id}/" in line]
 
-    def test_a_step_takes_one_request_and_a_first_attempt_reads_nothing(self) -> None:
+    def test_a_step_takes_two_requests_and_a_first_attempt_reads_nothing(self) -> None:
         task, plain = self.client.submit(flows.three, 1), self.client.submit(flows.pack, 1)
         assert (task.result(60), plain.result(60)) == (4, (1, 2))
-        assert self.requests_of(task) == [f"POST /v1/tasks/{task.id}/steps/store"] * 3
+        assert self.requests_of(task) == [f"POST /v1/tasks/{task.id}/steps/{it}" for it in ("blame", "store")] * 3
         assert self.requests_of(plain) == []
 
     def test_the_requests_have_the_fields_of_the_api(self) -> None:

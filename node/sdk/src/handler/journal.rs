@@ -84,10 +84,6 @@ struct JournalFacts {
     last_ended: Option<String>,
     /// True if an operator has drained the worker, according to the last response.
     is_draining: bool,
-    /// The number of steps that have returned an error, a timeout or a failed child.
-    setbacks: usize,
-    /// The number of setbacks that are *announced*: the cluster knows that the handler has caught them and continued.
-    announced: usize,
     /// The steps that have returned a failure to the handler, in that order.
     failures: Vec<FailedStep>,
     /// The steps that have returned to the handler without a setback.
@@ -376,7 +372,6 @@ impl StepJournal {
     pub(crate) fn note_setback(&self, began: StepTicket, name: &str, setback: Setback) {
         let ended = self.open().newest();
         let mut facts = self.facts.lock();
-        facts.setbacks += 1;
         // A step that starts a child returns twice: with the handle, and with the child's outcome.
         facts.succeeded.remove(name);
         facts.last_setbacks.push(name.to_owned());
@@ -388,17 +383,6 @@ impl StepJournal {
     /// Returns the steps whose setbacks the handler has not followed with another step.
     pub(crate) fn last_setbacks(&self) -> Vec<String> {
         self.facts.lock().last_setbacks.clone()
-    }
-
-    /// Returns the number of setbacks, unless the cluster knows that the handler has continued after all of them.
-    pub(crate) fn unannounced(&self) -> Option<usize> {
-        let facts = self.facts.lock();
-        (facts.announced < facts.setbacks).then_some(facts.setbacks)
-    }
-
-    /// Notes that the cluster knows that the handler has continued after this number of setbacks.
-    pub(crate) fn note_announced(&self, setbacks: usize) {
-        self.facts.lock().announced = setbacks;
     }
 
     /// Returns the names of this failed step and of the failed steps that were open at the same time.

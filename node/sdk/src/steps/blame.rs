@@ -5,8 +5,8 @@
 //! the steps that a replay should repeat. Without these requests, the cluster assumes that the last stored step ended
 //! the task.
 //!
-//! The same request also **announces** a new step after a caught error. It shows that the handler got past that error,
-//! even if the new step never stores an outcome.
+//! The same request also **announces** a new step before its code runs. Even if that step never stores an outcome, a
+//! replay and `patched` then know that the handler got this far, and that the step may have done its work.
 
 use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction};
@@ -26,17 +26,8 @@ pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
     }
 }
 
-/// Announces a new step to the cluster before its code runs, if the handler has continued after an error, a timeout or
-/// failed children.
-pub(super) async fn announce(cx: &TaskCx, step: &str) {
-    if let Some(setbacks) = cx.journal().unannounced() {
-        blame(cx, step).await;
-        cx.journal().note_announced(setbacks);
-    }
-}
-
 /// Names the step that is to blame if the attempt fails now. A refusal changes nothing for this attempt.
-async fn blame(cx: &TaskCx, step: &str) {
+pub(super) async fn blame(cx: &TaskCx, step: &str) {
     let operation =
         Operation::Step { task: cx.task(), name: step.into(), action: StepAction::Blame { fence: cx.fence() } };
     if cx.client().speaks(operation.since()).await.unwrap_or(true) {

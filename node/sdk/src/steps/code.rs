@@ -22,7 +22,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::active_step::{ActiveStep, is_finished, revoked, undo_task};
-use super::blame::announce;
+use super::blame::blame;
 use super::endings::is_in_workflow;
 use super::order;
 use super::tries::Tries;
@@ -282,9 +282,9 @@ impl<'a, T: Serialize + DeserializeOwned + Send + 'a> Step<'a, T> {
         if let Some(undo) = undo {
             let by = Box::new(active.value_or_halt(undo).await);
             active.send(StepAction::Undo { fence, by }).await;
-        } else if failed_tries.is_none() {
-            // If the handler has caught the failure of an earlier step, this tells the cluster that it has continued.
-            announce(cx, &active.name).await;
+        } else if failed_tries.is_none() && !is_patch {
+            // The code may be interrupted after its side effect, so the cluster must know of the step beforehand.
+            blame(cx, &active.name).await;
         }
         await_lease(active).await;
         active.began_code.get_or_init(|| ());

@@ -89,6 +89,14 @@ class ClusterStore(TaskRequests):
             return self._step_pages(None)
         return pages
 
+    def announce(self, name: str) -> None:
+        try:
+            self._send_until_answered("POST", f"{self._path}/blame", {"fence": self._attempt.fence, "name": name})
+        except (Lost, Stopped):
+            raise Stopped from None
+        except TenureError:
+            pass  # The cluster is too old for this. Any other obstacle is reported when the outcome is stored.
+
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
         return self._change_step(name, "run", "undo", {"task": describe_undo(undo)})
 
@@ -254,8 +262,9 @@ class ClusterStore(TaskRequests):
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
                 # Two kinds of requests do not wait for an upgrade. A cluster that only lacks version 9 can pause the
-                # task instead, and a task can continue without the `NO_WAIT_FIELDS`.
-                if needs_upgrade(error) and not _needs_version_9(body or {}) and NO_WAIT_FIELDS.isdisjoint(body or ()):
+                # task instead, and a task can continue without an announcement or the `NO_WAIT_FIELDS`.
+                is_optional = path.endswith("/blame") or not NO_WAIT_FIELDS.isdisjoint(body or ())
+                if needs_upgrade(error) and not _needs_version_9(body or {}) and not is_optional:
                     note = "the step waits for an upgrade"
                 elif outcome_of is not None and error.code == "quota":
                     note, shortest, longest = (

@@ -46,6 +46,9 @@ class Store(Protocol):
     def read(self) -> Iterable[Record]:
         """Return all steps."""
 
+    def announce(self, name: str) -> None:
+        """Record that the code of a step without an undo task is about to run."""
+
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
         """Record the undo task of a step whose code is about to run."""
 

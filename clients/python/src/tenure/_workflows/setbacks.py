@@ -18,9 +18,6 @@ class Setbacks:
         self._failures: dict[str, tuple[int, int]] = {}
         #: The setbacks after which the function has begun no new step.
         self._last_setbacks: list[str] = []
-        #: True if no step has run its code since the last setback. The next step is announced to the cluster before its
-        #: code runs, to show that the function has handled the setback and continued.
-        self.needs_announcement = False
 
     def note_failure(self, name: str, began: int, ended: int) -> None:
         self._failures[name] = began, ended
@@ -28,7 +25,6 @@ class Setbacks:
     def note_seen(self, name: str) -> None:
         """Note that the function gets an error, a timeout or failed children from this step."""
         self._last_setbacks.append(name)
-        self.needs_announcement = True
 
     def note_new_step(self) -> None:
         self._last_setbacks = []

@@ -162,8 +162,8 @@ class Workflow:
     async def _prepare_code(self, operation: Operation, record: Record | None, undo: Call[Any] | None) -> Record | None:
         """Prepare for the code of a step.
 
-        Suspend the attempt if the worker is draining. Otherwise record the step's undo task. If the step has none and
-        follows a setback, blame it, which shows the cluster that the function has continued after the setback.
+        Suspend the attempt if the worker is draining. Otherwise record the step's undo task, or announce the step. So
+        ``patched`` and replays know of the step even if its code is interrupted.
         """
         state = self._state
         # A draining worker hands the task on between two steps, but only after this attempt has stored a step.
@@ -171,9 +171,8 @@ class Workflow:
             raise Suspended(self._last_saved)  # That step has ended, so the task wakes immediately.
         if undo is not None:
             record = await self._change(operation, self._store.add_undo, checked(undo, "`undo`"))
-        elif self._setbacks.needs_announcement and record is None:
-            await operation.request(self._store.blame, operation.name)
-        self._setbacks.needs_announcement = False
+        elif record is None:
+            await operation.request(self._store.announce, operation.name)
         return record
 
     async def _run(self, operation: Operation, code: Callable[[], Any], tries: Tries | None) -> CodeRun:
@@ -311,6 +310,7 @@ class Workflow:
             record = await self._stored_record(operation, "run")
             if record is None or not has_ended(record):
                 await self._begin_work(operation)
+                await self._prepare_code(operation, record, None)
                 self.operations.refuse_after_stop()
                 key = _shortened_key(self._attempt.key_of(name))
                 id = await operation.request(self._store.spawn, checked(call, "a child"), key, options)

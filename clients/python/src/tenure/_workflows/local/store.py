@@ -88,6 +88,10 @@ class LocalStore:
         with self._lock:
             return [{**it, "is_unreceived": name in self.round.unreceived} for name, it in self.round.steps.items()]
 
+    def announce(self, name: str) -> None:
+        with self._lock:
+            self._open(name, "run")
+
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
         with self._lock:
             self._note_undo(name, undo)
@@ -300,6 +304,9 @@ class EagerStore:
 
     def read(self) -> Iterable[Record]:
         return ()
+
+    def announce(self, name: str) -> None:
+        """Do nothing, because no later attempt reads these steps."""
 
     def add_undo(self, name: str, undo: Call[Any]) -> Record:
         self.undos[name] = undo, describe_undo(undo)

@@ -89,12 +89,12 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     }
     // The command and its undo command get this key in `TENURE_STEP_KEY`.
     let key = scope.key(&args.name);
-    // After a stored failure, the script may be in a branch that it takes only because of that failure. So the cluster
-    // must learn that this step was reached: from its undo command, or else from `blame`, which names the step that a
-    // replay must run again if the attempt fails.
+    // The command may be interrupted after its side effect, and the script may be in a branch that it takes only because
+    // of a stored failure. So the cluster must learn that this step was reached: from its undo command, or else from
+    // `blame`, which names the step that a replay must run again if the attempt fails.
     if let Some(undo) = args.undo_task(&key, &record).await? {
         record.add_undo(undo).await?;
-    } else if record.follows_failure().await? {
+    } else {
         record.blame().await?;
     }
     let variables = [(STEP_KEY, OsString::from(key)), ("TENURE_EFFECTS", files.effects_path().into_os_string())];

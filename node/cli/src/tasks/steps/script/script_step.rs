@@ -18,7 +18,6 @@ use api::tasks::{description, task};
 use api::types::{
     BlameStep, NewStepUndo, NewTask, Step, StepKind, StepState, StepsQuery, StoreStep, TaskQuery, decoded, millis,
 };
-use protocol::state::bounds::MAX_TASK_STEPS;
 use sdk::handler::exec::{ExecPayload, KIND};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -73,24 +72,6 @@ impl<'a> ScriptStep<'a> {
             _ if self.scope.number == Some(step.attempt) => Err(used_twice(self.name)),
             _ => Ok(Some(step)),
         }
-    }
-
-    /// Returns true if the task has a failure that `--keep-failure` has stored. Only the cluster knows, because the
-    /// steps may not share a directory.
-    pub(super) async fn follows_failure(&self) -> Result<bool, Diagnostic> {
-        let mut query = StepsQuery { values: Some(false), ..StepsQuery::default() };
-        for _ in 0..MAX_TASK_STEPS {
-            let page =
-                self.request_with_retries(Some(TIMEOUT_BEFORE_COMMAND), LIST.request(&self.scope.task, &query)).await?;
-            for failed in page.steps.iter().filter(|step| step.state == StepState::Failed) {
-                if self.read(&failed.name).await?.as_ref().and_then(CommandFailure::of).is_some() {
-                    return Ok(true);
-                }
-            }
-            let Some(next) = page.next else { break };
-            query.after = Some(next);
-        }
-        Ok(false)
     }
 
     /// *Blames* this step: tells the cluster that if the attempt fails at this point, a replay must run this step again
