@@ -91,13 +91,19 @@ def charge_seat(account: str, seat: int) -> None:
 @tenure.task
 def charge_seats(account: str, *, raises_cause: bool) -> None:
     run = tenure.current()
-    if GATES[account].is_set() and run.patched("flat-rate"):
-        run.step("flat", book, account, "flat rate")
-        return
     for outcome in run.map("seats", [charge_seat.with_args(account, seat) for seat in (1, 2)]):
         if isinstance(outcome, tenure.ChildFailed):
             run.step("alert", book, account, "alert")
             raise outcome if raises_cause else tenure.Fatal("no paper")
+
+
+@tenure.task
+def change_rate(account: str) -> None:
+    run = tenure.current()
+    if GATES[account].is_set() and run.patched("flat-rate"):
+        run.step("flat", book, account, "flat rate")
+    elif run.map("seats", [charge_seat.with_args(account, seat) for seat in (1, 2)]) != [None, None]:
+        raise tenure.Fatal("no paper")
 
 
 def time_out_once(account: str) -> None:
@@ -118,7 +124,7 @@ def change_gateway(account: str) -> None:
 class Workflows(RealCluster):
     functions = (
         *(mail_one_event, release_funds, transfer_funds, receipt_then_event, sum_down, sum_all),
-        *(charge_seat, charge_seats, change_gateway),
+        *(charge_seat, charge_seats, change_rate, change_gateway),
     )
 
     def failed(self, task: tenure.Task) -> tenure.Task:
@@ -164,7 +170,13 @@ class Workflows(RealCluster):
             assert task.replay().id == replay.id
         assert replay.result(60) == "cy" and BOOKED["cy"] == ["hold", "payout", "fee", "release", "hold"]
 
-    def test_a_continued_map_stays_in_its_branch_and_its_kept_followers_are_named(self) -> None:
+    def test_a_continued_map_keeps_the_replay_in_the_old_branch(self) -> None:
+        task = self.failed(self.client.submit(change_rate, "hal"))
+        GATES["hal"].set()
+        task.replay().result(60)
+        assert BOOKED["hal"] == ["seat 1", "seat 2"]
+
+    def test_the_kept_followers_of_a_continued_map_are_named(self) -> None:
         for account, kept in (("dee", ()), ("eve", ("seats",))):
             task = self.failed(self.client.submit(charge_seats.with_args(account, raises_cause=not kept)))
             GATES[account].set()
