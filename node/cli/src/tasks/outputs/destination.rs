@@ -16,7 +16,8 @@
 //!   arrive.
 //! * A local file is **disposable** if it has the content that the command was sent. It is also disposable if it is the
 //!   unedited result of an earlier command with the same sent version, which may be none for both commands. Any other
-//!   file gets a backup before it is replaced.
+//!   file gets a backup before it is replaced. Comparing large files takes long, so a file that has changed meanwhile
+//!   is judged again immediately before it is replaced.
 //! * A file of an archive that has a receipt is written again only if it is missing, or if the unedited result of
 //!   another command with the same sent version has replaced it. So no edit is reverted. A file that stays although it
 //!   differs is counted in a warning.
@@ -27,10 +28,11 @@
 use std::collections::{HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use api::text::counted;
-use sdk::handler::tarball::{ChangedFile, SentVersion, StagedFile, Staging, sha256_of, short_hash};
+use sdk::handler::tarball::{ChangedFile, SentVersion, StagedFile, Staging, modified_ns, sha256_of, short_hash};
 use sdk::handler::word::Word;
 
 use super::NAMES_MAX;
@@ -107,6 +109,20 @@ struct LineContent {
     /// The beginning of the hash of the file's content.
     content: u64,
 }
+
+/// The inode, the length and the modification time of a regular file. They show that it was written or replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct LocalVersion(u64, u64, u64);
+
+/// A local file that a returned one may replace, as long as it has this version.
+struct ReplaceableFile {
+    version: LocalVersion,
+    /// True if its content differs from the returned one, and has no backup because it is disposable.
+    is_discarded: bool,
+}
+
+/// The local files that an archive is about to replace, by name.
+type ReplaceableFiles = HashMap<PathBuf, ReplaceableFile>;
 
 /// The file names that one message reports: the number of distinct names, and the first few of them.
 #[derive(Default)]
@@ -197,7 +213,8 @@ impl Destination {
                 is_written,
             });
         }
-        self.write(staging, &wanted)?;
+        let replaceable = self.save_local_files(staging, &wanted)?;
+        self.write(staging, &wanted, replaceable)?;
         let receipt =
             Receipt { archive: origin.archive.clone(), line: origin.line, files, series: origin.series.clone() };
         self.note_leftovers(&receipt);
@@ -223,27 +240,60 @@ impl Destination {
         self.series.clone_from(&origin.series);
     }
 
+    /// Makes the backups that these files need, before any of them is written.
+    fn save_local_files(&mut self, staging: &Staging, files: &[(&StagedFile, bool)]) -> io::Result<ReplaceableFiles> {
+        let mut replaceable = ReplaceableFiles::new();
+        for &(file, _) in files {
+            self.save_local_file(staging, file, &mut replaceable)?;
+        }
+        Ok(replaceable)
+    }
+
+    /// Makes a backup of the local file with the name of `file`, unless its present version needs none or has one.
+    fn save_local_file(
+        &mut self,
+        staging: &Staging,
+        file: &StagedFile,
+        replaceable: &mut ReplaceableFiles,
+    ) -> io::Result<()> {
+        let name = file.name.as_path();
+        // The file may change again while it is read or copied.
+        for _ in 0..COMPARISONS_MAX {
+            let found = LocalVersion::of(&self.root.join(name));
+            let judged = replaceable.get(name).map(|local| local.version);
+            let Some(version) = found.filter(|_| found != judged) else { break };
+            let mut is_discarded = staging.would_change(file);
+            if is_discarded && (self.linked_parent(name).is_some() || !self.is_disposable(name, file.sent_version())) {
+                let backup = staging.back_up(file)?;
+                self.backups.add(self.hasher.hash_one(&backup), &backup);
+                is_discarded = false;
+            }
+            replaceable.insert(name.to_owned(), ReplaceableFile { version, is_discarded });
+        }
+        Ok(())
+    }
+
     /// Writes files, and notes what they replace. The flag beside each file is true if it clashes with another line's.
-    fn write(&mut self, staging: &Staging, files: &[(&StagedFile, bool)]) -> io::Result<()> {
+    fn write(
+        &mut self,
+        staging: &Staging,
+        files: &[(&StagedFile, bool)],
+        mut replaceable: ReplaceableFiles,
+    ) -> io::Result<()> {
         let (mut links, mut followed, mut replaced, mut restored) = (Vec::new(), Vec::new(), Vec::new(), Vec::new());
         for &(file, is_clash) in files {
             let (name, path) = (file.name.as_path(), self.root.join(&file.name));
-            let linked_parent = self.linked_parent(name);
-            followed.extend(linked_parent);
+            followed.extend(self.linked_parent(name));
             if path.is_symlink() {
                 links.push(name);
             } else if !path.is_file() {
                 restored.extend(matches!(file.sent_version(), SentVersion::Content(_)).then_some(name));
-            } else if staging.would_change(file) {
-                if linked_parent.is_some() || !self.is_disposable(name, file.sent_version()) {
-                    let backup = staging.back_up(file)?;
-                    self.backups.add(self.hasher.hash_one(&backup), &backup);
-                } else if !is_clash {
-                    replaced.push(name);
-                }
+            } else if !is_clash && replaceable.get(name).is_some_and(|local| local.is_discarded) {
+                replaced.push(name);
             }
         }
-        staging.commit(&Vec::from_iter(files.iter().map(|(file, _)| *file)))?;
+        let files = Vec::from_iter(files.iter().map(|(file, _)| *file));
+        staging.commit(&files, |file| self.save_local_file(staging, file, &mut replaceable))?;
         for (names, listed) in [
             (links, &mut self.links),
             (followed, &mut self.followed_links),
@@ -443,6 +493,14 @@ impl Drop for Destination {
     }
 }
 
+impl LocalVersion {
+    /// Returns `None` unless the path names a regular file.
+    fn of(path: &Path) -> Option<Self> {
+        let found = path.symlink_metadata().ok().filter(|found| found.is_file())?;
+        Some(Self(found.ino(), found.len(), modified_ns(&found)))
+    }
+}
+
 impl ListedNames {
     fn add(&mut self, hash: u64, name: &Path) {
         if self.hashes.len() >= NAMES_MAX || self.hashes.insert(hash) {
@@ -457,6 +515,9 @@ impl ListedNames {
         (self.count > 0).then(|| (counted(self.count, noun), self.first.join(", ") + more))
     }
 }
+
+/// Maximum number of times in a row that a changing file is compared and saved. A log file may never stop changing.
+const COMPARISONS_MAX: usize = 3;
 
 /// Maximum number of names in a message.
 const SHOWN_MAX: usize = 5;
@@ -478,18 +539,22 @@ mod tests {
         it
     }
 
+    /// Stages files, each given by its name and its content.
+    fn stage(root: &Path, files: &[(&str, &str)]) -> Staging {
+        let source = tempfile::tempdir().unwrap();
+        let (mut listing, mut archive) = (PackList::new(100).with_times(), Vec::new());
+        files.iter().for_each(|(name, content)| fs::write(source.path().join(name), content).unwrap());
+        listing.add(source.path(), Path::new("")).and_then(|()| listing.write(&mut archive)).unwrap();
+        Staging::fill(&archive[..], root).unwrap()
+    }
+
     /// Delivers one file of a line, unless the directory has it.
     fn deliver(destination: &mut Destination, line: u64, content: &str) {
-        let (origin, source) =
-            (FileOrigin { line, archive: content.to_owned(), series: None }, tempfile::tempdir().unwrap());
-        if destination.has(&origin) {
-            return;
+        let origin = FileOrigin { line, archive: content.to_owned(), series: None };
+        if !destination.has(&origin) {
+            let staging = stage(&destination.root, &[("f", content)]);
+            destination.commit(&staging, &origin).unwrap();
         }
-        let (mut listing, mut archive) = (PackList::new(100).with_times(), Vec::new());
-        fs::write(source.path().join("f"), content).unwrap();
-        listing.add(source.path(), Path::new("")).and_then(|()| listing.write(&mut archive)).unwrap();
-        let staging = Staging::fill(&archive[..], &destination.root).unwrap();
-        destination.commit(&staging, &origin).unwrap();
     }
 
     #[test]
@@ -523,5 +588,21 @@ mod tests {
             fs::remove_file(root.path().join("f")).unwrap();
             assert_eq!(run(), ("3".into(), 1, 0));
         }
+    }
+
+    #[test]
+    fn a_file_that_is_saved_after_the_comparison_gets_a_backup() {
+        let [root, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let mut it = destination_of(root.path(), state.path().join("job"));
+        deliver(&mut it, 1, "old");
+        let staging = stage(root.path(), &[("f", "new"), ("g", "new")]);
+        let wanted = Vec::from_iter(staging.files().iter().map(|file| (file, false)));
+        let replaceable = it.save_local_files(&staging, &wanted).unwrap();
+        assert_eq!(it.backups.count, 0);
+        ["f", "g"].iter().for_each(|name| fs::write(root.path().join(name), "edited").unwrap());
+        it.write(&staging, &wanted, replaceable).unwrap();
+        let names = ["f", "g", ".tenure-replaced/1/f", ".tenure-replaced/1/g"];
+        let contents = names.map(|name| fs::read_to_string(root.path().join(name)).unwrap());
+        assert_eq!(contents, ["new", "new", "edited", "edited"]);
     }
 }

@@ -184,11 +184,18 @@ impl Staging {
     /// Creates the directories, and moves these files to their places. Existing files and symbolic links are replaced,
     /// and existing directories keep their other files. The command's last write gets the time of the arrival.
     ///
+    /// `before_rename` is called immediately before each attempt to give a file its name, so that the caller can save a
+    /// local file that has just been edited.
+    ///
     /// # Errors
     ///
     /// If a name leads outside the directory, or cannot be written. No file is replaced then, unless the error comes
-    /// from moving one.
-    pub fn commit(&self, files: &[&StagedFile]) -> io::Result<()> {
+    /// from moving one, or from `before_rename`.
+    pub fn commit(
+        &self,
+        files: &[&StagedFile],
+        mut before_rename: impl FnMut(&StagedFile) -> io::Result<()>,
+    ) -> io::Result<()> {
         let new_times = self.new_times();
         // Fetching some files again must not make a directory look newly built.
         let times = self.directory_times(&new_times, files.len() == self.files.len());
@@ -207,7 +214,9 @@ impl Staging {
             }
             file.adapt_to(&self.root.join(&file.name)).map_err(with_path(&file.name))?;
         }
-        files.iter().try_for_each(|file| file.move_to(&self.root.join(&file.name)).map_err(with_path(&file.name)))?;
+        for &file in files {
+            file.move_to(&self.root.join(&file.name), || before_rename(file)).map_err(with_path(&file.name))?;
+        }
         let root = self.root.canonicalize()?;
         for (path, time) in times {
             if path.canonicalize().is_ok_and(|path| path.starts_with(&root)) {
@@ -304,7 +313,8 @@ impl StagedFile {
         (old | execute | OWNER_WRITE) & self.mode
     }
 
-    fn move_to(&self, destination: &Path) -> io::Result<()> {
+    fn move_to(&self, destination: &Path, mut before_rename: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+        before_rename()?;
         match (fs::rename(&self.draft, destination), destination.parent()) {
             (Err(error), Some(parent)) if error.kind() == ErrorKind::CrossesDevices => {
                 let mut copy = tempfile::Builder::new().prefix(STAGING_PREFIX).tempfile_in(parent)?;
@@ -314,6 +324,7 @@ impl StagedFile {
                 copy.as_file().set_permissions(found.permissions())?;
                 let _ = copy.as_file().set_modified(found.modified()?);
                 copy.as_file().sync_data()?;
+                before_rename()?;
                 Ok(copy.into_temp_path().persist(destination)?)
             }
             (moved, _) => moved,

@@ -42,7 +42,7 @@ fn unpack(archives: &[&[u8]], root: &Path) -> io::Result<Arc<Unpacked>> {
 /// Unpacks an archive as a client does.
 fn deliver(archive: impl Read, root: &Path) -> io::Result<()> {
     let staging = Staging::fill(archive, root)?;
-    staging.commit(&Vec::from_iter(staging.files()))
+    staging.commit(&Vec::from_iter(staging.files()), |_| Ok(()))
 }
 
 fn time_of(root: &Path, name: &str) -> u64 {
@@ -385,7 +385,7 @@ fn a_backup_replaces_no_earlier_one_and_is_never_sent() {
         write(root.path(), "d/a", content, 0o644);
         let staging = Staging::fill(&forged(&[("d/a", EntryType::Regular)])[..], root.path()).unwrap();
         let backup = staging.back_up(&staging.files()[0]).unwrap();
-        staging.commit(&[&staging.files()[0]]).unwrap();
+        staging.commit(&[&staging.files()[0]], |_| Ok(())).unwrap();
         backup
     });
     assert_eq!(backups.map(|name| fs::read_to_string(root.path().join(name)).unwrap()), ["first", "second"]);
