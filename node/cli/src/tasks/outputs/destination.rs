@@ -13,7 +13,7 @@
 //! # Invariants
 //!
 //! * If several lines return one name, the directory ends up with the file of the last line, in whatever order they
-//!   arrive.
+//!   arrive. Among single tasks, the newest one wins (see `owners.rs`).
 //! * A local file is **disposable** if it has the content that the command was sent. It is also disposable if it is the
 //!   unedited result of an earlier command with the same sent version, which may be none for both commands. Any other
 //!   file gets a backup before it is replaced. Comparing large files takes long, so a file that has changed meanwhile
@@ -25,7 +25,7 @@
 //! * Each file whose content is replaced is counted in a message, which is printed when the `Destination` is
 //!   dropped.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
@@ -38,6 +38,7 @@ use sdk::handler::word::Word;
 use super::NAMES_MAX;
 use super::dating::Dating;
 use super::known_results::KnownResults;
+use super::owners::Owners;
 use super::receipts::{Receipt, Receipts, ReceivedFile, Series};
 use crate::shell::output::Output;
 use crate::tasks::sending::shown;
@@ -52,8 +53,9 @@ pub(super) struct Destination {
     /// The schedule or job whose files have arrived last.
     series: Option<Series>,
     is_prepared: bool,
-    /// The line that each file came from, by the hash of its name.
-    writers: HashMap<u64, LineContent>,
+    /// True if the clashes are between input lines, and not between single tasks.
+    has_lines: bool,
+    owners: Owners,
     hasher: RandomState,
     /// The names that several lines have returned with different content.
     clashes: ListedNames,
@@ -65,8 +67,8 @@ pub(super) struct Destination {
     backups: ListedNames,
     /// The symbolic links that have become files.
     links: ListedNames,
-    /// The files of a line's earlier run that its retry has not returned.
-    leftovers: ListedNames,
+    /// The files of a line's earlier run that its retry has not returned, with their content.
+    leftovers: BTreeMap<PathBuf, u64>,
     /// The symbolic links to directories through which files were written.
     followed_links: ListedNames,
     /// The sent files that were missing locally, and have come back.
@@ -97,17 +99,11 @@ enum FileAction {
 pub(super) struct FileOrigin {
     /// The input line, counted from 1, or 0 for a task that is fetched alone.
     pub(super) line: u64,
+    /// The line, or else the id of the task. Of several versions of a file, the one with the greatest rank is kept.
+    pub(super) rank: u64,
     /// A text that tells the archive from all others of its job.
     pub(super) archive: String,
     pub(super) series: Option<Series>,
-}
-
-/// One version of a returned file: the input line that has returned it, and its content.
-#[derive(Clone, Copy)]
-struct LineContent {
-    line: u64,
-    /// The beginning of the hash of the file's content.
-    content: u64,
 }
 
 /// The inode, the length and the modification time of a regular file. They show that it was written or replaced.
@@ -141,14 +137,15 @@ impl Destination {
             receipts: None,
             series: None,
             is_prepared: false,
-            writers: HashMap::new(),
+            has_lines: false,
+            owners: Owners::default(),
             hasher: RandomState::new(),
             clashes: ListedNames::default(),
             replaced: ListedNames::default(),
             edited: ListedNames::default(),
             backups: ListedNames::default(),
             links: ListedNames::default(),
-            leftovers: ListedNames::default(),
+            leftovers: BTreeMap::new(),
             dating: Dating::default(),
             followed_links: ListedNames::default(),
             restored: ListedNames::default(),
@@ -165,11 +162,12 @@ impl Destination {
     /// Returns true if the directory has received an archive before, and needs none of its files again. If so, notes
     /// the edits and clashes of these files.
     pub(super) fn has(&mut self, origin: &FileOrigin) -> bool {
-        let Some(files) = self.present_files(origin) else { return false };
-        for (file, action) in files {
-            self.note_clash(file.name(), LineContent { line: origin.line, content: file.content });
+        let Some((receipt, actions)) = self.present_files(origin) else { return false };
+        for (file, action) in receipt.files.iter().zip(actions) {
+            self.note_clash(file, origin);
             self.note_edit(file.name(), action);
         }
+        self.owners.add_claims(origin.rank, &receipt);
         true
     }
 
@@ -178,18 +176,18 @@ impl Destination {
         self.present_files(origin).is_some()
     }
 
-    /// Returns the files of an archive, each with the reason why it need not be written. Returns `None` if the archive
-    /// has no receipt, or if one of its files is needed.
-    fn present_files(&mut self, origin: &FileOrigin) -> Option<Vec<(ReceivedFile, FileAction)>> {
+    /// Returns the receipt of an archive, and for each file the reason why it need not be written. Returns `None` if the
+    /// archive has no receipt, or if one of its files is needed.
+    fn present_files(&mut self, origin: &FileOrigin) -> Option<(Receipt, Vec<FileAction>)> {
         self.prepare();
         let receipt = self.receipts.as_ref()?.find(&origin.archive)?;
-        let decide = |file: ReceivedFile| {
-            let writer = LineContent { line: origin.line, content: file.content };
+        let decide = |file: &ReceivedFile| {
             let is_received = true;
-            let action = self.action_for(file.name(), writer, file.sent, is_received);
-            (action != FileAction::Write).then_some((file, action))
+            let action = self.action_for(file, origin.rank, is_received);
+            (action != FileAction::Write).then_some(action)
         };
-        receipt.files.into_iter().map(decide).collect()
+        let actions = receipt.files.iter().map(decide).collect::<Option<Vec<_>>>()?;
+        Some((receipt, actions))
     }
 
     /// Moves the wanted files of an archive to their places. `staging` is the temporary directory that holds them.
@@ -198,27 +196,23 @@ impl Destination {
         let is_received = self.receipts.as_ref().is_some_and(|all| all.contains(&origin.archive));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
-            let incoming = LineContent { line: origin.line, content: short_hash(staged.sha256) };
-            let sent = staged.sent_version();
-            let action = self.action_for(&staged.name, incoming, sent, is_received);
-            let (is_clash, is_written) = (self.note_clash(&staged.name, incoming), action == FileAction::Write);
+            let (name, content) = (Word(staged.name.clone().into()), short_hash(staged.sha256));
+            let mut file = ReceivedFile { name, content, sent: staged.sent_version(), is_written: false };
+            let (action, is_clash) = (self.action_for(&file, origin.rank, is_received), self.note_clash(&file, origin));
             self.note_edit(&staged.name, action);
-            if is_written {
+            file.is_written = action == FileAction::Write;
+            if file.is_written {
                 wanted.push((staged, is_clash));
             }
-            files.push(ReceivedFile {
-                name: Word(staged.name.clone().into()),
-                content: incoming.content,
-                sent,
-                is_written,
-            });
+            files.push(file);
         }
         let replaceable = self.save_local_files(staging, &wanted)?;
         self.write(staging, &wanted, replaceable)?;
         let receipt =
             Receipt { archive: origin.archive.clone(), line: origin.line, files, series: origin.series.clone() };
         self.note_leftovers(&receipt);
-        self.note_written(&receipt);
+        self.owners.add_claims(origin.rank, &receipt);
+        self.owners.add_written(origin.rank, &receipt);
         self.store(&receipt);
         if !wanted.is_empty() {
             self.dating.add(staging, &self.root, wanted.iter().map(|(file, _)| *file));
@@ -235,7 +229,7 @@ impl Destination {
         if origin.line == 0 && (origin.series.is_none() || origin.series != self.series) {
             self.touch_changed_sources();
             self.dating = Dating::default();
-            self.writers.clear();
+            self.owners.forget_written();
         }
         self.series.clone_from(&origin.series);
     }
@@ -336,11 +330,11 @@ impl Destination {
     /// earlier command of the same schedule or job has returned that content. The result of any other command may be a
     /// source.
     fn is_unedited_result(&self, file: &ChangedFile) -> bool {
-        let writer = self.writers.get(&self.hasher.hash_one(&file.path));
+        let written = self.owners.written_content(&file.path);
         let series = self.series.as_ref().filter(|_| file.added_to.is_some());
-        (writer.is_some() || series.is_some())
+        (written.is_some() || series.is_some())
             && self.content_of(&file.path).is_some_and(|content| {
-                writer.is_some_and(|writer| writer.content == content)
+                written == Some(content)
                     || series.is_some_and(|series| self.results.is_from(series, &file.path, content))
             })
     }
@@ -358,15 +352,29 @@ impl Destination {
         }
     }
 
-    /// Notes the files that an earlier run of a line has written, and that its new archive does not replace.
+    /// Notes the files that an earlier run of a line has returned, and that its new archive lacks.
     fn note_leftovers(&mut self, new: &Receipt) {
         let Some(earlier) = self.receipts.as_ref().and_then(|all| all.last_of(new.line)) else { return };
         let returned = HashSet::<&Path>::from_iter(new.files.iter().map(ReceivedFile::name));
-        for file in earlier.files.iter().filter(|file| file.is_written && !returned.contains(file.name())) {
+        for file in earlier.files.iter().filter(|file| !returned.contains(file.name())) {
             if self.content_of(file.name()) == Some(file.content) {
-                self.leftovers.add(self.hasher.hash_one(file.name()), file.name());
+                self.leftovers.insert(file.name().to_owned(), file.content);
             }
         }
+    }
+
+    /// Returns the leftovers that no other line has replaced: first those that no line returns any more, and then those
+    /// of which an earlier line returns another version. That line's turn came before the retry was known.
+    fn remaining_leftovers(&self) -> (ListedNames, ListedNames) {
+        let (mut unowned, mut outdated) = (ListedNames::default(), ListedNames::default());
+        for (name, &content) in &self.leftovers {
+            let owned = self.owners.claim(name).map(|claim| claim.content);
+            if owned != Some(content) && self.content_of(name) == Some(content) {
+                let listed = if owned.is_some() { &mut outdated } else { &mut unowned };
+                listed.add(self.hasher.hash_one(name), name);
+            }
+        }
+        (unowned, outdated)
     }
 
     /// Removes the staging directories that killed processes have left, and reads the receipts. Only the first call
@@ -385,24 +393,25 @@ impl Destination {
     }
 
     fn open_receipts(&mut self, path: PathBuf) -> io::Result<()> {
-        self.receipts = Some(Receipts::open(&path, |receipt| self.note_written(receipt))?);
+        self.receipts = Some(Receipts::open(&path, |receipt| self.owners.add_written(receipt.line, receipt))?);
         self.results.receipts_path = Some(path);
         Ok(())
     }
 
-    /// Decides about a line's file. `is_received` is true if its archive has a receipt.
-    fn action_for(&self, name: &Path, incoming: LineContent, sent: SentVersion, is_received: bool) -> FileAction {
-        let path = self.root.join(name);
-        // A missing file is always written. If another line has written the name, the later line wins. Otherwise a new
-        // archive is written, and an archive that was received before must not revert an edit.
-        match self.writers.get(&self.hasher.hash_one(name)) {
-            _ if path.symlink_metadata().is_err() => FileAction::Write,
-            Some(writer) if writer.line > incoming.line => FileAction::Skip,
-            Some(writer) if writer.line < incoming.line => FileAction::Write,
+    /// Decides about a file of the archive with this rank. `is_received` is true if the archive has a receipt.
+    fn action_for(&self, file: &ReceivedFile, rank: u64, is_received: bool) -> FileAction {
+        let name = file.name();
+        // A missing file is always written, and so is a new archive, unless a later line is known to return the name.
+        // An archive that was received before replaces the file of an earlier line, but must not revert an edit.
+        match self.owners.writer(name) {
+            _ if self.root.join(name).symlink_metadata().is_err() => FileAction::Write,
+            _ if self.owners.claim(name).is_some_and(|claim| claim.rank > rank) => FileAction::Skip,
             _ if !is_received => FileAction::Write,
+            Some(writer) if writer > rank => FileAction::Skip,
+            Some(writer) if writer < rank => FileAction::Write,
             _ => match self.content_of(name) {
-                Some(content) if content == incoming.content => FileAction::Skip,
-                Some(content) if self.results.contains(name, content, sent) => FileAction::Write,
+                Some(content) if content == file.content => FileAction::Skip,
+                Some(content) if self.results.contains(name, content, file.sent) => FileAction::Write,
                 _ => FileAction::KeepEdit,
             },
         }
@@ -414,24 +423,15 @@ impl Destination {
         }
     }
 
-    /// Notes a clash, and returns true, if another line has written this name with other content.
-    fn note_clash(&mut self, name: &Path, incoming: LineContent) -> bool {
-        let hash = self.hasher.hash_one(name);
-        let is_clash =
-            self.writers.get(&hash).is_some_and(|it| it.line != incoming.line && it.content != incoming.content);
+    /// Notes a clash, and returns true, if another line or task returns this name with other content.
+    fn note_clash(&mut self, file: &ReceivedFile, origin: &FileOrigin) -> bool {
+        let claim = self.owners.claim(file.name());
+        let is_clash = claim.is_some_and(|claim| claim.rank != origin.rank && claim.content != file.content);
         if is_clash {
-            self.clashes.add(hash, name);
+            self.has_lines = origin.line != 0;
+            self.clashes.add(self.hasher.hash_one(file.name()), file.name());
         }
         is_clash
-    }
-
-    fn note_written(&mut self, receipt: &Receipt) {
-        for file in receipt.files.iter().filter(|file| file.is_written) {
-            let hash = self.hasher.hash_one(file.name());
-            if self.writers.len() < NAMES_MAX || self.writers.contains_key(&hash) {
-                self.writers.insert(hash, LineContent { line: receipt.line, content: file.content });
-            }
-        }
     }
 
     fn note_no_receipts(&self, error: &io::Error) {
@@ -469,7 +469,14 @@ impl Drop for Destination {
             self.output
                 .warning(&format!("returned files have replaced {count}, instead of writing to the target: {names}"));
         }
-        if let Some((count, names)) = self.leftovers.summary("file") {
+        let (unowned, outdated) = self.remaining_leftovers();
+        if let Some((count, names)) = outdated.summary("file") {
+            self.output.warning(&format!(
+                "a retry has not returned {count} that an earlier run wrote, and another line's version was not fetched: \
+                 {names}; attach to the job again to get that version"
+            ));
+        }
+        if let Some((count, names)) = unowned.summary("file") {
             self.output.warning(&format!(
                 "a retry has not returned {count} that an earlier run wrote, so the earlier run's version stays: {names}"
             ));
@@ -485,9 +492,13 @@ impl Drop for Destination {
             ));
         }
         if let Some((count, names)) = self.clashes.summary("file") {
+            let (sources, winner, hint) = if self.has_lines {
+                ("lines", "last line", "use a placeholder such as {/} in the name")
+            } else {
+                ("tasks", "newest task", "fetch each task into its own directory")
+            };
             self.output.warning(&format!(
-                "several lines return different versions of {count}, and only the last line's is kept: {names}; use a \
-                 placeholder such as {{/}} in the name"
+                "several {sources} return different versions of {count}, and only the {winner}'s is kept: {names}; {hint}"
             ));
         }
     }
@@ -548,13 +559,31 @@ mod tests {
         Staging::fill(&archive[..], root).unwrap()
     }
 
-    /// Delivers one file of a line, unless the directory has it.
+    /// Delivers the file `f` of a line, unless the directory has it.
     fn deliver(destination: &mut Destination, line: u64, content: &str) {
-        let origin = FileOrigin { line, archive: content.to_owned(), series: None };
-        if !destination.has(&origin) {
-            let staging = stage(&destination.root, &[("f", content)]);
+        deliver_as(destination, line, "f", content);
+    }
+
+    /// Delivers one file of a line, unless the directory has it. Returns true if it had to be downloaded.
+    fn deliver_as(destination: &mut Destination, line: u64, name: &str, content: &str) -> bool {
+        let origin = FileOrigin { line, rank: line, archive: format!("{name}/{content}"), series: None };
+        let is_needed = !destination.has(&origin);
+        if is_needed {
+            let staging = stage(&destination.root, &[(name, content)]);
             destination.commit(&staging, &origin).unwrap();
         }
+        is_needed
+    }
+
+    /// Attaches to a job whose lines each return one name, with the line's number as the content. Returns the numbers of
+    /// downloads, of clashes, of leftovers that no line returns, and of those that another line returns.
+    fn attach_to(root: &Path, state: &Path, lines: &[(u64, &str)]) -> [u64; 4] {
+        let (mut it, mut downloads) = (destination_of(root, state.join("job")), 0);
+        for &(line, name) in lines {
+            downloads += u64::from(deliver_as(&mut it, line, name, &line.to_string()));
+        }
+        let (unowned, outdated) = it.remaining_leftovers();
+        [downloads, it.clashes.count, unowned.count, outdated.count]
     }
 
     #[test]
@@ -604,5 +633,45 @@ mod tests {
         let names = ["f", "g", ".tenure-replaced/1/f", ".tenure-replaced/1/g"];
         let contents = names.map(|name| fs::read_to_string(root.path().join(name)).unwrap());
         assert_eq!(contents, ["new", "new", "edited", "edited"]);
+    }
+
+    #[test]
+    fn retried_lines_may_swap_their_names() {
+        for retried in [[(1, "a"), (2, "b")], [(2, "b"), (1, "a")]] {
+            let [root, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+            attach_to(root.path(), state.path(), &[(1, "b"), (2, "a")]);
+            for downloads in [2, 0] {
+                assert_eq!(attach_to(root.path(), state.path(), &retried), [downloads, 0, 0, 0]);
+                assert_eq!(["a", "b"].map(|name| fs::read_to_string(root.path().join(name)).unwrap()), ["1", "2"]);
+            }
+        }
+    }
+
+    #[test]
+    fn a_name_belongs_to_the_last_line_that_still_returns_it() {
+        let [root, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let attach = |names: [&str; 2]| {
+            let counts = attach_to(root.path(), state.path(), &[(1, names[0]), (2, names[1])]);
+            (counts, fs::read_to_string(root.path().join("f")).unwrap())
+        };
+        attach(["e", "f"]);
+        assert_eq!(attach(["f", "f"]), ([2, 1, 1, 0], "2".to_owned()));
+        assert_eq!(attach(["f", "f"]), ([0, 1, 0, 0], "2".to_owned()));
+        assert_eq!(attach(["f", "g"]), ([1, 0, 0, 1], "2".to_owned()));
+        assert_eq!(attach(["f", "g"]), ([1, 0, 0, 0], "1".to_owned()));
+    }
+
+    #[test]
+    fn the_newest_of_several_tasks_wins_in_any_order() {
+        for order in [[1, 2, 3], [3, 2, 1], [2, 3, 1]] {
+            let root = tempfile::tempdir().unwrap();
+            let mut it = Destination::new(root.path(), &Output::new(Format::Table, Color::Never, true, true));
+            for rank in order {
+                let origin = FileOrigin { line: 0, rank, archive: format!("t{rank}"), series: None };
+                it.commit(&stage(root.path(), &[("f", origin.archive.as_str())]), &origin).unwrap();
+            }
+            assert_eq!(fs::read_to_string(root.path().join("f")).unwrap(), "t3");
+            assert_eq!((it.clashes.count, it.backups.count), (1, 0));
+        }
     }
 }

@@ -24,6 +24,7 @@ mod destination;
 mod earlier_files;
 pub(crate) mod erase;
 mod known_results;
+mod owners;
 mod receipts;
 mod results_directory;
 mod results_index;

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use api::diagnostic::{Code, Diagnostic};
+use api::parse;
 use parking_lot::Mutex;
 use sdk::handler::outputs::OutputStream;
 use sdk::handler::tarball::Staging;
@@ -54,7 +55,7 @@ impl OutputFetcher {
     }
 
     /// Writes the files that a command has returned into the current directory. Of two commands that return the same
-    /// name, the one with the greater `line` wins.
+    /// name, the one with the greater `line` wins. Single tasks have the line 0, and the newer task wins.
     pub(crate) async fn fetch_returned(&self, command: &CommandOutput, line: u64) -> Result<(), OutputError> {
         let Some(origin) = origin_of(command, line) else { return Ok(()) };
         let failed = |error: io::Error| {
@@ -108,7 +109,13 @@ impl Read for Stoppable<'_> {
 /// Identifies the archive of a command. Returns `None` if the command has returned no files.
 fn origin_of(command: &CommandOutput, line: u64) -> Option<FileOrigin> {
     let file = command.files.returned_file.as_ref()?;
-    Some(FileOrigin { line, archive: format!("{}/{:.16}", command.task, file.sha256), series: command.series.clone() })
+    let rank = if line == 0 { parse::task(&command.task).map_or(0, |id| id.0) } else { line };
+    Some(FileOrigin {
+        line,
+        rank,
+        archive: format!("{}/{:.16}", command.task, file.sha256),
+        series: command.series.clone(),
+    })
 }
 
 fn check_running(is_stopped: &AtomicBool) -> io::Result<()> {
