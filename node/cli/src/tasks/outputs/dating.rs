@@ -7,11 +7,15 @@
 //! keep their order among themselves. A rule of a makefile may also depend on a directory, so a directory that has
 //! gained or lost an entry is touched too.
 //!
+//! Many input lines of `tenure map` may share a large directory tree, and searching it after each result would take too
+//! long. So a pause follows each search. The results that arrive in a pause are *undated* until the next search, which
+//! a timer starts (see `search_timer.rs`). Meanwhile, the sources that the last search has found are touched again.
+//!
 //! # Invariants
 //!
 //! * No file outside the destination is touched, because the paths of the sources come from a node.
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
@@ -29,9 +33,12 @@ pub(super) struct Dating {
     newest_ns: u64,
     /// The files that this process has written, and their directories. They are recognized under any name, and without
     /// being read.
-    written: HashSet<FileVersion>,
-    /// The time before which no further search begins. Many input lines of `tenure map` may share a large directory
-    /// tree, and searching it after each result would take too long.
+    written: HashMap<FileVersion, PathBuf>,
+    /// The number of entries of `written` that were left after the outdated ones were last removed.
+    written_after_pruning: usize,
+    /// The changed sources that the last search has found, unless they are too many to touch after each result.
+    sources: BTreeSet<PathBuf>,
+    /// The time before which no further search begins.
     paused_until: Option<Instant>,
 }
 
@@ -43,18 +50,32 @@ impl Dating {
     pub(super) fn add<'a>(&mut self, staging: &Staging, root: &Path, files: impl Iterator<Item = &'a StagedFile>) {
         self.trees.extend(staging.sent_trees().iter().cloned());
         self.newest_ns = self.newest_ns.max(staging.arrival_ns());
-        // `written` mainly saves reading: `touch_changed` also recognizes a result by its content, with `is_result`. A
-        // result that both have forgotten is touched like a source. No file's content depends on this.
-        if self.written.len() >= NAMES_MAX {
-            self.written.clear();
+        if staging.sent_trees().is_empty() {
+            return;
         }
-        let names = HashSet::<&Path>::from_iter(files.flat_map(|file| file.name.ancestors()));
-        self.written.extend(names.into_iter().filter_map(|name| version_of(&root.join(name))));
+        for name in HashSet::<&Path>::from_iter(files.flat_map(|file| file.name.ancestors())) {
+            self.written.extend(version_of(&root.join(name)).map(|version| (version, name.to_owned())));
+        }
+        // A run may be endless, so the versions that no longer exist are forgotten.
+        if self.written.len() >= NAMES_MAX.max(2 * self.written_after_pruning) {
+            self.prune(root);
+        }
+    }
+
+    fn prune(&mut self, root: &Path) {
+        self.written.retain(|version, name| version_of(&root.join(name)) == Some(*version));
+        self.written_after_pruning = self.written.len();
     }
 
     /// Returns true if the pause after the last search for changed files has ended.
     pub(super) fn is_due(&self) -> bool {
         self.paused_until.is_none_or(|time| time <= Instant::now())
+    }
+
+    /// Replaces the end of the pause, so that a test does not depend on the duration of a search.
+    #[cfg(test)]
+    pub(super) fn pause_until(&mut self, time: Option<Instant>) {
+        self.paused_until = time;
     }
 
     /// Makes the changed files and directories newer than the results, except for the results themselves. Returns the
@@ -71,41 +92,56 @@ impl Dating {
                 Err(error) => outcomes.push((tree.path().join("."), Err(error))),
             }
         }
-        let sources = self.sources_to_touch(root, &changed, is_result);
-        let mut time_ns = self.newest_ns;
-        for (_, name) in sources {
-            let touched = resolve_inside(root, &root.join(&name)).and_then(|path| touch_after(&path, time_ns));
-            outcomes.push((name, touched.map(|new_ns| time_ns = new_ns)));
+        self.sources = self.sources_among(root, &changed, is_result);
+        outcomes.extend(self.touch_sources(root));
+        if self.sources.len() > RETOUCHED_MAX {
+            self.sources.clear();
         }
         self.paused_until = Some(Instant::now() + began.elapsed() * PAUSE_FACTOR);
         outcomes
     }
 
-    /// Returns the sources among the changed files, and the directories to which they were added, each with its rank.
-    fn sources_to_touch(
+    /// Makes the sources that the last search has found newer than the results, and returns the outcome for each path.
+    pub(super) fn touch_sources(&self, root: &Path) -> Vec<(PathBuf, io::Result<()>)> {
+        let mut ranked = BTreeSet::new();
+        for name in &self.sources {
+            let path = root.join(name);
+            // A result may have replaced the source since the search.
+            if path.is_dir() || self.is_written_by_others(&path) {
+                ranked.extend(self.rank_of(&path).map(|rank| (rank, name.clone())));
+            }
+        }
+        let (mut time_ns, mut outcomes) = (self.newest_ns, Vec::new());
+        for (_, name) in ranked {
+            let touched = resolve_inside(root, &root.join(&name)).and_then(|path| touch_after(&path, time_ns));
+            outcomes.push((name, touched.map(|new_ns| time_ns = new_ns)));
+        }
+        outcomes
+    }
+
+    /// Returns the sources among the changed files, and the directories to which they were added.
+    fn sources_among(
         &self,
         root: &Path,
         changed: &BTreeSet<ChangedFile>,
         is_result: impl Fn(&ChangedFile) -> bool,
-    ) -> BTreeSet<(u64, PathBuf)> {
+    ) -> BTreeSet<PathBuf> {
         let is_source = |file: &ChangedFile| {
             let path = root.join(&file.path);
             path.is_dir() || (self.is_written_by_others(&path) && !is_result(file))
         };
         let mut sources = BTreeSet::new();
-        for file in changed.iter().filter(|file| file.modified_ns <= self.newest_ns && is_source(file)) {
+        for file in changed.iter().filter(|file| is_source(file)) {
+            sources.insert(file.path.clone());
             // The time of `root` needs no change, because every fetch writes to that directory.
-            let directory = file.added_to.as_ref().filter(|name| !name.as_os_str().is_empty());
-            for name in [&file.path].into_iter().chain(directory) {
-                sources.extend(self.rank_of(&root.join(name)).map(|rank| (rank, name.clone())));
-            }
+            sources.extend(file.added_to.clone().filter(|name| !name.as_os_str().is_empty()));
         }
         sources
     }
 
-    /// Returns true if a file exists, and this process does not remember writing its present version.
+    /// Returns true if a file exists, and this process has not written its present version.
     fn is_written_by_others(&self, path: &Path) -> bool {
-        version_of(path).is_some_and(|version| !self.written.contains(&version))
+        version_of(path).is_some_and(|version| !self.written.contains_key(&version))
     }
 
     /// Returns the number by which a source is sorted for touching, which is usually its modification time. Returns
@@ -115,7 +151,7 @@ impl Dating {
     /// the other sources, and must then find it older than they are.
     fn rank_of(&self, path: &Path) -> Option<u64> {
         let version @ (_, _, time_ns) = version_of(path)?;
-        (time_ns <= self.newest_ns).then(|| if self.written.contains(&version) { 0 } else { time_ns })
+        (time_ns <= self.newest_ns).then(|| if self.written.contains_key(&version) { 0 } else { time_ns })
     }
 }
 
@@ -131,3 +167,46 @@ fn version_of(path: &Path) -> Option<FileVersion> {
 
 /// The pause after a search is this multiple of its duration, which bounds the share of the time that searches take.
 const PAUSE_FACTOR: u32 = 20;
+
+/// Maximum number of sources that are touched after each result. More sources are touched only after each search.
+const RETOUCHED_MAX: usize = 200;
+
+#[cfg(test)]
+mod tests {
+    use std::fs;
+
+    use super::*;
+
+    fn dating_of(root: &Path, results: &[&str]) -> Dating {
+        let mut dating = Dating::default();
+        for name in results {
+            fs::write(root.join(name), "").unwrap();
+            dating.written.insert(version_of(&root.join(name)).unwrap(), PathBuf::from(name));
+        }
+        dating
+    }
+
+    #[test]
+    fn a_known_source_is_touched_after_each_result_unless_a_result_has_replaced_it() {
+        let root = tempfile::tempdir().unwrap();
+        let mut dating = dating_of(root.path(), &["replaced"]);
+        fs::write(root.path().join("source"), "").unwrap();
+        dating.sources = BTreeSet::from(["replaced", "source"].map(PathBuf::from));
+        let time_of = |name: &str| version_of(&root.path().join(name)).unwrap().2;
+        for _ in 0..2 {
+            dating.newest_ns = time_of("source") + 10_000_000_000;
+            assert_eq!(dating.touch_sources(root.path()).len(), 1);
+            assert!(time_of("source") > dating.newest_ns);
+        }
+    }
+
+    #[test]
+    fn only_the_results_that_no_longer_exist_are_forgotten() {
+        let root = tempfile::tempdir().unwrap();
+        let mut dating = dating_of(root.path(), &["kept", "removed"]);
+        fs::remove_file(root.path().join("removed")).unwrap();
+        dating.prune(root.path());
+        assert_eq!(dating.written.len(), 1);
+        assert!(!dating.is_written_by_others(&root.path().join("kept")));
+    }
+}

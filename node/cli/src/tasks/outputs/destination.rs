@@ -21,6 +21,7 @@
 //! * A file of an archive that has a receipt is written again only if it is missing, or if the unedited result of
 //!   another command with the same sent version has replaced it. So no edit is reverted. A file that stays although it
 //!   differs is counted in a warning.
+//! * An archive is fetched again if the process that wrote it was killed before it had touched the changed sources.
 //! * A file behind a symbolic link to a directory is never disposable, because the command did not see the link.
 //! * Each file whose content is replaced is counted in a message, which is printed when the `Destination` is
 //!   dropped.
@@ -80,6 +81,8 @@ pub(super) struct Destination {
     untouched: ListedNames,
     /// Finds and touches the changed sources.
     dating: Dating,
+    /// The receipts of the archives that have arrived since the last search for changed sources, in their order.
+    undated: Vec<Receipt>,
     /// The results that earlier commands have written here, according to their receipts.
     results: KnownResults,
 }
@@ -147,6 +150,7 @@ impl Destination {
             links: ListedNames::default(),
             leftovers: BTreeMap::new(),
             dating: Dating::default(),
+            undated: Vec::new(),
             followed_links: ListedNames::default(),
             restored: ListedNames::default(),
             touched: ListedNames::default(),
@@ -177,10 +181,10 @@ impl Destination {
     }
 
     /// Returns the receipt of an archive, and for each file the reason why it need not be written. Returns `None` if the
-    /// archive has no receipt, or if one of its files is needed.
+    /// archive has no receipt, is undated, or has a file that is needed.
     fn present_files(&mut self, origin: &FileOrigin) -> Option<(Receipt, Vec<FileAction>)> {
         self.prepare();
-        let receipt = self.receipts.as_ref()?.find(&origin.archive)?;
+        let receipt = self.receipts.as_ref()?.find(&origin.archive).filter(|receipt| !receipt.is_undated)?;
         let decide = |file: &ReceivedFile| {
             let is_received = true;
             let action = self.action_for(file, origin.rank, is_received);
@@ -193,7 +197,8 @@ impl Destination {
     /// Moves the wanted files of an archive to their places. `staging` is the temporary directory that holds them.
     pub(super) fn commit(&mut self, staging: &Staging, origin: &FileOrigin) -> io::Result<()> {
         self.switch_to(origin);
-        let is_received = self.receipts.as_ref().is_some_and(|all| all.contains(&origin.archive));
+        let earlier = self.receipts.as_ref().and_then(|all| all.find(&origin.archive));
+        let (is_received, was_undated) = (earlier.is_some(), earlier.is_some_and(|receipt| receipt.is_undated));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
             let (name, content) = (Word(staged.name.clone().into()), short_hash(staged.sha256));
@@ -208,19 +213,36 @@ impl Destination {
         }
         let replaceable = self.save_local_files(staging, &wanted)?;
         self.write(staging, &wanted, replaceable)?;
-        let receipt =
-            Receipt { archive: origin.archive.clone(), line: origin.line, files, series: origin.series.clone() };
+        let receipt = Receipt {
+            archive: origin.archive.clone(),
+            line: origin.line,
+            files,
+            series: origin.series.clone(),
+            is_undated: true,
+        };
         self.note_leftovers(&receipt);
         self.owners.add_claims(origin.rank, &receipt);
         self.owners.add_written(origin.rank, &receipt);
+        self.results.add(&receipt);
         self.store(&receipt);
-        if !wanted.is_empty() {
+        self.undated.push(receipt);
+        if !wanted.is_empty() || was_undated {
             self.dating.add(staging, &self.root, wanted.iter().map(|(file, _)| *file));
         }
         if self.dating.is_due() {
             self.touch_changed_sources();
+        } else {
+            let outcomes = self.dating.touch_sources(&self.root);
+            self.note_touches(outcomes);
         }
         Ok(())
+    }
+
+    /// Runs the search for changed sources that was postponed, if its pause has ended.
+    pub(super) fn search_if_due(&mut self) {
+        if !self.undated.is_empty() && self.dating.is_due() {
+            self.touch_changed_sources();
+        }
     }
 
     /// Prepares for the files of an archive. `task wait --fetch` may name unrelated tasks, and the results of one may
@@ -319,6 +341,16 @@ impl Destination {
         let mut dating = std::mem::take(&mut self.dating);
         let outcomes = dating.touch_changed(&self.root, |file| self.is_unedited_result(file));
         self.dating = dating;
+        self.note_touches(outcomes);
+        for receipt in std::mem::take(&mut self.undated) {
+            // Single tasks are fetched again in any case.
+            if self.receipts.is_some() {
+                self.store(&Receipt { is_undated: false, ..receipt });
+            }
+        }
+    }
+
+    fn note_touches(&mut self, outcomes: Vec<(PathBuf, io::Result<()>)>) {
         for (name, outcome) in outcomes {
             let listed = if outcome.is_ok() { &mut self.touched } else { &mut self.untouched };
             listed.add(self.hasher.hash_one(&name), &name);
@@ -340,7 +372,6 @@ impl Destination {
     }
 
     fn store(&mut self, receipt: &Receipt) {
-        self.results.add(receipt);
         if let Some(receipts) = &mut self.receipts {
             if let Err(error) = receipts.add(receipt) {
                 self.receipts = None;
@@ -536,9 +567,13 @@ const SHOWN_MAX: usize = 5;
 #[cfg(test)]
 mod tests {
     use std::fs;
+    use std::sync::Arc;
+    use std::time::{Duration, Instant};
 
+    use parking_lot::Mutex;
     use sdk::handler::tarball::PackList;
 
+    use super::super::search_timer::SearchTimer;
     use super::*;
     use crate::shell::output::{Color, Format};
 
@@ -672,6 +707,25 @@ mod tests {
             }
             assert_eq!(fs::read_to_string(root.path().join("f")).unwrap(), "t3");
             assert_eq!((it.clashes.count, it.backups.count), (1, 0));
+        }
+    }
+
+    #[test]
+    fn an_archive_is_fetched_again_until_the_postponed_search_has_run() {
+        let [root, state] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let origin = FileOrigin { line: 1, rank: 1, archive: "f/1".to_owned(), series: None };
+        let is_complete = || destination_of(root.path(), state.path().join("job")).is_complete(&origin);
+        let mut it = destination_of(root.path(), state.path().join("job"));
+        it.dating.pause_until(Some(Instant::now() + Duration::from_hours(1)));
+        deliver(&mut it, 1, "1");
+        it.search_if_due();
+        assert!(!is_complete());
+
+        it.dating.pause_until(None);
+        let (_timer, begin) = (SearchTimer::start(Arc::new(Mutex::new(it))), Instant::now());
+        while !is_complete() {
+            assert!(begin.elapsed() < Duration::from_secs(60), "the timer has not started the search");
+            std::thread::sleep(Duration::from_millis(10));
         }
     }
 }

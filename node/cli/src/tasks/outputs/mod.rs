@@ -29,8 +29,9 @@ mod receipts;
 mod results_directory;
 mod results_index;
 mod returned;
+mod search_timer;
 
-use std::cell::RefCell;
+use std::cell::{OnceCell, RefCell};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -49,6 +50,7 @@ use sdk::handler::outputs::{OutputFile, OutputStream};
 
 use self::absences::{ABSENCE_MAX, Absences};
 use self::destination::Destination;
+use self::search_timer::SearchTimer;
 use crate::shell::output::Output;
 use crate::shell::retry::{PAUSE, reconnecting};
 
@@ -62,6 +64,8 @@ pub(crate) struct OutputFetcher {
     absent: RefCell<Absences>,
     /// The directory that receives the returned files.
     destination: Arc<Mutex<Destination>>,
+    /// The timer of the destination, from the arrival of the first returned files.
+    search_timer: OnceCell<SearchTimer>,
 }
 
 /// The reason why an output has not arrived whole.
@@ -85,7 +89,14 @@ impl OutputFetcher {
     pub(crate) fn new(cluster: Cluster, output: &Output, outage_max: Option<Duration>) -> Self {
         let cluster = RefCell::new(cluster.timeout(TIMEOUT));
         let destination = Arc::new(Mutex::new(Destination::new(Path::new(returned::ROOT), output)));
-        Self { cluster, output: output.clone(), outage_max, absent: RefCell::default(), destination }
+        Self {
+            cluster,
+            output: output.clone(),
+            outage_max,
+            absent: RefCell::default(),
+            destination,
+            search_timer: OnceCell::new(),
+        }
     }
 
     /// Prints stdout after the part that is `copied`, and then stderr.

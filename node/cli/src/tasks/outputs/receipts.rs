@@ -43,6 +43,10 @@ pub(super) struct Receipt {
     pub(super) files: Vec<ReceivedFile>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) series: Option<Series>,
+    /// True if the changed sources have yet to be made newer than these files (see `dating.rs`). Afterwards, the receipt
+    /// is stored again without this mark.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) is_undated: bool,
 }
 
 /// The named schedule or job to which a command belongs.
@@ -134,10 +138,6 @@ impl Receipts {
                 }
             }
         }
-    }
-
-    pub(super) fn contains(&self, archive: &str) -> bool {
-        self.positions.contains_key(&self.hasher.hash_one(archive))
     }
 
     /// Returns the receipt of an archive.

@@ -24,6 +24,7 @@ use sdk::handler::tarball::Staging;
 use tokio::task::spawn_blocking;
 
 use super::destination::{Destination, FileOrigin};
+use super::search_timer::SearchTimer;
 use super::{CommandOutput, OutputError, OutputFetcher, Sink};
 
 /// The state that a fetch shares with the thread that unpacks its archive.
@@ -74,6 +75,7 @@ impl OutputFetcher {
         let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
         self.copy_to_draft(command, OutputStream::Returned, sink).await?;
+        self.search_timer.get_or_init(|| SearchTimer::start(self.destination.clone()));
         let (destination, unpacking) = (self.destination.clone(), Arc::<Unpacking>::default());
         let _stop = StopOnDrop(unpacking.clone());
         let unpacked = spawn_blocking(move || unpacking.run(archive, &origin, &destination)).await;
