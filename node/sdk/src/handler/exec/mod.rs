@@ -64,7 +64,7 @@ pub use program::{Program, ProgramReports};
 pub use report::Report;
 use serde::{Deserialize, Serialize};
 #[doc(hidden)]
-pub use step_files::{STEP_KEY, STEP_PREFIX, StepFiles, WORKER_NODES};
+pub use step_files::{PRIVATE_DIRECTORY, STEP_KEY, STEP_PREFIX, StepFiles, WORKER_NODES};
 #[doc(hidden)]
 pub use targets::TargetFiles;
 pub use usage::Usage;

@@ -29,6 +29,10 @@ pub const STEP_KEY: &str = "TENURE_STEP_KEY";
 #[doc(hidden)]
 pub const WORKER_NODES: &str = "TENURE_WORKER_NODES";
 
+/// The environment variable with the private directory of a command that receives or returns files.
+#[doc(hidden)]
+pub const PRIVATE_DIRECTORY: &str = "TENURE_PRIVATE_DIRECTORY";
+
 /// The files of a step that this process runs.
 #[doc(hidden)]
 pub struct StepFiles {

@@ -31,9 +31,9 @@ use protocol::text::hex;
 use tokio::runtime::Handle;
 use tokio::task::spawn_blocking;
 
-use super::ExecPayload;
 use super::contents::{DirectoryContents, NamedUpload};
 use super::written::{CapturedOutput, with_returned};
+use super::{ExecPayload, PRIVATE_DIRECTORY};
 use crate::client::ClientInternals as _;
 use crate::handler::outputs::{
     OutputFile, OutputSpool, OutputStore, OutputStream, ScratchDirectory, TemporaryDirectory,
@@ -85,8 +85,9 @@ impl Workspaces {
             let name = shown(name);
             warn(&format!("the retry has sent `{name}`, which replaces none of the command's files"), cx).await;
         }
-        let folder = Some(Word(workspace.contents.root.clone().into()));
-        Ok((ExecPayload { folder, ..exec.without_directory() }, Some(workspace)))
+        let folder = Word(workspace.contents.root.clone().into());
+        exec.env.insert(PRIVATE_DIRECTORY.to_owned(), folder.clone());
+        Ok((ExecPayload { folder: Some(folder), ..exec.without_directory() }, Some(workspace)))
     }
 
     fn create(&self, archives: Vec<NamedUpload>, returned: &[Word]) -> io::Result<Workspace> {

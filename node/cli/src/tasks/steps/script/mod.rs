@@ -26,6 +26,7 @@ mod undo;
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use api::diagnostic::{Code, Diagnostic};
@@ -34,7 +35,7 @@ use api::types::{NewTask, Step, StepState};
 use clap::builder::NonEmptyStringValueParser;
 use protocol::sorting::CollectTree as _;
 use protocol::state::bounds::MAX_STEP_VALUE;
-use sdk::handler::exec::{STEP_KEY, StepFiles};
+use sdk::handler::exec::{PRIVATE_DIRECTORY, STEP_KEY, StepFiles};
 
 use self::child::{CapturedStdout, ChildEnd};
 use self::failure::CommandFailure;
@@ -83,6 +84,14 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let record = ScriptStep::new(&scope, &args.name, frame)?;
     if let Some(stored) = record.finished().await? {
         files.finish();
+        let private = std::env::var_os(PRIVATE_DIRECTORY);
+        if stored.state == StepState::Done && private.is_some_and(|path| is_inside(Path::new("."), Path::new(&path))) {
+            output.warning(&format!(
+                "the step `{}` is stored and does not run again, but any files that it wrote were removed with the \
+                 private directory of its attempt; create such files outside `tenure step`, or on shared storage",
+                args.name
+            ));
+        }
         let stdout = stored.output().or_else(|| CommandFailure::of(&stored)?.stdout());
         let write_error = output.try_bytes(&stdout.unwrap_or_default()).err();
         return args.exit_of(&stored, write_error, &record, output).await;
@@ -170,6 +179,11 @@ impl Args {
     }
 }
 
+/// Returns true if both directories exist, and the first is the second or lies below it.
+fn is_inside(directory: &Path, top: &Path) -> bool {
+    directory.canonicalize().is_ok_and(|directory| top.canonicalize().is_ok_and(|top| directory.starts_with(top)))
+}
+
 /// Waits until a step is stored. After a signal, it waits at most for [`GRACE`], and returns the signal's exit code. If
 /// the signal arrives within [`SIGNAL_LAG`], it does not wait, because the signal may have cut the command's output
 /// short.
@@ -236,5 +250,15 @@ mod tests {
         assert_eq!(with_grace(store, late_signal(sent)).await, Err(Exit::TERMINATED));
         assert!(is_stored);
         assert_eq!(with_grace(pending::<()>(), late_signal(oneshot::channel().0)).await, Err(Exit::TERMINATED));
+    }
+
+    #[test]
+    fn a_script_that_has_left_its_private_directory_is_not_inside_it() {
+        let [private, shared] = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [below, link] = ["below", "link"].map(|name| private.path().join(name));
+        std::fs::create_dir(&below).unwrap();
+        std::os::unix::fs::symlink(shared.path(), &link).unwrap();
+        let directories = [private.path(), below.as_path(), link.as_path(), shared.path()];
+        assert_eq!(directories.map(|path| is_inside(path, private.path())), [true, true, false, false]);
     }
 }
