@@ -79,6 +79,8 @@ pub(super) struct Destination {
     touched: ListedNames,
     /// The sources that may have changed, and could not be made newer or are outside the directory.
     untouched: ListedNames,
+    /// The schedule whose sources were found to have changed.
+    outdated_schedule: Option<String>,
     /// Finds and touches the changed sources.
     dating: Dating,
     /// The receipts of the archives that have arrived since the last search for changed sources, in their order.
@@ -155,6 +157,7 @@ impl Destination {
             restored: ListedNames::default(),
             touched: ListedNames::default(),
             untouched: ListedNames::default(),
+            outdated_schedule: None,
             results: KnownResults::default(),
         }
     }
@@ -351,6 +354,11 @@ impl Destination {
     }
 
     fn note_touches(&mut self, outcomes: Vec<(PathBuf, io::Result<()>)>) {
+        if let Some(Series::Schedule(name)) = &self.series
+            && outcomes.iter().any(|(_, outcome)| outcome.is_ok())
+        {
+            self.outdated_schedule = Some(name.clone());
+        }
         for (name, outcome) in outcomes {
             let listed = if outcome.is_ok() { &mut self.touched } else { &mut self.untouched };
             listed.add(self.hasher.hash_one(&name), &name);
@@ -515,6 +523,12 @@ impl Drop for Destination {
         if let Some((count, names)) = self.touched.summary("path") {
             self.output.note(format!(
                 "touched {count} that changed after the sending, so that make takes the results for outdated: {names}"
+            ));
+        }
+        if let Some(name) = &self.outdated_schedule {
+            self.output.note(format!(
+                "the schedule `{name}` runs with its files as they were last sent; to send your changes, use \
+                 `tenure schedule set` with --send"
             ));
         }
         if let Some((count, names)) = self.untouched.summary("sent path") {

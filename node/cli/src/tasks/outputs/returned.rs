@@ -26,6 +26,7 @@ use tokio::task::spawn_blocking;
 use super::destination::{Destination, FileOrigin};
 use super::search_timer::SearchTimer;
 use super::{CommandOutput, OutputError, OutputFetcher, Sink};
+use crate::tasks::sending::shown;
 
 /// The state that a fetch shares with the thread that unpacks its archive.
 #[derive(Default)]
@@ -72,7 +73,7 @@ impl OutputFetcher {
         if spawn_blocking(move || destination.lock().has(&origin_copy)).await.unwrap_or(false) {
             return Ok(());
         }
-        let mut archive = tempfile::tempfile_in(ROOT).map_err(failed).map_err(OutputError::Other)?;
+        let mut archive = temporary_file().map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| archive.write_all(bytes).map_err(failed);
         self.copy_to_draft(command, OutputStream::Returned, sink).await?;
         self.search_timer.get_or_init(|| SearchTimer::start(self.destination.clone()));
@@ -117,6 +118,14 @@ fn origin_of(command: &CommandOutput, line: u64) -> Option<FileOrigin> {
         rank,
         archive: format!("{}/{:.16}", command.task, file.sha256),
         series: command.series.clone(),
+    })
+}
+
+/// Creates the file that receives an archive.
+fn temporary_file() -> io::Result<File> {
+    tempfile::tempfile_in(ROOT).map_err(|error| {
+        let directory = shown(&std::env::current_dir().unwrap_or_else(|_| ROOT.into()));
+        io::Error::new(error.kind(), format!("cannot create a temporary file in `{directory}`: {error}"))
     })
 }
 

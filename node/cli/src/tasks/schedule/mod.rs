@@ -42,8 +42,9 @@ pub enum Verb {
     Add(Box<AddScheduleArgs>),
     /// Change some settings of a schedule, and keep the others
     ///
-    /// A setting whose flag you omit keeps its value. Repeatable flags add to the existing values. --on-failure
-    /// replaces the hook together with all its options. Runs that have already been submitted do not change.
+    /// A setting whose flag you omit keeps its value. --send and --return replace the existing paths, and other
+    /// repeatable flags add to the existing values. --on-failure replaces the hook together with all its options. Runs
+    /// that have already been submitted do not change.
     Set(Box<set::Args>),
     /// List the schedules
     Ls,

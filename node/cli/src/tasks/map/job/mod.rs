@@ -220,7 +220,11 @@ pub(super) async fn map(
             return Attachment::new(&handle, printer, if_missing, first_line).run().await;
         }
         let (lines, name) = (counted(job.total, "line"), quoted(name));
-        let done = format!("the cluster has all {lines}; `tenure job attach {name}` prints their outputs");
+        let done = if job.total == 1 {
+            format!("the cluster has the line; `tenure job attach {name}` prints its output")
+        } else {
+            format!("the cluster has all {lines}; `tenure job attach {name}` prints their outputs")
+        };
         view::confirm(&job, &done, &frame.output);
         progress::warn_if_stuck(&job, &handle.cluster, &frame.output).await;
         view::note_retry(&job, &handle).await;
