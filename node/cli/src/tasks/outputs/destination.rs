@@ -183,8 +183,8 @@ impl Destination {
         self.present_files(origin).is_some()
     }
 
-    /// Returns the receipt of an archive, and for each file the reason why it need not be written. Returns `None` if the
-    /// archive has no receipt, is undated, or has a file that is needed.
+    /// Returns the receipt of an archive, and for each file the reason why it need not be written. Returns `None` if
+    /// the archive has no receipt, is undated, or has a file that is needed.
     fn present_files(&mut self, origin: &FileOrigin) -> Option<(Receipt, Vec<FileAction>)> {
         self.prepare();
         let receipt = self.receipts.as_ref()?.find(&origin.archive).filter(|receipt| !receipt.is_undated)?;
@@ -402,8 +402,8 @@ impl Destination {
         }
     }
 
-    /// Returns the leftovers that no other line has replaced: first those that no line returns any more, and then those
-    /// of which an earlier line returns another version. That line's turn came before the retry was known.
+    /// Returns the leftovers that no other line has replaced. The first list has the names that no line returns any
+    /// more. The second has the names that an earlier line returns too, whose turn came before the retry was known.
     fn remaining_leftovers(&self) -> (ListedNames, ListedNames) {
         let (mut unowned, mut outdated) = (ListedNames::default(), ListedNames::default());
         for (name, &content) in &self.leftovers {
@@ -511,8 +511,8 @@ impl Drop for Destination {
         let (unowned, outdated) = self.remaining_leftovers();
         if let Some((count, names)) = outdated.summary("file") {
             self.output.warning(&format!(
-                "a retry has not returned {count} that an earlier run wrote, and another line's version was not fetched: \
-                 {names}; attach to the job again to get that version"
+                "a retry has not returned {count} that an earlier run wrote, and another line's version was not \
+                 fetched: {names}; attach to the job again to get that version"
             ));
         }
         if let Some((count, names)) = unowned.summary("file") {
@@ -543,7 +543,8 @@ impl Drop for Destination {
                 ("tasks", "newest task", "fetch each task into its own directory")
             };
             self.output.warning(&format!(
-                "several {sources} return different versions of {count}, and only the {winner}'s is kept: {names}; {hint}"
+                "several {sources} return different versions of {count}, and only the {winner}'s is kept: \
+                 {names}; {hint}"
             ));
         }
     }
@@ -624,8 +625,8 @@ mod tests {
         is_needed
     }
 
-    /// Attaches to a job whose lines each return one name, with the line's number as the content. Returns the numbers of
-    /// downloads, of clashes, of leftovers that no line returns, and of those that another line returns.
+    /// Attaches to a job whose lines each return one name, with the line's number as the content. Returns the numbers
+    /// of downloads, of clashes, of leftovers that no line returns, and of those that another line returns.
     fn attach_to(root: &Path, state: &Path, lines: &[(u64, &str)]) -> [u64; 4] {
         let (mut it, mut downloads) = (destination_of(root, state.join("job")), 0);
         for &(line, name) in lines {

@@ -43,8 +43,8 @@ pub(super) struct Receipt {
     pub(super) files: Vec<ReceivedFile>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) series: Option<Series>,
-    /// True if the changed sources have yet to be made newer than these files (see `dating.rs`). Afterwards, the receipt
-    /// is stored again without this mark.
+    /// True if the changed sources have yet to be made newer than these files (see `dating.rs`). Afterwards, the
+    /// receipt is stored again without this mark.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(super) is_undated: bool,
 }

@@ -124,7 +124,7 @@ fn origin_of(command: &CommandOutput, line: u64) -> Option<FileOrigin> {
 /// Creates the file that receives an archive.
 fn temporary_file() -> io::Result<File> {
     tempfile::tempfile_in(ROOT).map_err(|error| {
-        let directory = shown(&std::env::current_dir().unwrap_or_else(|_| ROOT.into()));
+        let directory = shown(std::env::current_dir().unwrap_or_else(|_| ROOT.into()));
         io::Error::new(error.kind(), format!("cannot create a temporary file in `{directory}`: {error}"))
     })
 }
