@@ -279,6 +279,37 @@ fn a_deleted_file_is_read_again_as_soon_as_it_is_put_back() {
 }
 
 #[test]
+fn a_file_of_the_old_cluster_hides_no_result_of_a_restored_one() {
+    let mut cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
+    let tasks = archive_earlier_tasks(&cluster);
+    let backup = cluster.processes.folder().join("backup").display().to_string();
+    succeeded(&cluster, &["backup", "save", &backup]);
+    let complete = files(&cluster, 0).remove(0);
+    succeeded(&cluster, &["task", "erase", &tasks[0].0.to_string()]);
+    cluster.until("the file is written again", || !complete.exists());
+    let short = files(&cluster, 0).remove(0);
+    let content = fs::read(&short).expect("it exists");
+
+    cluster.processes.wipe(0).expect("its data is there");
+    let data = format!("--data={}", cluster.processes.data_directory(0).display());
+    succeeded(&cluster, &["backup", "restore", &backup, &data]);
+    fs::write(&short, &content).expect("it is ours");
+    cluster.processes.restart(0).expect("it starts");
+    cluster.ready();
+    cluster.until("the redundant file is removed", || !short.exists());
+    assert_results(&cluster, &tasks);
+
+    cluster.processes.kill(0);
+    fs::remove_file(&complete).and_then(|()| fs::write(&short, &content)).expect("it is ours");
+    assert!(succeeded(&cluster, &["node", "recover", "--dry-run", &data]).contains("lacks 1 result"));
+    cluster.processes.restart(0).expect("it starts");
+    cluster.ready();
+    assert_eq!(cluster.wait(cluster.library().task(tasks[0].0).result()), Err(Error::ResultLost(tasks[0].0)));
+    assert_results(&cluster, &tasks[1..]);
+    assert!(err(&ask(&cluster, &["backup", "save", &backup])).contains("lacks 1 archived result"));
+}
+
+#[test]
 fn the_archive_leaves_room_for_the_largest_log() {
     let cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
     // The present log would fit many times, but three quotas would not.

@@ -8,7 +8,7 @@
 //! Each file holds one *bundle*, a group of archived tasks. Its `FileName` has the bundle's number, a digest and the
 //! number of tasks. The `Catalog`, a part of the replicated state, lists the files that should exist.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, DirBuilder, File, TryLockError};
 use std::io::{self, Read as _, Seek as _, SeekFrom, Write as _};
 use std::os::unix::fs::DirBuilderExt as _;
@@ -154,15 +154,17 @@ pub(crate) fn count_missing_results(data: &Path, catalog: &Catalog) -> Result<u6
     }
     let mut missing = 0;
     for listed in catalog.stored_files() {
-        // Finds the file with the same bundle and digest, whatever number of tasks its name has.
-        let found = paths.range(FileName { tasks: 0, ..listed }..=FileName { tasks: u32::MAX, ..listed }).next();
-        let contents =
-            found.map(|(name, path)| BundleContents::read(*name, &mut |offset, len| read(path, offset, len)));
-        missing += u64::from(match contents {
-            Some(Ok(contents)) => contents.unreadable(),
-            Some(Err(ReadError::Failed(why))) => return Err(why),
-            Some(Err(ReadError::Missing | ReadError::Damaged)) | None => listed.tasks,
-        });
+        let mut found = BTreeSet::new();
+        // A node combines all files with the same bundle and digest, whatever numbers of tasks their names have.
+        for (name, path) in paths.range(FileName { tasks: 0, ..listed }..=FileName { tasks: u32::MAX, ..listed }) {
+            match BundleContents::read(*name, &mut |offset, len| read(path, offset, len)) {
+                Ok(contents) => found.extend(contents.intact_tasks()),
+                Err(ReadError::Failed(why)) => return Err(why),
+                Err(ReadError::Missing | ReadError::Damaged) => {}
+            }
+        }
+        found.retain(|task| catalog.bundle_of(*task).is_some_and(|bundle| bundle.number() == listed.bundle));
+        missing += u64::from(listed.tasks).saturating_sub(found.len() as u64);
     }
     Ok(missing)
 }

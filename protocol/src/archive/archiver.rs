@@ -182,6 +182,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         let archive = view.catalog.guaranteed_bytes().saturating_add(self.settings.bytes);
         self.copies.demand =
             DiskDemand { quota: view.quota, archive: archive.saturating_add(view.quota / MARGIN_SHARE) };
+        self.copies.catalog.clone_from(&view.catalog);
         (self.view, self.review_at) = (Some(view), self.now);
     }
 
@@ -204,7 +205,7 @@ impl<S: ArchiveDisk> Archiver<S> {
                 let Some(content) = self.fetcher.on_part(self.now, from, &part, effects) else { return };
                 // The download is complete. `adopt` adds its intact tasks to this node's copy. If some tasks are still
                 // missing, another node may have them.
-                if self.adopt(part.name, content) {
+                if self.adopt(part.name, &content) {
                     self.fetcher.finish(part.name);
                 } else {
                     self.fetcher.ask_next(self.now, effects);
@@ -249,7 +250,7 @@ impl<S: ArchiveDisk> Archiver<S> {
                 self.health.has_removed_tasks = true;
             }
             None => {
-                self.search_disk(&view.catalog);
+                self.search_disk();
                 self.try_change(|copies| copies.remove_needless(Some(&view.catalog)));
                 self.update_files(&view.catalog);
                 self.count_lacking(&view.catalog, effects);
@@ -268,14 +269,15 @@ impl<S: ArchiveDisk> Archiver<S> {
         let now = self.now;
         (self.health.missing, self.health.has_removed_tasks) = (0, false);
         if self.copies.is_listed() {
+            self.search_disk();
             self.review_at = handover.offer(now, master, &self.copies, effects);
             self.try_change(|copies| handover.delete(now, master, copies));
         }
         self.handover = Some(handover);
     }
 
-    /// Writes the bundles whose tasks are still in the state, and rewrites the files that contain removed tasks. It
-    /// stops after a few files, so that reads are not delayed.
+    /// Writes the bundles whose tasks are still in the state, and rewrites the files that may contain removed tasks.
+    /// It stops after a few files, so that reads are not delayed.
     fn update_files(&mut self, catalog: &Catalog) {
         let (mut writes, mut outdated) = (0, Vec::new());
         // New files wait while a stored file is missing that another node may still have.
@@ -283,7 +285,7 @@ impl<S: ArchiveDisk> Archiver<S> {
             self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());
         self.fills_gaps_first = postpones_new_files || (self.fills_gaps_first && !self.may_write());
         for (bundle, name) in files(catalog) {
-            if self.copies.has_removed_tasks(name) {
+            if self.copies.is_outdated(name) {
                 outdated.push(name);
             } else if !bundle.is_stored() && !self.copies.has(name) && self.may_write() && !postpones_new_files {
                 if writes == WRITES_AT_ONCE {
@@ -298,7 +300,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         }
         let mut rewritten = 0;
         for &name in outdated.iter().take(WRITES_AT_ONCE) {
-            rewritten += usize::from(self.try_change(|copies| copies.rewrite(name, catalog)));
+            rewritten += usize::from(self.try_change(|copies| copies.rewrite(name)));
         }
         self.health.has_removed_tasks = rewritten < outdated.len();
         if rewritten > 0 && self.health.has_removed_tasks {
@@ -308,7 +310,9 @@ impl<S: ArchiveDisk> Archiver<S> {
 
     /// Counts the files that this node has yet to fetch, and tells the replica about those that no voter has.
     fn count_lacking(&mut self, catalog: &Catalog, effects: &mut Effects) {
-        self.fetcher.retain(|number| catalog.bundle(number).is_some());
+        // A copy can become intact without a fetch, when the tasks that it lacks are removed.
+        let is_wanted = |bundle: &Bundle| bundle.file().is_none_or(|name| !self.copies.has(name));
+        self.fetcher.retain(|number| catalog.bundle(number).is_some_and(is_wanted));
         let (mut missing, mut losses) = (0, Losses::default());
         for name in self.lacking(catalog) {
             // While a restarted node applies its log again, it misses files that later entries have removed.

@@ -56,12 +56,18 @@ impl BackupCheck {
     /// Removes the tasks from the state that a purge or an erasure has taken out of this file.
     pub fn reconcile(&mut self, state: &mut State, name: FileName, content: &Bytes) {
         let listed = state.catalog().bundle(name.bundle).filter(|bundle| bundle.is_stored()).and_then(Bundle::file);
-        if listed.is_some_and(|listed| listed.has_bundle_of(name) && listed.tasks > name.tasks)
+        if let Some(listed) = listed.filter(|listed| listed.has_bundle_of(name) && listed.tasks > name.tasks)
             && let Ok(contents) = BundleContents::decode(name, content)
         {
-            // A task stays in the state if other tasks depend on it. The file lacks it, so it counts as lost.
-            let needed = state.remove_archived_except(name.bundle, &contents.tasks().collect());
-            *self.unreadable.entry(name.bundle).or_default() += needed as u32;
+            let tasks = BTreeSet::from_iter(contents.tasks());
+            let lost = if tasks.len() < name.tasks as usize {
+                // The file also lacks tasks that were not removed, and does not say which. So all count as lost.
+                listed.tasks - name.tasks
+            } else {
+                // A task stays in the state if other tasks depend on it. The file lacks it, so it counts as lost.
+                state.remove_archived_except(name.bundle, &tasks) as u32
+            };
+            *self.unreadable.entry(name.bundle).or_default() += lost;
         }
     }
 

@@ -5,14 +5,19 @@
 //! So a copy can be partly damaged, and two damaged copies can be combined into a better one. A copy that is only in
 //! memory is called *borrowed*.
 //!
-//! A `FileName` includes the number of tasks in the file. When tasks are removed from a bundle, its file is written
-//! again under a name with a lower number. So of two files of one bundle, the file with fewer tasks is the newer one.
-//! A parameter `file` usually selects a bundle, and finds this node's copy even if that has another number of tasks.
-//! The `Catalog` is the replicated list of the bundles that should exist.
+//! The `Catalog` is the replicated list of the bundles that should exist, and of their tasks. A `FileName` includes the
+//! number of tasks in the bundle. When tasks are removed from a bundle, its file is written again under a name with a
+//! lower number. A parameter `file` usually selects a bundle, and finds this node's copy even if that has another
+//! number of tasks.
+//!
+//! Only the catalog says which tasks a copy must have. A lower number does not prove that a file is newer, because a
+//! cluster that was restored from a backup has the bundles of the old cluster, which may have removed tasks since. So a
+//! listed task that a copy lacks is unreadable, like a damaged one. If the catalog is merely behind, for example while
+//! the node applies its log again, the copy is intact again once the catalog has caught up.
 //!
 //! # Invariants
 //!
-//! * A damaged file is replaced only by one in which more tasks are readable, or which lacks removed tasks.
+//! * A file is replaced only by one that has all its readable tasks, as far as the catalog lists them.
 //! * A file counts as missing only after the disk has been listed.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -32,6 +37,8 @@ pub(super) struct LocalCopies<S> {
     pub(super) disk: Option<S>,
     /// The input from which the disk computes the archive's budget of space.
     pub(super) demand: DiskDemand,
+    /// The latest catalog. It is empty until the first one arrives.
+    pub(super) catalog: Catalog,
     is_listed: bool,
     /// The files on the disk, by their bundles.
     stored: BTreeMap<u64, FileCopy>,
@@ -49,23 +56,24 @@ pub(super) struct LocalCopies<S> {
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FileCopy {
     pub(super) name: FileName,
-    /// The number of its tasks that are known to be unreadable.
+    /// The number of the bundle's tasks that are known to be damaged or absent in this copy.
     pub(super) unreadable: u32,
 }
 
 impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn new(disk: Option<S>) -> Self {
-        let (stored, garbage, borrowed, salvaged, table, demand) = Default::default();
-        Self { is_listed: disk.is_none(), disk, demand, stored, garbage, borrowed, salvaged, table }
+        let (stored, garbage, borrowed, salvaged, table, demand, catalog) = Default::default();
+        Self { is_listed: disk.is_none(), disk, demand, catalog, stored, garbage, borrowed, salvaged, table }
     }
 
     /// Finds the files on the disk, unless that was done before.
     pub(super) fn list(&mut self) -> Result<(), String> {
         let Some(disk) = self.disk.as_mut().filter(|_| !self.is_listed) else { return Ok(()) };
         let mut found = disk.list()?;
-        // After a crash in the middle of a rewrite, the file with fewer tasks is the newer one.
-        found.order_by_key(|name| std::cmp::Reverse(name.tasks));
-        found.into_iter().for_each(|name| self.note(FileCopy { name, unreadable: 0 }));
+        // A bundle may have several files, for example after a crash in the middle of a rewrite. The one with the most
+        // tasks becomes its copy, and `rescan` returns the others.
+        found.order_by_key(|name| name.tasks);
+        self.stored.extend(found.into_iter().map(|name| (name.bundle, FileCopy { name, unreadable: 0 })));
         self.is_listed = true;
         Ok(())
     }
@@ -85,7 +93,14 @@ impl<S: ArchiveDisk> LocalCopies<S> {
 
     /// Returns the copy of a file on the disk.
     pub(super) fn on_disk(&self, file: FileName) -> Option<FileCopy> {
-        self.stored.get(&file.bundle).copied().filter(|copy| copy.name.has_bundle_of(file))
+        let copy = *self.stored.get(&file.bundle).filter(|copy| copy.name.has_bundle_of(file))?;
+        let absent = self.listed(file).map_or(0, |listed| listed.tasks.saturating_sub(copy.name.tasks));
+        Some(FileCopy { unreadable: copy.unreadable.max(absent), ..copy })
+    }
+
+    /// Returns the name that the catalog has for a file, if it lists the file's bundle.
+    pub(super) fn listed(&self, file: FileName) -> Option<FileName> {
+        self.catalog.bundle(file.bundle).and_then(Bundle::file).filter(|listed| listed.has_bundle_of(file))
     }
 
     /// Returns the files on the disk from this bundle on.
@@ -93,8 +108,8 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         self.stored.range(bundle..).map(|(_, copy)| copy.name)
     }
 
-    /// Lists the disk again, and notes the files that have vanished. Returns the files that an operator has added, and
-    /// whose bundles have no intact copy.
+    /// Lists the disk again, and notes the files that have vanished. Returns the further files of the catalog's
+    /// bundles, which an operator has added or a crash has left behind.
     pub(super) fn rescan(&mut self) -> Result<Vec<FileName>, String> {
         let mut names = self.disk.as_mut().map_or(Ok(Vec::new()), ArchiveDisk::list)?;
         names.order_by_key(|name| name.bundle);
@@ -105,7 +120,9 @@ impl<S: ArchiveDisk> LocalCopies<S> {
                 copy.unreadable = copy.name.tasks.max(1);
             }
         }
-        names.retain(|name| self.on_disk(*name).is_none_or(|copy| copy.unreadable > 0 && copy.name != *name));
+        names.retain(|name| self.on_disk(*name).is_none_or(|copy| copy.name != *name) && !self.garbage.contains(name));
+        self.garbage.extend(names.iter().filter(|name| is_needless(&self.catalog, **name)));
+        names.retain(|name| self.listed(*name).is_some());
         Ok(names)
     }
 
@@ -117,6 +134,21 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     /// Reads a file that [`Self::rescan`] has found.
     pub(super) fn read_added(&mut self, name: FileName) -> Option<Bytes> {
         self.disk.as_mut()?.read(name, 0, FILE_MAX).ok()
+    }
+
+    /// Removes a file that [`Self::rescan`] has found, if the copy of its bundle on the disk makes it redundant.
+    pub(super) fn remove_if_redundant(&mut self, name: FileName, content: &Bytes) -> Result<(), String> {
+        let Some(own_name) = self.on_disk(name).map(|copy| copy.name).filter(|own| *own != name) else { return Ok(()) };
+        let Ok(own) = self.contents_on_disk(own_name) else { return Ok(()) };
+        let (FileCopy { unreadable, .. }, own) = self.as_listed(own_name, own);
+        // A file that looks damaged may still be being copied into the directory.
+        let adds_nothing = |other: BundleContents| {
+            other.unreadable() == 0 && self.as_listed(name, own.filled(other)).0.unreadable == unreadable
+        };
+        if unreadable == 0 || BundleContents::decode(name, content).is_ok_and(adds_nothing) {
+            self.garbage.push(name);
+        }
+        self.collect_garbage()
     }
 
     /// Returns the best copy of a file. A copy in memory is preferred, because it was fetched only for lack of a better
@@ -158,25 +190,22 @@ impl<S: ArchiveDisk> LocalCopies<S> {
 
     /// Combines a fetched file with the best copy of this node. Returns the result, unless the disk already has one
     /// that is as good.
-    pub(super) fn combine(&mut self, name: FileName, content: Bytes) -> Option<(FileCopy, Bytes)> {
-        let fetched = BundleContents::decode(name, &content).ok()?;
-        let as_fetched = (FileCopy { name, unreadable: fetched.unreadable() }, content);
-        let Some(own_name) = self.best(name).map(|copy| copy.name).filter(|_| fetched.unreadable() > 0) else {
-            return Some(as_fetched);
-        };
-        let own = match self.contents(own_name) {
-            Ok(own) => own,
-            Err(ReadError::Missing | ReadError::Damaged) => return Some(as_fetched),
-            Err(ReadError::Failed(_)) => return None,
-        };
-        let unreadable_before = own.unreadable();
-        // `filled` takes the frames that one copy lacks from the other. The copy with fewer tasks is the base, because
-        // tasks that were removed from it must not come back.
-        let (name, combined) =
-            if own_name.tasks <= name.tasks { (own_name, own.filled(fetched)) } else { (name, fetched.filled(own)) };
-        let unreadable = combined.unreadable();
-        let is_improvement = unreadable < unreadable_before || self.is_borrowed(name);
-        is_improvement.then(|| (FileCopy { name, unreadable }, combined.encode(name).into()))
+    pub(super) fn combine(&mut self, name: FileName, content: &Bytes) -> Option<(FileCopy, Bytes)> {
+        let (mut copy, mut contents) = self.as_listed(name, BundleContents::decode(name, content).ok()?);
+        if let Some(own_name) = self.best(name).map(|own| own.name).filter(|_| copy.unreadable > 0) {
+            match self.contents(own_name) {
+                Ok(own) => {
+                    let (before, own) = self.as_listed(own_name, own);
+                    (copy, contents) = self.as_listed(name, own.filled(contents));
+                    if copy.unreadable >= before.unreadable && !self.is_borrowed(name) {
+                        return None;
+                    }
+                }
+                Err(ReadError::Missing | ReadError::Damaged) => {}
+                Err(ReadError::Failed(_)) => return None,
+            }
+        }
+        Some((copy, contents.encode(copy.name).into()))
     }
 
     /// Reads the whole file on the disk, and notes its condition. It also finds a file that an operator has put back.
@@ -184,9 +213,11 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     pub(super) fn check(&mut self, file: FileName) -> Result<u64, String> {
         let known = self.on_disk(file);
         let name = known.map_or(file, |copy| copy.name);
-        let Some(disk) = self.disk.as_mut().filter(|_| self.is_listed) else { return Ok(0) };
-        let (unreadable, bytes) = match BundleContents::read(name, &mut |offset, len| disk.read(name, offset, len)) {
-            Ok(contents) => (contents.unreadable(), contents.bytes()),
+        if self.disk.is_none() || !self.is_listed {
+            return Ok(0);
+        }
+        let (unreadable, bytes) = match self.contents_on_disk(name).map(|contents| self.as_listed(name, contents)) {
+            Ok((copy, contents)) => (copy.unreadable, contents.bytes()),
             Err(ReadError::Failed(why)) => return Err(why),
             Err(ReadError::Missing) if known.is_none() => return Ok(0),
             Err(ReadError::Missing | ReadError::Damaged) => (name.tasks.max(1), 0),
@@ -198,13 +229,9 @@ impl<S: ArchiveDisk> LocalCopies<S> {
 
     /// Removes the files that the catalog no longer has. Without a catalog, removes all.
     pub(super) fn remove_needless(&mut self, catalog: Option<&Catalog>) -> Result<(), String> {
-        let is_needless = |name: FileName| {
-            let Some(catalog) = catalog else { return true };
-            let listed = catalog.bundle(name.bundle).and_then(Bundle::file);
-            catalog.has_removed(name.bundle) || listed.is_some_and(|listed| !listed.has_bundle_of(name))
-        };
-        self.borrowed.retain(|(copy, _)| !is_needless(copy.name));
-        let needless = self.stored.extract_if(.., |_, copy| is_needless(copy.name));
+        let must_go = |name: FileName| catalog.is_none_or(|catalog| is_needless(catalog, name));
+        self.borrowed.retain(|(copy, _)| !must_go(copy.name));
+        let needless = self.stored.extract_if(.., |_, copy| must_go(copy.name));
         self.garbage.extend(needless.map(|(_, copy)| copy.name));
         self.collect_garbage()
     }
@@ -215,17 +242,18 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         self.collect_garbage()
     }
 
-    /// Returns true if the file on the disk has tasks that were removed from its bundle.
-    pub(super) fn has_removed_tasks(&self, file: FileName) -> bool {
-        self.on_disk(file).is_some_and(|copy| copy.name.tasks > file.tasks)
+    /// Returns true if the file on the disk has another number of tasks than its bundle. Even a file with fewer tasks
+    /// may have some that were removed.
+    pub(super) fn is_outdated(&self, file: FileName) -> bool {
+        self.on_disk(file).is_some_and(|copy| copy.name != file)
     }
 
-    /// Writes a file again, without the tasks that were removed from its bundle. Its other tasks stay as they are,
-    /// whether they are readable or not.
-    pub(super) fn rewrite(&mut self, file: FileName, catalog: &Catalog) -> Result<(), String> {
+    /// Writes a file again under the catalog's name, without the tasks that were removed from its bundle. Its other
+    /// tasks stay as they are, whether they are readable or not.
+    pub(super) fn rewrite(&mut self, file: FileName) -> Result<(), String> {
         let Some(old) = self.on_disk(file) else { return Ok(()) };
         let best = self.best(file).unwrap_or(old);
-        let mut contents = match self.contents(best.name) {
+        let contents = match self.contents(best.name) {
             Ok(contents) => contents,
             Err(ReadError::Failed(why)) => return Err(why),
             // No task of this file is readable, so nothing can be rewritten. The file is deleted, because it may still
@@ -236,18 +264,28 @@ impl<S: ArchiveDisk> LocalCopies<S> {
                 return self.collect_garbage();
             }
         };
-        contents.retain(|task| catalog.bundle_of(task).is_some_and(|bundle| bundle.number() == file.bundle));
-        self.write(FileCopy { name: file, unreadable: contents.unreadable() }, &contents.encode(file))
+        // The disk may already have a file under the new name, which `rescan` has not found yet.
+        let contents = match self.contents_on_disk(file) {
+            Ok(other) => contents.filled(other),
+            Err(ReadError::Failed(why)) => return Err(why),
+            Err(ReadError::Missing | ReadError::Damaged) => contents,
+        };
+        let (copy, contents) = self.as_listed(file, contents);
+        self.write(copy, &contents.encode(copy.name))
     }
 
-    /// Returns the frames of a task.
+    /// Returns the frames of a task. There are none if it was removed from its bundle.
     pub(super) fn frames(&mut self, file: FileName, task: TaskId) -> Result<Vec<Bytes>, ReadError> {
+        let is_required = self.listed(file).is_some();
+        if is_required && !self.is_in_bundle(task, file) {
+            return Ok(Vec::new());
+        }
         let name = self.best(file).ok_or(ReadError::Missing)?.name;
         let known = self.table.take().filter(|(known, _)| *known == name).map(|(_, table)| table);
         let mut read = |offset, len| self.read(name, offset, len);
         let found = known.map_or_else(|| FrameTable::read(name, &mut read), Ok).and_then(|table| {
             let frames = table.frames(task, &mut read)?;
-            Ok((table, frames))
+            if is_required && frames.is_empty() { Err(ReadError::Damaged) } else { Ok((table, frames)) }
         });
         let (table, frames) = found.inspect_err(|error| self.note_error(file, error))?;
         self.table = Some((name, table));
@@ -255,30 +293,55 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     }
 
     /// Returns a part of a file, for another node or for a backup. The file is checked before its first part. If it is
-    /// damaged, the parts have its intact frames.
+    /// damaged or outdated, the parts have the intact frames of the listed tasks, under the catalog's name.
     pub(super) fn part(&mut self, file: FileName, offset: u64) -> Result<FilePart, ReadError> {
         if offset == 0 && !self.is_borrowed(file) {
             self.check(file).map_err(ReadError::Failed)?;
         }
-        let FileCopy { name, unreadable } = self.best(file).ok_or(ReadError::Missing)?;
+        let best = self.best(file).ok_or(ReadError::Missing)?;
+        let name = self.listed(file).unwrap_or(best.name);
         // One extra byte is read, to find out if this part is the last one.
-        let read = if unreadable == 0 {
+        let read = if best.unreadable == 0 && best.name == name {
             self.read(name, offset, CHUNK_BYTES + 1)
         } else {
-            self.salvage(name).map(|content| part_of(&content, offset, CHUNK_BYTES + 1))
+            self.salvage(best.name).map(|content| part_of(&content, offset, CHUNK_BYTES + 1))
         };
         let bytes = read.inspect_err(|error| self.note_error(file, error))?;
         Ok(FilePart { name, offset, is_last: bytes.len() <= CHUNK_BYTES, bytes: part_of(&bytes, 0, CHUNK_BYTES) })
     }
 
-    /// Returns the intact frames of a damaged file, encoded as a file. The result is cached for the following parts.
+    /// Returns the intact frames of the listed tasks, encoded as a file. The result is cached for the following parts.
     fn salvage(&mut self, name: FileName) -> Result<Bytes, ReadError> {
+        let listed = self.listed(name).unwrap_or(name);
         let content = match self.salvaged.take() {
-            Some((known, content)) if known == name => content,
-            _ => self.contents(name)?.encode(name).into(),
+            Some((known, content)) if known == listed => content,
+            _ => {
+                let contents = self.contents(name)?;
+                self.as_listed(name, contents).1.encode(listed).into()
+            }
         };
-        self.salvaged = Some((name, content.clone()));
+        self.salvaged = Some((listed, content.clone()));
         Ok(content)
+    }
+
+    /// Returns the tasks of a file that the catalog lists, with the name and the condition of a copy that has them. If
+    /// the catalog does not list the bundle, all tasks stay.
+    fn as_listed(&self, name: FileName, mut contents: BundleContents) -> (FileCopy, BundleContents) {
+        let listed = self.listed(name);
+        if listed.is_some() {
+            contents.retain(|task| self.is_in_bundle(task, name));
+        }
+        let name = listed.unwrap_or(name);
+        (FileCopy { name, unreadable: contents.lacking(name) }, contents)
+    }
+
+    fn is_in_bundle(&self, task: TaskId, file: FileName) -> bool {
+        self.catalog.bundle_of(task).is_some_and(|bundle| bundle.number() == file.bundle)
+    }
+
+    fn contents_on_disk(&mut self, name: FileName) -> Result<BundleContents, ReadError> {
+        let disk = self.disk.as_mut().ok_or(ReadError::Missing)?;
+        BundleContents::read(name, &mut |offset, len| disk.read(name, offset, len))
     }
 
     fn contents(&mut self, name: FileName) -> Result<BundleContents, ReadError> {
@@ -319,6 +382,12 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         }
         Ok(())
     }
+}
+
+/// Returns true if the catalog has removed the bundle of a file, or has another bundle under its number.
+fn is_needless(catalog: &Catalog, name: FileName) -> bool {
+    let listed = catalog.bundle(name.bundle).and_then(Bundle::file);
+    catalog.has_removed(name.bundle) || listed.is_some_and(|listed| !listed.has_bundle_of(name))
 }
 
 fn check_budget(ArchiveSpace { used, budget }: ArchiveSpace, adding: u64) -> Result<(), String> {

@@ -11,7 +11,8 @@
 //!
 //! A lookup reads the table and the frames of one task. Damage to a frame costs only its own task. When a damaged file
 //! is written again, each such task keeps one row in the table, with no content and a wrong checksum, so the damage
-//! stays visible.
+//! stays visible. A task is also unreadable if it has no row at all: the table then has fewer tasks than the name of
+//! the file says.
 //!
 //! `FrameTable` serves such a lookup, `BundleContents` holds a whole file in memory to write or repair it, and
 //! `Assembly` collects the bytes of a file that arrives in parts.
@@ -91,6 +92,16 @@ impl BundleContents {
         self.0.iter().filter(|(_, frames)| frames.is_none()).map(|(task, _)| *task)
     }
 
+    /// Returns the tasks whose frames are intact.
+    pub fn intact_tasks(&self) -> impl Iterator<Item = TaskId> {
+        self.0.iter().filter(|(_, frames)| frames.is_some()).map(|(task, _)| *task)
+    }
+
+    /// Returns the number of tasks that are damaged or absent, in a file with this name.
+    pub(super) fn lacking(&self, name: FileName) -> u32 {
+        name.tasks.saturating_sub(self.intact_tasks().count() as u32)
+    }
+
     /// Returns the number of damaged tasks.
     #[must_use]
     pub fn unreadable(&self) -> u32 {
@@ -127,15 +138,17 @@ impl BundleContents {
         self.frames().map(|bytes| bytes.len() as u64).sum()
     }
 
-    /// Takes the frames of the damaged tasks from another copy of the file, as far as it has them.
-    pub(super) fn filled(mut self, mut other: Self) -> Self {
-        for (task, frames) in self.0.iter_mut().filter(|(_, frames)| frames.is_none()) {
-            *frames = other.0.remove(task).flatten();
+    /// Takes the damaged and the absent tasks from another copy of the file, as far as it has them.
+    pub(super) fn filled(mut self, other: Self) -> Self {
+        for (task, frames) in other.0 {
+            let own = self.0.entry(task).or_default();
+            *own = own.take().or(frames);
         }
         self
     }
 
-    pub(super) fn retain(&mut self, is_kept: impl Fn(TaskId) -> bool) {
+    /// Removes the tasks for which the predicate is false.
+    pub fn retain(&mut self, is_kept: impl Fn(TaskId) -> bool) {
         self.0.retain(|task, _| is_kept(*task));
     }
 
@@ -160,7 +173,7 @@ impl BundleContents {
 /// tasks, whose number is part of the name of the file.
 #[must_use]
 pub fn count_unreadable(name: FileName, content: &Bytes) -> u32 {
-    BundleContents::decode(name, content).map_or(name.tasks, |contents| contents.unreadable())
+    BundleContents::decode(name, content).map_or(name.tasks, |contents| contents.lacking(name))
 }
 
 /// A function that returns the given number of bytes of a file from a position on, or fewer at its end.

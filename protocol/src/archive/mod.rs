@@ -22,8 +22,8 @@
 //! # Invariants
 //!
 //! * An archiver reports a file only after it is durable (A1 in `docs/internals/rules.md`).
-//! * A node with the log deletes a file only after the log has removed its bundle, or has given it another content. A
-//!   disk that is too small lowers the size limit in the log instead (A4).
+//! * A node with the log deletes a file only after the log has removed its bundle, or has given it another content, or
+//!   if another file has all its listed tasks. A disk that is too small lowers the size limit in the log instead (A4).
 //! * A task that the catalog lists is read, or reported as lost. It never looks expired (A5).
 
 mod archive_disk;

@@ -265,6 +265,10 @@ impl Stage {
                 }
             }
             "damage" => self.world.damage_archived_task(self.host(words.plain[0]), self.named(words.plain[1])),
+            "foreign-file" => {
+                let (at, task) = (self.host(words.plain[0]), self.named(words.plain[1]));
+                self.world.add_foreign_archive_file(at, task, words.plain.contains(&"beside"));
+            }
             "lose-file" => self.world.lose_archive_file(self.host(words.plain[0]), self.named(words.plain[1])),
             "read" => {
                 let task = self.named(words.plain[1]);

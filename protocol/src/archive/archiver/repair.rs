@@ -17,7 +17,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::{Archiver, RETRY};
-use crate::archive::{ArchiveDisk, Bundle, Catalog, FileName, Message, ReplicaView};
+use crate::archive::{ArchiveDisk, Bundle, FileName, Message, ReplicaView};
 use crate::effects::Effects;
 use crate::types::{Nanos, NodeId};
 
@@ -57,7 +57,7 @@ impl<S: ArchiveDisk> Archiver<S> {
 
     /// Adds the intact tasks of a fetched file to this node's copy, on disk or else in memory. Returns true if no task
     /// is missing any more.
-    pub(super) fn adopt(&mut self, name: FileName, content: Bytes) -> bool {
+    pub(super) fn adopt(&mut self, name: FileName, content: &Bytes) -> bool {
         let Some((copy, content)) = self.copies.combine(name, content) else { return false };
         let is_repair = self.copies.on_disk(name).is_some();
         let is_written = self.may_write() && self.try_change(|copies| copies.write(copy, &content));
@@ -97,9 +97,9 @@ impl<S: ArchiveDisk> Archiver<S> {
     }
 
     /// Compares the disk with the known files, because a disk may have been swapped, and an operator may have put lost
-    /// files back. A file's name includes its number of tasks. So a file from a backup has another name than the lost
-    /// one if tasks were removed from its bundle since.
-    pub(super) fn search_disk(&mut self, catalog: &Catalog) {
+    /// files back. A file's name includes its number of tasks, so a file from a backup or from another cluster may be
+    /// found beside this node's copy. The copy takes the tasks that it lacks from that file, which is then removed.
+    pub(super) fn search_disk(&mut self) {
         if self.now < self.search_at {
             return;
         }
@@ -110,10 +110,12 @@ impl<S: ArchiveDisk> Archiver<S> {
             Vec::new()
         });
         for name in added {
-            let is_listed = catalog.bundle(name.bundle).and_then(Bundle::file).is_some_and(|it| it.has_bundle_of(name));
-            if is_listed && self.copies.read_added(name).is_some_and(|content| self.adopt(name, content)) {
+            let Some(content) = self.copies.read_added(name) else { continue };
+            let is_intact = self.copies.has(name) && self.copies.check(name).is_ok() && self.copies.has(name);
+            if !is_intact && self.adopt(name, &content) {
                 self.fetcher.finish(name);
             }
+            self.try_change(|copies| copies.remove_if_redundant(name, &content));
         }
     }
 }

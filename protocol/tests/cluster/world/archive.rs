@@ -245,6 +245,19 @@ impl World {
         self.check.oracle.damaged.insert(task);
     }
 
+    /// Gives a node the file of a task's bundle from another cluster, which has removed that task, for a script. The
+    /// node loses its own file, unless `keeps_own` is set.
+    pub fn add_foreign_archive_file(&mut self, at: usize, task: TaskId, keeps_own: bool) {
+        let file = self.check.oracle.state.catalog().bundle_of(task).and_then(Bundle::file).expect("an archived task");
+        let mut disk = self.hosts[at].disk.archive.0.borrow_mut();
+        let mut contents = BundleContents::decode(file, &disk.files[&file]).expect("its table is intact");
+        contents.retain(|other| other != task);
+        let foreign = FileName { tasks: file.tasks - 1, ..file };
+        disk.files.insert(foreign, contents.encode(foreign).into());
+        disk.files.retain(|name, _| keeps_own || *name != file);
+        self.check.oracle.damaged.insert(task);
+    }
+
     /// Returns the repairs and the losses that the archiver of a node has counted, for a script.
     pub fn archive_health(&mut self, at: usize) -> Option<String> {
         let health = self.archiver_of(at)?.archiver.health();
@@ -284,7 +297,7 @@ impl Disk {
     fn can_read(&self, file: FileName, task: TaskId) -> bool {
         let contents =
             self.copy_of(file).map(|name| BundleContents::decode(name, &self.archive.0.borrow().files[&name]));
-        matches!(contents, Some(Ok(contents)) if contents.damaged_tasks().all(|other| other != task))
+        matches!(contents, Some(Ok(contents)) if contents.intact_tasks().any(|other| other == task))
     }
 
     /// Returns the name under which this disk has a file. The number of tasks in that name may differ.
