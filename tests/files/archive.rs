@@ -312,8 +312,8 @@ fn a_file_of_the_old_cluster_hides_no_result_of_a_restored_one() {
 #[test]
 fn the_archive_leaves_room_for_the_largest_log() {
     let cluster = with_small_quota(TestCluster::with(|settings| settings.nodes = 1));
-    // The present log would fit many times, but three quotas would not.
-    cluster.set_disk(0, 100 * QUOTA, 2 * QUOTA);
+    // The present log would fit, but three quotas would not.
+    cluster.set_disk(0, 100 * QUOTA, QUOTA + QUOTA / 2);
     let tasks = run_large_tasks(&cluster, &cluster.library(), ENOUGH);
     cluster.until("the problem is named", || !cluster.problems(&ProblemCode::ArchiveStalled).is_empty());
     assert_eq!(files(&cluster, 0), Vec::<PathBuf>::new());

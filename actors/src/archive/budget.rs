@@ -12,7 +12,7 @@ use std::time::{Duration, Instant};
 use platform::conditions::measure_disk;
 use protocol::archive::DiskDemand;
 
-use crate::store::spare::{self, ARCHIVE};
+use crate::store::spare::{self, ARCHIVE, DiskShortage, Worth};
 
 /// Measures the budget.
 #[derive(Default)]
@@ -20,6 +20,8 @@ pub(super) struct DiskBudget {
     /// The size of the files that would be evicted for the log, and the time of that measurement. It is cached, because
     /// measuring visits every file.
     evictable: Option<(u64, Instant)>,
+    /// The bytes that the archive had to leave free for the log at the last measurement.
+    reserve: Option<u64>,
 }
 
 impl DiskBudget {
@@ -36,12 +38,19 @@ impl DiskBudget {
             (_, true) => available.saturating_sub(spare::margin(size)),
             (_, false) => {
                 let reserve = reserve(demand.quota, size, spare::log_size(data));
+                self.reserve = Some(reserve);
                 // Files that can be evicted add to the budget. Measuring them is expensive, so they are only counted if
                 // the budget would otherwise be less than the archive needs.
                 let is_tight = available.saturating_sub(reserve) < demand.archive;
                 available.saturating_add(if is_tight { self.evictable(data) } else { 0 }).saturating_sub(reserve)
             }
         }
+    }
+
+    /// Evicts less valuable files, up to and including the task history, until a new file of `len` bytes leaves the
+    /// reserve for the log free. Returns true if it does.
+    pub(super) fn make_room(&self, data: &Path, len: u64) -> bool {
+        DiskShortage::with_reserve_at_most(data, len, self.reserve.unwrap_or(u64::MAX)).resolve(data, Worth::History)
     }
 
     fn evictable(&mut self, data: &Path) -> u64 {
@@ -62,8 +71,9 @@ pub(super) fn has_own_disk(data: &Path) -> bool {
 /// A disk that is too small for the largest log still gives a quarter to the archive, which then keeps the log small.
 fn reserve(quota: u64, disk_size: u64, log_size: u64) -> u64 {
     let largest_log = quota.saturating_mul(LOG_QUOTAS).min(disk_size / 4 * 3);
-    // The log must be able to grow to its largest size. In any case, a second copy of the present log must fit.
-    largest_log.saturating_sub(log_size).max(log_size + spare::margin(disk_size))
+    // The log must be able to grow to its largest size, which includes the next snapshot. Its file rarely shrinks, so a
+    // large file does not mean that the log needs more.
+    largest_log.saturating_sub(log_size).max(spare::margin(disk_size))
 }
 
 /// The maximum size of the log, as a multiple of the quota: the old snapshot, the new one, and the entries between
@@ -79,9 +89,9 @@ mod tests {
     const MIB: u64 = 1 << 20;
 
     #[test]
-    fn the_log_and_the_reserve_take_three_quotas_until_the_log_needs_more() {
+    fn the_log_and_the_reserve_take_three_quotas_whatever_the_size_of_the_log() {
         let reserve_mib = |size, log| reserve(128 * MIB, size * MIB, log * MIB) / MIB;
-        assert_eq!([0, 100, 200].map(|log| reserve_mib(10_000, log)), [384, 284, 264]);
+        assert_eq!([0, 100, 250, 400].map(|log| reserve_mib(10_000, log)), [384, 284, 134, 64]);
         assert_eq!(reserve_mib(400, 0), 300);
     }
 }

@@ -19,7 +19,7 @@ use platform::files::{Draft, PRIVATE, sync_directory};
 use protocol::archive::{ArchiveDisk, ArchiveSpace, BundleContents, Catalog, DiskDemand, FileName, ReadError};
 
 use super::budget::{DiskBudget, has_own_disk};
-use crate::store::spare::{self, ARCHIVE, Worth};
+use crate::store::spare::ARCHIVE;
 
 /// The archive of one node.
 pub(crate) struct ArchiveDirectory {
@@ -113,10 +113,9 @@ impl ArchiveDisk for ArchiveDirectory {
 
     fn write(&mut self, file: FileName, content: &[u8], is_replacement: bool) -> Result<(), String> {
         let len = content.len() as u64;
-        // Part of the disk is reserved for the replicated log, and a new file must leave that reserve free. `make_room`
-        // evicts less valuable files for it, up to and including the task history. The check is skipped for a file that
-        // replaces another one, and for an archive on a separate disk.
-        if !is_replacement && !has_own_disk(&self.data) && !spare::make_room(&self.data, len, Worth::History) {
+        // Part of the disk is reserved for the replicated log, and a new file must leave that reserve free. The check
+        // is skipped for a file that replaces another one, and for an archive on a separate disk.
+        if !is_replacement && !has_own_disk(&self.data) && !self.budget.make_room(&self.data, len) {
             return Err(format!("the disk of {} is full, apart from the reserve for the log", self.data.display()));
         }
         self.write_durably(file, content).map_err(|error| error_message("write", &self.path(file), &error))?;

@@ -56,9 +56,14 @@ impl DiskShortage {
     /// none.
     #[must_use]
     pub fn of(data: &Path, adding: u64) -> Self {
+        Self::with_reserve_at_most(data, adding, u64::MAX)
+    }
+
+    /// Does the same as [`Self::of`], for a caller that knows that the log needs at most `reserve_max` more bytes.
+    pub(crate) fn with_reserve_at_most(data: &Path, adding: u64, reserve_max: u64) -> Self {
         let Ok(disk) = measure_disk(data) else { return Self::default() };
         let [size, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
-        let needed = log_size(data) + margin(size) + adding;
+        let needed = (log_size(data) + margin(size)).min(reserve_max) + adding;
         Self {
             bytes: if size == 0 { 0 } else { needed.saturating_sub(free) },
             files: MARGIN_FILES.min(disk.f_files / 4).saturating_sub(disk.f_favail),
@@ -72,7 +77,7 @@ impl DiskShortage {
     }
 
     /// Removes files up to this worth until nothing is missing. Returns true if that has succeeded.
-    fn resolve(mut self, data: &Path, up_to: Worth) -> bool {
+    pub(crate) fn resolve(mut self, data: &Path, up_to: Worth) -> bool {
         for worth in up_to.evictable_up_to() {
             worth.evict(data, &mut self, Urgency::Short);
         }
