@@ -32,10 +32,16 @@ use crate::tasks::task_name::TaskName;
 
 pub(crate) async fn tasks(names: &[TaskName], frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut erasure = EraseCommand::new(frame)?;
-    // An unknown key is an error before anything is erased.
-    let newest = TaskName::ids(names, &erasure.cluster).await?;
+    // All keys are looked up first, because the erasure of one task also erases its related tasks.
+    let mut found = Vec::new();
+    for name in names {
+        match name.id(&erasure.cluster).await {
+            Err(error) if error.code == Code::NotFound => erasure.unknown_keys.push(error),
+            newest => found.push((name, newest?)),
+        }
+    }
     let mut ids = BTreeSet::new();
-    for (name, id) in names.iter().zip(newest) {
+    for (name, id) in found {
         match name {
             TaskName::Key(key) => erasure.erase_key(key, id).await?,
             TaskName::Id(_) => _ = ids.insert(id),
@@ -78,6 +84,8 @@ struct EraseCommand<'a> {
     count: u64,
     /// The number of named tasks that the cluster did not find.
     unknown: u64,
+    /// One error for each named idempotency key that no task has.
+    unknown_keys: Vec<Diagnostic>,
     /// The selected tasks that cannot be erased, for example because they have not stopped.
     kept: BTreeSet<TaskId>,
     /// The number of related tasks that were erased.
@@ -99,6 +107,7 @@ impl<'a> EraseCommand<'a> {
             timeout: frame.timeout.unwrap_or(TIMEOUT),
             count: 0,
             unknown: 0,
+            unknown_keys: Vec::new(),
             kept: BTreeSet::new(),
             related: 0,
             kept_related: BTreeSet::new(),
@@ -204,6 +213,7 @@ impl<'a> EraseCommand<'a> {
             let why = format!("{} could not be found", counted(self.unknown, "task"));
             errors.push(Diagnostic::new(Code::NotFound, why).hint(UNKNOWN_HINT));
         }
+        errors.extend(self.unknown_keys);
         errors.iter().for_each(|error| self.output.error(error));
         Ok(if errors.is_empty() { Exit::OK } else { Exit::FAILED })
     }
