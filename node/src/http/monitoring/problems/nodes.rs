@@ -64,7 +64,8 @@ pub(super) fn alarms(node: &dyn NodeAccess, report: &ProblemReport) {
 
 fn disk(name: &str, percent: u8) -> ClusterProblem {
     let message = format!("the disk of {} is {percent} % full", name.escape_debug());
-    let hint = "free space on the disk of its data directory; a node with a full disk accepts no writes";
+    let hint = "free space on the disk of its data directory: the node needs a reserve of the log's size, \
+                deletes task logs and history to keep it, and accepts no writes once the disk is full";
     critical_if(percent >= 99, warning(ProblemCode::Disk, name, message, hint))
 }
 
