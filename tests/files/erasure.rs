@@ -43,6 +43,7 @@ fn an_erased_job_leaves_no_file_even_on_a_node_that_was_down() {
     cluster.until("no node has the address", || !(0..3).any(|index| has_address(&cluster, index)));
     assert_eq!(out(&ask(&cluster, &["task", "history", "-o", "name"])), other);
     assert_eq!(out(&ask(&cluster, &["task", "logs", &other])), "other");
+    assert_eq!(ask(&cluster, &["task", "erase", "unknown-key"]).status.code(), Some(5));
     let partial = ask(&cluster, &["task", "erase", &member, "unknown-key", &other, "t99"]);
     assert_eq!(result(&partial), (Some(1), "erased tasks: 2".into()));
     assert!(err(&partial).contains("no task has the idempotency key `unknown-key`"), "{}", err(&partial));

@@ -40,6 +40,10 @@ pub(crate) async fn tasks(names: &[TaskName], frame: &CommandFrame) -> Result<Ex
             newest => found.push((name, newest?)),
         }
     }
+    // If every name is an unknown key, the exit code says "not found" instead of reporting a partial erasure.
+    if found.is_empty() && !erasure.unknown_keys.is_empty() {
+        return Err(erasure.unknown_keys.remove(0));
+    }
     let mut ids = BTreeSet::new();
     for (name, id) in found {
         match name {
