@@ -105,7 +105,7 @@ fn a_large_library_is_known_only_where_it_belongs() {
 
 #[test]
 fn the_state_machines_are_pure() {
-    assert_eq!(dependencies("state"), ["bincode", "bytes", "crc32c", "imbl", "litemap", "serde", "thiserror"]);
+    assert_eq!(dependencies("state"), ["bincode", "bytes", "crc32c", "imbl", "serde", "thiserror"]);
     assert_eq!(dependencies("protocol"), ["bytes", "crc32c", "litemap", "serde", "state", "thiserror"]);
     assert_eq!(dependencies("zookeeper"), ["base64", "bytes", "md-5", "protocol", "sha1", "sha2"]);
     let impure =

@@ -21,7 +21,9 @@ fn a_damaged_log_retires_the_identity_and_its_file_is_kept() {
     assert_eq!((node, durable.node), (Some(NodeId(7)), NodeId(8)));
     assert!(durable.entries.is_empty() && durable.snapshot.is_none() && durable.genesis.is_none());
     assert!(damage.contains("tenure.redb is corrupt: entry "), "{damage}");
-    assert_eq!(fs::read(&aside).unwrap().len(), rotten.len(), "nothing of it is removed");
+    // redb may extend the file when it opens it, before the damage is found.
+    let kept = fs::read(&aside).unwrap();
+    assert!(kept.len() >= rotten.len() && kept.windows(64).any(|bytes| bytes == [6; 64]), "nothing of it is removed");
     store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     drop(store);
     let (_, durable, replaced) = reopen(folder.path(), 9);
