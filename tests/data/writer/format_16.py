@@ -1,6 +1,7 @@
 """The content that is new in format 16.
 
-It lacks the report of a stuck sharded actor, which only a program with the Rust SDK can send.
+It lacks the report of a stuck sharded actor and the further fencing tokens of a shard, because only a program with the
+Rust SDK can cause them.
 """
 
 import json

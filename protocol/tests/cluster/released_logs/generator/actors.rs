@@ -24,11 +24,17 @@ impl Generator<'_> {
         self.request(Operation::Actors(ActorOperation { kind, action: ActorAction::Report { session, reports } }))
     }
 
-    /// Joins the hosts of a sharded actor, and reports that it is stuck or has recovered.
+    /// Joins the hosts of a sharded actor, may take a further token, and reports that it is stuck or has recovered.
     pub(super) fn report_stuck_actor(&mut self) -> Option<Answer> {
         let (kind, session) = (SetId::new(SetPurpose::Application, "s"), self.client.0);
         let action = ShardAction::Join { count: 2, value: "n".into(), version: 1 };
         self.request(Operation::Shards(ShardOperation { set: kind.clone(), session, action }));
+        let query = Query::Shards(ShardQuery::Holding { set: kind.clone(), session, known: Default::default() });
+        let holding = Option::<Holding>::try_from(self.state.query(&query)).ok().flatten().unwrap_or_default();
+        if let Some(grant) = holding.grants.first().filter(|_| self.dice.happens(500)) {
+            let action = ShardAction::NextToken(grant.fence);
+            self.request(Operation::Shards(ShardOperation { set: kind.clone(), session, action }));
+        }
         let action = ActorAction::NoteStart { failure: self.dice.happens(700).then(|| "f".into()) };
         self.request(Operation::Actors(ActorOperation { kind, action }))
     }
