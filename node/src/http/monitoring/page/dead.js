@@ -169,7 +169,8 @@ async function start({ act, refresh }, { kind, state, needs_others: needsOthers,
         await replayBatch(tasks.slice(first, first + BATCH), replay);
       }
     } catch (error) {
-      throw new Error(`${outcome(replay)}, then: ${reason(error)}. It is safe to replay the group again.`);
+      const message = `${outcome(replay)}, then: ${reason(error)}. It is safe to replay the group again.`;
+      throw new Error(message, { cause: error });
     } finally {
       running = null;
     }
