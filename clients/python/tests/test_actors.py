@@ -12,15 +12,13 @@ from typing import Any
 from unittest import mock
 
 from failover import started_nodes
-from real_cluster import RealCluster
+from waiting import until
 
 import tenure
 from tenure._http.exchange import exchange
 
 
 class Actors(unittest.TestCase):
-    until = RealCluster.until
-
     @classmethod
     def setUpClass(cls) -> None:
         stack = ExitStack()
@@ -67,7 +65,7 @@ class Actors(unittest.TestCase):
         actors, kind = self.client.actors, "demo.account"
         alice, bob = self.client.actor(kind, "alice"), self.client.actor(kind, "bob")
         ids = [alice.send({"withdraw": 5}), bob.send(None)]
-        self.until(lambda: [letter.id for letter in actors.dead_letters(kind)] == ids)
+        until(lambda: [letter.id for letter in actors.dead_letters(kind)] == ids)
         letters = [(letter.key, letter.message, letter.reason) for letter in actors.dead_letters(kind)]
         assert letters == [("alice", {"withdraw": 5}, "failed"), ("bob", None, "unreadable-message")]
         alice.call({"deposit": 7})

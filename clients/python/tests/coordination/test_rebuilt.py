@@ -81,9 +81,9 @@ class Rebuilt(SharedCluster):
 
     def test_a_member_does_not_use_the_session_of_another_client(self):
         member = _Member(self.client.group(self.name)._primitive, {"value": "a"}, LONG)
-        member.reconcile(is_wanted=True)
+        member.reconcile()
         first, member._cluster = member._session, EARLIER
-        member.reconcile(is_wanted=True)
+        member.reconcile()
         assert member._session != first
 
     @with_client

@@ -185,14 +185,19 @@ async def cancel_sibling(is_race: bool, is_parked: bool) -> None:
 
 @tenure.task(retries=0)
 async def stray_effect() -> None:
-    run, done = tenure.current(), asyncio.Event()
+    run, began, done = tenure.current(), asyncio.Event(), asyncio.Event()
+
+    async def wait() -> None:
+        began.set()
+        await done.wait()
 
     async def write() -> None:
+        await began.wait()
         with ThreadPoolExecutor(1) as pool:
             pool.submit(run.add, "stray")
         done.set()
 
-    await asyncio.gather(run.step_async("a", done.wait), run.step_async("b", write))
+    await asyncio.gather(run.step_async("a", wait), run.step_async("b", write))
 
 
 @tenure.task(retries=0)
