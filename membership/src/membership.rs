@@ -35,7 +35,7 @@ use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 /// [`Membership::leave`] is the graceful shutdown.
 ///
 /// ```
-/// use membership::{Config, Event, Membership};
+/// use membership::{Config, Membership, ViewEvent};
 /// use protocol::{Incarnation, NodeId};
 ///
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), membership::StartError> {
@@ -44,7 +44,7 @@ use crate::udp::{PublishedView, UdpCommand, UdpDriver, wake_address};
 /// let config = Config::loopback(NodeId(2), Incarnation(1), "photos", link);
 /// let (second, mut events) = Membership::start(Config { seeds: vec![first.local_addr()], ..config })?;
 /// while let Some(event) = events.next().await {
-///     if let Event::Joined(member) = event {
+///     if let ViewEvent::Joined(member) = event {
 ///         assert_eq!(member.node, NodeId(1));
 ///         break;
 ///     }

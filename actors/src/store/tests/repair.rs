@@ -23,7 +23,9 @@ fn a_damaged_log_retires_the_identity_and_its_file_is_kept() {
     assert!(damage.contains("tenure.redb is corrupt: entry "), "{damage}");
     // redb may extend the file when it opens it, before the damage is found.
     let kept = fs::read(&aside).unwrap();
-    assert!(kept.len() >= rotten.len() && kept.windows(64).any(|bytes| bytes == [6; 64]), "nothing of it is removed");
+    let payload_bytes = |file: &[u8]| file.windows(64).filter(|bytes| *bytes == [5; 64]).count();
+    assert!(kept.len() >= rotten.len(), "the file is not truncated");
+    assert_eq!(payload_bytes(&kept), payload_bytes(&rotten), "no entry is removed");
     store.commit(&[StoreChange::Batch(batch(1))]).unwrap();
     drop(store);
     let (_, durable, replaced) = reopen(folder.path(), 9);

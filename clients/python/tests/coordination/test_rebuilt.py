@@ -82,9 +82,9 @@ class Rebuilt(SharedCluster):
     def test_a_member_does_not_use_the_session_of_another_client(self):
         member = _Member(self.client.group(self.name)._primitive, {"value": "a"}, LONG)
         member.reconcile()
-        first, member._cluster = member._session, EARLIER
+        first, member._cluster = member.session, EARLIER
         member.reconcile()
-        assert member._session != first
+        assert member.session != first
 
     @with_client
     async def test_with_asyncio(self, client):

@@ -528,7 +528,7 @@ impl Drop for Destination {
         if let Some(name) = &self.outdated_schedule {
             self.output.note(format!(
                 "the schedule `{name}` runs with its files as they were last sent; to send your changes, use \
-                 `tenure schedule set` with --send"
+                 `tenure schedule set {name} --send PATH`"
             ));
         }
         if let Some((count, names)) = self.untouched.summary("sent path") {
