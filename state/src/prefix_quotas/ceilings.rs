@@ -1,8 +1,10 @@
 //! Checks a request for tasks or keys against the quotas of prefixes.
 //!
-//! A *ceiling* is the quota of one prefix together with its current use. A request borrows one part of the state, such
-//! as the keys, to change it. So the use by all other parts is computed beforehand, and the use by that part is added
-//! at the check.
+//! A *ceiling* is the quota of one prefix together with its current use. That use is a sum over several parts of the
+//! state, such as the tasks and the keys. Each part implements [`Charged`], which reports its bytes for each prefix.
+//!
+//! The code that applies a request holds a `&mut` to the part that it changes, and cannot read the whole state
+//! meanwhile. So the use by all other parts is computed beforehand, and each check adds the use by the changed part.
 
 use std::collections::BTreeMap;
 
@@ -25,7 +27,9 @@ pub(crate) struct Ceiling<'a> {
 impl UsageByOtherParts {
     /// Returns the ceilings for a request that changes only the part of the state that this usage leaves out.
     pub(crate) fn ceilings(&self) -> Ceilings<'_> {
-        Ceilings(Some(self).filter(|others| !others.0.quotas.is_empty() && !is_on(Bug::IgnoresPrefixQuota)))
+        let Self(usage) = self;
+        let has_quotas = !usage.quotas.is_empty() && !is_on(Bug::IgnoresPrefixQuota);
+        Ceilings(has_quotas.then_some(self))
     }
 }
 
@@ -73,6 +77,7 @@ impl Ceiling<'_> {
             return Ok(());
         }
         let needed_quota = self.taken.saturating_add(bytes);
+        // In a refusal with this code, `number` is the size that the request wanted to add.
         Err(Refusal { number: bytes, ..self.refusal(needed_quota) }.into())
     }
 
@@ -86,7 +91,8 @@ impl Ceiling<'_> {
         self.taken.saturating_sub(self.quota)
     }
 
-    /// Returns a refusal that names the prefix's present quota, and the quota that the request would need.
+    /// Returns a refusal that names two quotas: `prefix_quota` is the one that the prefix has, and `quota` is the one
+    /// that it would need for the request to fit.
     pub(super) fn refusal(self, needed_quota: u64) -> Refusal {
         Refusal {
             prefix: self.prefix.to_owned(),
