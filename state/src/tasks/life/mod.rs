@@ -57,8 +57,7 @@ impl Tasks {
         if self.may_remove(id, Removal::Expiry) {
             self.queues.enter(&record);
         } else {
-            // `keep` takes the task out of the queues, so that its record does not expire.
-            self.queues.keep(end, id);
+            self.queues.remove_finished(end, id);
         }
         None
     }
@@ -142,7 +141,7 @@ impl Tasks {
     pub(super) fn requeue(&mut self, id: TaskId, change: impl FnOnce(&mut Record)) {
         self.records.edit(id, |record| {
             match record.expires_at() {
-                Some(end) => self.queues.keep(end, id),
+                Some(end) => self.queues.remove_finished(end, id),
                 None => self.queues.leave(record, record.state()),
             }
             change(record);

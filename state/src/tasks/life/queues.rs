@@ -3,8 +3,9 @@
 //! A pending task is in `waiting` before its first attempt, and in `returned` between attempts, unless something holds
 //! it back. A running task is in `granted`, and a finished one in `expiring`, unless its record is still needed.
 //!
-//! `waiting` also counts the tasks that are held back before their first attempt. They are in none of its queues, but
-//! it reserves their memory.
+//! `waiting` consists of many queues, one for each distinct set of requirements. A task that is held back before its
+//! first attempt is in none of them. But the memory of the queue that it will enter already counts against the quota,
+//! so that releasing the task needs no further quota.
 
 use imbl::{OrdMap, OrdSet};
 
@@ -13,15 +14,17 @@ use crate::tasks::Record;
 use crate::types::{ClusterTime, SessionId, TaskId};
 use crate::{Resources, TaskState};
 
-/// The queues of all tasks. A task is in at most one.
+/// The queues of all tasks, and two indexes of them. A task is in at most one of `waiting`, `returned`, `granted` and
+/// `expiring`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in crate::tasks) struct Queues {
     waiting: WaitingTasks,
     returned: OrdSet<TaskId>,
     granted: OrdMap<SessionId, OrdSet<TaskId>>,
+    /// An index of `granted`: the tasks that have resources, with their amounts.
     granted_resources: OrdMap<(SessionId, TaskId), Resources>,
     expiring: OrdSet<(ClusterTime, TaskId)>,
-    /// The tasks in `expiring` that are retained for replay.
+    /// An index of `expiring`: the tasks that are retained for replay.
     retained: OrdSet<(ClusterTime, TaskId)>,
 }
 
@@ -59,7 +62,7 @@ impl Queues {
     /// Returns true if the master finds this task in `waiting` or in `returned`.
     pub(in crate::tasks) fn is_queued(&self, task: &Record) -> bool {
         match task.attempts {
-            0 => self.waiting.queue(&task.requirements()).is_some_and(|queue| queue.contains(&task.place())),
+            0 => self.waiting.queue(&task.requirements()).is_some_and(|queue| queue.contains(&task.queue_position())),
             _ => self.returned.contains(&task.id()),
         }
     }
@@ -121,12 +124,15 @@ impl Queues {
     }
 
     /// Lets the record of a finished task expire at this time.
+    ///
+    /// This is only for a task that has just finished, stopped or closed. Such a task cannot be retained for replay
+    /// yet, so `retained` stays as it is. The opposite of `remove_finished` is `enter`, which updates both sets.
     pub(super) fn expire_at(&mut self, expiry: ClusterTime, id: TaskId) {
         self.expiring.insert((expiry, id));
     }
 
     /// Takes a finished task out of the queues, so that its record neither expires nor is evicted.
-    pub(super) fn keep(&mut self, expiry: ClusterTime, id: TaskId) {
+    pub(super) fn remove_finished(&mut self, expiry: ClusterTime, id: TaskId) {
         self.expiring.remove(&(expiry, id));
         self.retained.remove(&(expiry, id));
     }

@@ -123,8 +123,7 @@ impl Tasks {
             return None;
         }
         let record = self.records.erase(id);
-        // Despite its name, `keep` only takes the task out of the queues for expiry and eviction.
-        self.queues.keep(record.expires_at().expect("only an ended task is removed"), id);
+        self.queues.remove_finished(record.expires_at().expect("only an ended task is removed"), id);
         self.lineages.forget(&record);
         self.permits.forget(id);
         self.acknowledged.forget(id);

@@ -10,8 +10,8 @@
 //! future queues counts already. So their release needs no more quota than their submission did.
 //!
 //! The state makes the master's copy with the methods `with`, `with_jobs`, `with_plans` and `with_version`. They add
-//! further facts that the master needs, in fields that stay empty in the original. A task's `place` is its position in
-//! its queue: a pair of its priority and its id.
+//! further facts that the master needs, in fields that stay empty in the original. A task's position in its queue is a
+//! pair of its priority and its id.
 //!
 //! # Invariants
 //!
@@ -76,7 +76,7 @@ pub struct WaitingTasks {
 impl WaitingTasks {
     /// Adds a task.
     pub(super) fn insert(&mut self, task: &Record) {
-        let (requirements, place) = (task.requirements(), task.place());
+        let (requirements, position) = (task.requirements(), task.queue_position());
         // The memory of a queue counts once, whether its tasks are queued, held back, or both.
         let bytes = if self.held_back.contains_key(&requirements) { 0 } else { requirements.bytes() };
         if requirements.depth == Depth::HOOK {
@@ -92,11 +92,11 @@ impl WaitingTasks {
         self.with_resources += usize::from(has_resources && queue.is_empty());
         self.bytes += if queue.is_empty() { bytes } else { 0 };
         self.with_tenant += usize::from(has_tenant && queue.is_empty());
-        let is_new = queue.insert(place, limit);
+        let is_new = queue.insert(position, limit);
         self.len += usize::from(is_new);
         self.with_time_limit += usize::from(is_new && limit.is_some());
         if task.spec().delivery == Delivery::AtMostOnce {
-            self.slot_bound.at_most_once.insert(place.1);
+            self.slot_bound.at_most_once.insert(position.1);
         }
     }
 
@@ -104,11 +104,11 @@ impl WaitingTasks {
     pub(super) fn remove(&mut self, task: &Record) -> bool {
         let requirements = task.requirements();
         let Some(queue) = self.queues.get_mut(&requirements) else { return false };
-        let (limit, was_there) = (queue.time_limit(task.place()), queue.remove(task.place()));
+        let (limit, was_there) = (queue.time_limit(task.queue_position()), queue.remove(task.queue_position()));
         self.with_time_limit -= usize::from(was_there && limit.is_some());
         self.len -= usize::from(was_there);
         if task.spec().delivery == Delivery::AtMostOnce {
-            self.slot_bound.at_most_once.remove(&task.place().1);
+            self.slot_bound.at_most_once.remove(&task.queue_position().1);
         }
         if queue.is_empty() {
             self.queues.remove(&requirements);
@@ -445,7 +445,7 @@ mod tests {
         waiting.insert(&record(&second, TaskId(2)));
         assert_eq!(waiting.queue(&Requirements::of(&first)).unwrap().get_min(), Some(&(Reverse(1), TaskId(2))));
         waiting.remove(&record(&first, TaskId(2)));
-        assert_eq!(waiting.len(), 2, "a task with another priority has another place");
+        assert_eq!(waiting.len(), 2, "a task with another priority has another position");
         waiting.remove(&record(&first, TaskId(1)));
         waiting.remove(&record(&second, TaskId(2)));
         assert_eq!(waiting, WaitingTasks::default());

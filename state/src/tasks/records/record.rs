@@ -316,7 +316,7 @@ impl Record {
     }
 
     /// Returns its position in the queue for its requirements.
-    pub(in crate::tasks) fn place(&self) -> QueuePosition {
+    pub(in crate::tasks) fn queue_position(&self) -> QueuePosition {
         (Reverse(self.spec.priority), self.id)
     }
 

@@ -50,7 +50,7 @@ impl WaitingTasks {
         });
         firsts.filter(|(requirements, _)| !requirements.resources.is_empty()).map(move |(_, id)| {
             let record = records.get(id).expect("a pending task has a record").record();
-            (record.place(), record.requirements())
+            (record.queue_position(), record.requirements())
         })
     }
 
