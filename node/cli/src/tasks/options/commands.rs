@@ -72,7 +72,7 @@ impl CommandOptions {
     pub(crate) fn complete(&self, payload: ExecPayload, task: &NewTask, known: KnownFields) -> ExecPayload {
         let folder = payload.folder.as_ref().or(payload.preferred_folder.as_ref());
         let real_folder = folder.filter(|_| known.paths).and_then(real_folder);
-        let mut env = self.whole_env(&task.resources);
+        let mut env = self.env_with_exported(&task.resources);
         env.extend(payload.env);
         ExecPayload { env, real_folder, ..payload }
     }
@@ -93,7 +93,7 @@ impl CommandOptions {
 
     /// Returns the variables of `--env`. With `--export-all`, it adds the variables of this process that are also valid
     /// on another machine, which depends on the resources that the task requests.
-    pub(crate) fn whole_env(&self, resources: &BTreeMap<String, u64>) -> BTreeMap<String, Word> {
+    pub(crate) fn env_with_exported(&self, resources: &BTreeMap<String, u64>) -> BTreeMap<String, Word> {
         let process_env = self.export_all.then(std::env::vars_os).into_iter().flatten();
         exported::portable(process_env, resources).chain(self.env.iter().cloned()).collect_tree()
     }

@@ -23,7 +23,7 @@ use super::changes::{self, FlagChange};
 use super::jobs::{self, Planned};
 use super::sources::{self, FoundCrontab};
 use super::view::note_removal;
-use super::{Choices, own_zone, show};
+use super::{ScheduleFlags, given_or_local_zone, show};
 use crate::compat::{for_older_nodes, knows_places};
 use crate::shell::frame::CommandFrame;
 use crate::shell::output::Output;
@@ -65,7 +65,7 @@ pub struct Args {
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    choices: Choices,
+    flags: ScheduleFlags,
 }
 
 /// Adds or replaces a schedule for each job. Then removes the schedules that earlier releases created for the same jobs
@@ -73,7 +73,7 @@ pub struct Args {
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let output = &frame.output;
     let mut jobs = args.jobs(output)?;
-    note_short_keep(args.choices.task_options.keep, output);
+    note_short_keep(args.flags.task_options.keep, output);
     // Nodes of old releases do not know all fields of a command's payload.
     let has_old_nodes = !knows_places(cluster).await?;
     let wanted = jobs.iter().map(|job| args.schedule(job, has_old_nodes)).collect::<Result<Vec<_>, _>>()?;
@@ -138,11 +138,11 @@ impl Args {
             all.iter_mut().for_each(|found| found.name.clone_from(name));
         }
         self.check(&all, output)?;
-        if let (Some(note), None) = (jobs::mail_note(&all), self.choices.hook.task()?) {
+        if let (Some(note), None) = (jobs::mail_note(&all), self.flags.hook.task()?) {
             output.note(note);
         }
         // `--name` and `--needs` are the scope: the same line under another scope becomes another schedule.
-        Ok(jobs::plan(&all, &json!([self.name, self.choices.task_options.task()?.needs])))
+        Ok(jobs::plan(&all, &json!([self.name, self.flags.task_options.task()?.needs])))
     }
 
     /// Tells the user how a job differs from its earlier schedule, because the user may have forgotten a flag.
@@ -181,15 +181,15 @@ impl Args {
     /// Returns the schedule of a job. The defaults match cron: one run at each scheduled time, without retries, and
     /// missed runs are skipped.
     fn schedule(&self, job: &Planned, has_old_nodes: bool) -> Result<NewSchedule, Diagnostic> {
-        let settings = self.choices.task_options.task()?;
+        let settings = self.flags.task_options.task()?;
         let retries = settings.retries.unwrap_or(0);
         let delivery = (retries == 0).then_some(Delivery::AtMostOnce).or(settings.delivery.clone());
         let order = if has_old_nodes { for_older_nodes(&job.order) } else { job.order.clone() };
         let task = command_task(&order, &NewTask { retries: Some(retries), delivery, ..settings });
-        let chosen = self.choices.schedule(task, &CommandOptions::default())?;
+        let chosen = self.flags.schedule(task, &CommandOptions::default())?;
         Ok(NewSchedule {
             cron: Some(job.cron.clone()),
-            zone: Some(job.zone.clone().map_or_else(|| own_zone(self.tz.as_deref()), Ok)?),
+            zone: Some(job.zone.clone().map_or_else(|| given_or_local_zone(self.tz.as_deref()), Ok)?),
             overlap: chosen.overlap.clone().or(Some(Overlap::Parallel)),
             missed: chosen.missed.clone().or(Some(Missed::Skip)),
             ..chosen

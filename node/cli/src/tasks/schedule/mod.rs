@@ -110,7 +110,7 @@ pub struct AddScheduleArgs {
     #[arg(alias = "interval", help_heading = headings::TIMES)]
     every: Option<Duration>,
     #[command(flatten)]
-    choices: Choices,
+    flags: ScheduleFlags,
     /// Submit a task of this type instead of running a command
     #[arg(long, value_name = "KIND", visible_alias = "type")]
     #[arg(conflicts_with_all = ["command", "folder", "env", "send", "returned"])]
@@ -144,7 +144,7 @@ pub struct ScheduleLogsArgs {
         .value_name("TIME")
         .help("Fail a run if it has not finished this long after its submission")),
 )]
-pub struct Choices {
+pub struct ScheduleFlags {
     /// Action when a run is due before the previous run has finished: skip the new run, queue it behind the previous
     /// run, or run both in parallel [default: skip]
     #[arg(long, value_parser = ["skip", "queue", "parallel"], value_name = "CHOICE", help_heading = headings::TIMES)]
@@ -164,9 +164,9 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
     match verb {
         Verb::Add(add) => {
             // Invalid flags are reported even if no node responds.
-            add.choices.task_options.task()?;
-            add.choices.hook.task()?;
-            note_short_keep(add.choices.task_options.keep, output);
+            add.flags.task_options.task()?;
+            add.flags.hook.task()?;
+            note_short_keep(add.flags.task_options.keep, output);
             let files = add.command_options.files.upload(Some(&add.name), &cluster, output).await?;
             let (name, schedule) = add.schedule(files, KnownFields::of(&cluster).await?)?;
             let earlier = cluster.fetch(schedules::GET.at(&name)).await.ok();
@@ -222,8 +222,8 @@ impl AddScheduleArgs {
     /// Returns the name and the request for the new schedule. `files` are the uploads of its command, and `known` says
     /// which optional fields of a command all workers accept.
     fn schedule(self, files: CommandFiles, known: KnownFields) -> Result<(String, NewSchedule), Diagnostic> {
-        let Self { name, cron, tz, every, choices, kind, payload, command_options, command } = self;
-        let mut settings = choices.task_options.task()?;
+        let Self { name, cron, tz, every, flags, kind, payload, command_options, command } = self;
+        let mut settings = flags.task_options.task()?;
         if !command_options.files.returned.is_empty() {
             settings.keep_ms.get_or_insert(millis(RETURNED_KEEP));
         }
@@ -234,12 +234,12 @@ impl AddScheduleArgs {
                 command_task(&files.add_to(command_options.complete(base, &settings, known)), &settings)
             }
         };
-        let zone = cron.is_some().then(|| own_zone(tz.as_deref())).transpose()?;
-        Ok((name, NewSchedule { cron, zone, every_ms: every.map(millis), ..choices.schedule(task, &command_options)? }))
+        let zone = cron.is_some().then(|| given_or_local_zone(tz.as_deref())).transpose()?;
+        Ok((name, NewSchedule { cron, zone, every_ms: every.map(millis), ..flags.schedule(task, &command_options)? }))
     }
 }
 
-impl Choices {
+impl ScheduleFlags {
     fn schedule(&self, task: NewTask, command: &CommandOptions) -> Result<NewSchedule, Diagnostic> {
         let overlap = self.overlap.as_deref().map(Overlap::from);
         let missed = self.missed.as_deref().map(Missed::from);
@@ -262,7 +262,7 @@ fn warn_of_losses(old: &Schedule, new: &Schedule, output: &Output) {
 }
 
 /// Returns the name of the time zone that the user has given, or else of this machine's time zone.
-fn own_zone(given: Option<&str>) -> Result<String, Diagnostic> {
+fn given_or_local_zone(given: Option<&str>) -> Result<String, Diagnostic> {
     let refusal = |why: String| Diagnostic::new(Code::Invalid, why).hint("name a zone, for example --tz Asia/Tokyo");
     match given {
         Some(name) if api::zones::find(name).is_some() => Ok(name.to_owned()),

@@ -3,7 +3,7 @@
 //! The request has only the settings to `set` and to `clear`, and the node merges them into the stored schedule. The
 //! command reads the schedule first, because some defaults depend on it, and so that it can print what has changed.
 //!
-//! Most flags are shared with `schedule add`. `Choices` has the options of the schedule and of its task.
+//! Most flags are shared with `schedule add`. `ScheduleFlags` has the options of the schedule and of its task.
 //! `CommandOptions` has the directory, the environment and the files of a task that runs a command.
 
 use std::collections::BTreeMap;
@@ -24,7 +24,7 @@ use serde_json::json;
 use serde_json::value::to_raw_value;
 
 use super::view::show;
-use super::{Choices, RETURNED_KEEP, changes, own_zone};
+use super::{RETURNED_KEEP, ScheduleFlags, changes, given_or_local_zone};
 use crate::shell::frame::CommandFrame;
 use crate::tasks::options::{CommandOptions, command_task, headings, note_short_keep};
 use crate::tasks::sending::CommandFiles;
@@ -51,7 +51,7 @@ pub struct Args {
     #[arg(value_delimiter = ',', value_name = "SETTING[,SETTING]", hide_possible_values = true)]
     clear: Vec<String>,
     #[command(flatten)]
-    choices: Choices,
+    flags: ScheduleFlags,
     /// New task type
     #[arg(long, value_name = "KIND", visible_alias = "type")]
     #[arg(conflicts_with_all = ["command", "folder", "env", "send", "returned"])]
@@ -68,7 +68,7 @@ pub struct Args {
 
 pub(super) async fn run(args: Args, cluster: &Cluster, frame: &CommandFrame) -> Result<(), Diagnostic> {
     let old = cluster.fetch(schedules::GET.at(&args.name)).await?;
-    note_short_keep(args.choices.task_options.keep, &frame.output);
+    note_short_keep(args.flags.task_options.keep, &frame.output);
     let cleared = CLEARABLE.iter().filter(|(flag, _)| args.clear.iter().any(|named| named == flag));
     let files = args.command_options.files.upload(Some(&args.name), cluster, &frame.output).await?;
     let request = ConfigureSchedule {
@@ -115,11 +115,11 @@ impl Args {
         let needs_zone = self.tz.is_some() || (self.cron.is_some() && old.cron.is_none());
         let mut set = ScheduleSettings {
             cron: self.cron.clone(),
-            zone: needs_zone.then(|| own_zone(self.tz.as_deref())).transpose()?,
+            zone: needs_zone.then(|| given_or_local_zone(self.tz.as_deref())).transpose()?,
             every_ms: self.every.map(millis),
             kind: self.kind.clone(),
             payload_text: self.payload.clone(),
-            ..self.choices.settings()?
+            ..self.flags.settings()?
         };
         // A schedule that begins to return files gets a longer retention period, unless the user has chosen one.
         let begins_to_return_files = old.returned.is_empty() && !self.command_options.files.returned.is_empty();
@@ -134,17 +134,20 @@ impl Args {
     fn add_command(&self, set: &mut ScheduleSettings, old: &Schedule, files: CommandFiles) -> Result<(), Diagnostic> {
         let (command_options, has_command) = (&self.command_options, !self.command.is_empty());
         // The variables of `--env`, and with `--export-all` also the variables of this process.
-        let env = command_options.whole_env(&self.choices.task_options.task()?.resources);
+        let env = command_options.env_with_exported(&self.flags.task_options.task()?.resources);
         // A schedule of another task type needs a complete new payload. One that already runs a command gets only the
         // parts that change.
         if has_command && old.kind != exec::KIND {
-            // Preferred directories are older than this request, so a node that accepts the request knows them.
+            // Every release that supports `schedule set` also knows the payload's field `preferred_folder`, so there is
+            // no need to ask for the cluster's version.
             let base = command_options.base_payload(self.command.clone(), /* knows_preferred_folder */ true)?;
             let task = command_task(&files.add_to(exec::ExecPayload { env, ..base }), &Default::default());
             (set.kind, set.payload) = (Some(task.kind), task.payload);
         } else if has_command || *command_options != CommandOptions::default() {
             let command = Vec::from_iter(self.command.iter().cloned().map(Word));
             let folder = command_options.named_directory()?;
+            // The node keeps the stored command if `command` is empty, and the stored directory if `folder` is null. It
+            // also keeps the variables that `env` does not list.
             let mut parts = json!({ "command": command, "folder": folder, "env": env });
             files.add_to_json(&mut parts);
             set.exec = Some(to_raw_value(&parts).expect("it is JSON already"));
@@ -153,7 +156,7 @@ impl Args {
     }
 }
 
-impl Choices {
+impl ScheduleFlags {
     /// Returns the settings for the flags that this command shares with `schedule add`.
     fn settings(&self) -> Result<ScheduleSettings, Diagnostic> {
         // Convert the flags as `schedule add` would, and then pick the settings out of the result.

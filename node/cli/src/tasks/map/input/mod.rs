@@ -83,7 +83,7 @@ impl Input {
     pub(crate) async fn complete(mut self, settings: &NewTask, cluster: &Cluster) -> Result<Self, Diagnostic> {
         self.shared.are_named = self.args.command_options.files.check(cluster).await?;
         if let Some(exec) = &mut self.exec {
-            exec.env = self.args.command_options.whole_env(&settings.resources);
+            exec.env = self.args.command_options.env_with_exported(&settings.resources);
             // The directory with its symbolic links resolved is sent only if the cluster knows that field.
             if let Some(real) = exec.folder.as_ref().and_then(real_folder)
                 && KnownFields::of(cluster).await.is_ok_and(|known| known.paths)
