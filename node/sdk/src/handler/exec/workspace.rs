@@ -65,10 +65,7 @@ impl Workspaces {
         cx: &TaskCx,
     ) -> Result<(ExecPayload, Option<Workspace>), TaskError> {
         let mut names: HashMap<_, _> = exec.send.iter().cloned().zip(std::mem::take(&mut exec.send_names)).collect();
-        // A retry of a job may have added uploads. They come last, so their files replace the earlier ones.
-        let task_uploads = Vec::from_iter(cx.uploads.iter().map(|hash| hex(hash)));
-        exec.send.retain(|hash| !task_uploads.contains(hash));
-        exec.send.extend(task_uploads);
+        append_task_uploads(&mut exec.send, cx);
         if !exec.has_workspace() {
             return Ok((exec, None));
         }
@@ -81,7 +78,7 @@ impl Workspaces {
         let (workspaces, returned) = (self.clone(), exec.returned.clone());
         let created = spawn_blocking(move || workspaces.create(archives, &returned)).await?;
         let workspace = created.map_err(|error| failure(&error, store))?;
-        if let Some(name) = workspace.contents.unpacked.additions.first() {
+        if let Some(name) = workspace.contents.unpacked.unmatched_replacements.first() {
             let name = shown(name);
             warn(&format!("the retry has sent `{name}`, which replaces none of the command's files"), cx).await;
         }
@@ -153,6 +150,16 @@ impl Workspace {
     }
 }
 
+/// Completes `send`, the list of uploads in the command's payload, with the list in the options of its task.
+///
+/// The two lists usually name the same uploads. But a retry of a job keeps the payload, so the files that it sends are
+/// only in the task's list. That list goes last, because the files of a later upload replace those of an earlier one.
+fn append_task_uploads(send: &mut Vec<String>, cx: &TaskCx) {
+    let task_uploads = Vec::from_iter(cx.uploads.iter().map(|hash| hex(hash)));
+    send.retain(|hash| !task_uploads.contains(hash));
+    send.extend(task_uploads);
+}
+
 /// Returns the warning about the directory of a command that has succeeded. `has_no_result` is true if the command
 /// neither prints nor returns anything.
 fn warning_about(contents: &DirectoryContents, has_no_result: bool) -> Option<String> {
@@ -173,7 +180,9 @@ fn shown(name: impl AsRef<OsStr>) -> String {
 /// Returns the error of an attempt whose working directory cannot be filled. Reports a lack of disk space to the store.
 fn failure(error: &io::Error, store: Option<&OutputStore>) -> TaskError {
     let failure = TaskError::unstored("cannot put the command's files into its working directory", error);
-    if let Some(store) = store.filter(|_| failure.decline().is_some()) {
+    // `unstored` declines the attempt only if the disk is full or read-only.
+    let is_declined = failure.decline().is_some();
+    if is_declined && let Some(store) = store {
         store.note_scratch_shortage();
     }
     if error.kind() == ErrorKind::InvalidData { TaskError::fatal(failure.message()) } else { failure }

@@ -218,13 +218,16 @@ fn a_replacement_leaves_nothing_of_its_name_and_spares_other_names() {
     ["src/gone", "src/kept", "src2", "tool"].iter().for_each(|name| write(old.path(), name, "old", 0o444));
     ["src/kept", "extra"].iter().for_each(|name| write(new.path(), name, "new", 0o644));
     let (all, tool) = (pack(old.path()), pack_as(PackList::new(100), old.path(), "tool"));
-    for (name, top, below, additions) in [
+    for (name, top, below, unmatched_replacements) in [
         ("src", &["src", "src2", "tool"][..], &["kept"][..], 0),
         ("", &["extra", "src", "tool"], &["kept"], 0),
         ("extra", &["extra", "src", "src2", "tool"], &["gone", "kept"], 1),
     ] {
         let (to, next) = (tempdir().unwrap(), pack_as(PackList::new(100).replacing(Path::new(name)), new.path(), name));
-        assert_eq!(unpack(&[&all, &tool, &next], to.path()).unwrap().additions.len(), additions);
+        assert_eq!(
+            unpack(&[&all, &tool, &next], to.path()).unwrap().unmatched_replacements.len(),
+            unmatched_replacements
+        );
         assert_eq!(names_in(to.path()), top);
         assert_eq!(names_in(&to.path().join("src")), below);
     }

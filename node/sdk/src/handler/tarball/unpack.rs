@@ -60,7 +60,7 @@ pub(crate) struct Label<'a> {
 pub(crate) struct Unpacked {
     pub(crate) files: BTreeMap<PathBuf, UnpackedFile>,
     /// The names that an archive was meant to replace, but that did not exist.
-    pub(crate) additions: Vec<PathBuf>,
+    pub(crate) unmatched_replacements: Vec<PathBuf>,
     /// Groups of names that are one file or directory on the client, and separate copies here.
     pub(crate) link_groups: Vec<Vec<PathBuf>>,
     pub(super) trees: Vec<SentTree>,
@@ -183,7 +183,7 @@ impl<'a> Unpacker<'a> {
             self.separately_sent.insert(top.to_owned());
         }
         if !self.remove(name)? {
-            self.unpacked.additions.push(name.to_owned());
+            self.unpacked.unmatched_replacements.push(name.to_owned());
         }
         Ok(())
     }
