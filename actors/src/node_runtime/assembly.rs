@@ -3,6 +3,16 @@
 //! The *store* holds the log and the node's identity, and `Durable` is what it has read at the start. Each actor runs
 //! one state machine inside a `MachineDriver`, and all drivers send through one shared `Outbound`. `Fatal` records the
 //! reason why the node must stop. The *connector* is the actor that opens links to other nodes.
+//!
+//! # After the loss of a log
+//!
+//! A node that has lost its log must not create an empty cluster in place of its former one.
+//!
+//! * If the log is damaged, and no other node may hold its entries, the start fails (`open_store`).
+//! * If the log is damaged, and other nodes may hold its entries, `open_store` sets it aside and begins an empty one.
+//!   The node then waits for its cluster (`has_lost_its_log`).
+//! * If the log is missing, and the node knew other nodes, it waits too. But if the operator has given it a join list
+//!   of several addresses for this start, these nodes may create a cluster together (`has_lost_its_log`).
 
 use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
@@ -112,11 +122,12 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let store_with_notes = NoteWritingStore { store: log_store, at_genesis: settings.notes.at_genesis.clone() };
 
     // Step 2: open the links, and start the threads of the store, the task history and the archive.
-    // `workers` will have the list of the workers that have joined with a token. The links admit only these, and pass
-    // their requests for certificates on to `admission`.
-    let workers = watch::Sender::new(None);
-    let (requests, credential_requests) = mpsc::channel(admission::REQUESTS_MAX);
-    let (gate, known_workers) = (JoinGate { workers: workers.subscribe(), requests }, workers.subscribe());
+    // The replica publishes the list of the workers that have joined with a token. The links admit only these workers,
+    // and pass their requests for certificates on to `admission`, which reads the same list.
+    let token_workers = watch::Sender::new(None);
+    let token_workers_for_admission = token_workers.subscribe();
+    let (credential_request_sender, credential_requests) = mpsc::channel(admission::REQUESTS_MAX);
+    let gate = JoinGate { workers: token_workers.subscribe(), requests: credential_request_sender };
     let (links, inbox, fatal) = open_links(&settings, identity.clone(), tls.clone(), gate).await?;
     // The store's callback needs `Outbound`, which needs a handle to the store. So the callback gets it later.
     let outbound_slot = Arc::new(OnceLock::new());
@@ -134,8 +145,13 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     let mastership = watch::Sender::new(KnownMaster { cluster: durable.cluster(), ..KnownMaster::default() });
     let StateMachines { replica, master, worker, client } = state_machines(&settings, durable);
     // The channels and handles through which the actor of the replica publishes what it learns.
-    let views =
-        Views { mastership: mastership.clone(), links: Arc::clone(&links), fatal: fatal.clone(), workers, violations };
+    let views = Views {
+        mastership: mastership.clone(),
+        links: Arc::clone(&links),
+        fatal: fatal.clone(),
+        workers: token_workers,
+        violations,
+    };
     let supervisor = Supervisor::start("node", node, fatal.clone()).await;
     let parent = || supervisor.get_cell();
     let driver = MachineDriver::new(replica, outbound.clone())?;
@@ -171,7 +187,8 @@ pub(super) async fn begin(settings: Settings, executor: Arc<dyn Executor>) -> Re
     tokio::spawn(fatal.guard("the search for a copy of this node", search));
     outbound.wake_all();
     if let Transport::Tcp { keyring: Some(keyring), .. } = &settings.transport {
-        let admission = admission::run(credential_requests, known_workers, client.clone(), keyring.clone());
+        let admission =
+            admission::run(credential_requests, token_workers_for_admission, client.clone(), keyring.clone());
         tokio::spawn(fatal.guard("the admission of workers", admission));
     }
 
@@ -220,12 +237,13 @@ pub(super) async fn end(inside: ActorThreadParts) {
 /// and this node was not the only voter. Otherwise the node would create an empty cluster, and the loss would not be
 /// noticed.
 fn open_store(settings: &Settings) -> Result<(Box<dyn LogStore>, Durable), StoreError> {
-    let worker = token_worker_id(settings);
-    let new_node_id = || worker.unwrap_or_else(|| NodeId(rand::random_range(1..=u64::MAX)));
+    let id_from_key = token_worker_id(settings);
+    let new_node_id = || id_from_key.unwrap_or_else(|| NodeId(rand::random_range(1..=u64::MAX)));
+    let may_have_other_voters = settings.join.len() > 1;
     match &settings.storage {
-        Storage::Folder(folder) if settings.join.len() > 1 || settings.had_others => {
+        Storage::Folder(folder) if may_have_other_voters || settings.had_others => {
             let (store, durable, replaced) =
-                store::open_or_replace(folder, clock::unix_ms(), settings.join.len() > 1, new_node_id)?;
+                store::open_or_replace(folder, clock::unix_ms(), may_have_other_voters, new_node_id)?;
             if let Some(replaced) = replaced {
                 tracing::error!(
                     target: "actors::host",
@@ -306,17 +324,14 @@ fn new_replica(settings: &Settings, durable: Durable, now: Nanos) -> Replica {
     replica
 }
 
-/// Returns true if the store belongs to no cluster, although the data directory shows that this node was in one.
+/// Returns true if the store belongs to no cluster, although the data directory shows that this node was in one. The
+/// module comment lists the cases.
 fn has_lost_its_log(settings: &Settings, durable: &Durable) -> bool {
     let has_damaged_log = settings.storage.directory().is_some_and(store::has_damaged_log);
-    durable.genesis.is_none() && (expects_former_cluster(settings) || has_damaged_log)
-}
-
-/// Returns true if this node knew other nodes before it restarted, and must wait for their cluster. It need not wait if
-/// the operator has given it a join list of several addresses, because these nodes may create a cluster together.
-fn expects_former_cluster(settings: &Settings) -> bool {
+    // A join list is "recalled" if it was saved by an earlier start, and the operator has given none for this one.
     let is_given_several_addresses = settings.join.len() > 1 && !settings.is_join_recalled;
-    settings.had_others && !is_given_several_addresses
+    let expects_former_cluster = settings.had_others && !is_given_several_addresses;
+    durable.genesis.is_none() && (expects_former_cluster || has_damaged_log)
 }
 
 async fn start_connector(
@@ -378,8 +393,8 @@ async fn report_role_to_connector(
 ) {
     let mut last_sent = None;
     loop {
-        let current = *mastership.borrow_and_update();
-        let role = (current.cluster != ClusterId::NONE).then_some(current.part);
+        let KnownMaster { cluster, part: log_role, .. } = *mastership.borrow_and_update();
+        let role = (cluster != ClusterId::NONE).then_some(log_role);
         if let Some(role) = role.filter(|_| role != last_sent) {
             last_sent = Some(role);
             if connector.cast(connector::Message::LogRole(role)).is_err() {
