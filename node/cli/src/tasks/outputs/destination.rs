@@ -37,10 +37,10 @@ use sdk::handler::tarball::{ChangedFile, SentVersion, StagedFile, Staging, modif
 use sdk::handler::word::Word;
 
 use super::NAMES_MAX;
-use super::dating::Dating;
 use super::known_results::KnownResults;
 use super::owners::Owners;
 use super::receipts::{Receipt, Receipts, ReceivedFile, Series};
+use super::source_toucher::SourceToucher;
 use crate::shell::output::Output;
 use crate::tasks::sending::shown;
 
@@ -75,16 +75,16 @@ pub(super) struct Destination {
     /// The sent files that were missing locally, and have come back.
     restored: ListedNames,
     /// The sent files and directories (*sources*) that changed after the sending, and were made newer than the results,
-    /// so that `make` notices the change (see `dating.rs`).
+    /// so that `make` notices the change (see `source_toucher.rs`).
     touched: ListedNames,
     /// The sources that may have changed, and could not be made newer or are outside the directory.
     untouched: ListedNames,
     /// The schedule whose sources were found to have changed.
     outdated_schedule: Option<String>,
     /// Finds and touches the changed sources.
-    dating: Dating,
+    toucher: SourceToucher,
     /// The receipts of the archives that have arrived since the last search for changed sources, in their order.
-    undated: Vec<Receipt>,
+    awaiting_search: Vec<Receipt>,
     /// The results that earlier commands have written here, according to their receipts.
     results: KnownResults,
 }
@@ -151,8 +151,8 @@ impl Destination {
             backups: ListedNames::default(),
             links: ListedNames::default(),
             leftovers: BTreeMap::new(),
-            dating: Dating::default(),
-            undated: Vec::new(),
+            toucher: SourceToucher::default(),
+            awaiting_search: Vec::new(),
             followed_links: ListedNames::default(),
             restored: ListedNames::default(),
             touched: ListedNames::default(),
@@ -184,10 +184,10 @@ impl Destination {
     }
 
     /// Returns the receipt of an archive, and for each file the reason why it need not be written. Returns `None` if
-    /// the archive has no receipt, is undated, or has a file that is needed.
+    /// the archive has no receipt, still awaits a search for changed sources, or has a file that is needed.
     fn present_files(&mut self, origin: &FileOrigin) -> Option<(Receipt, Vec<FileAction>)> {
         self.prepare();
-        let receipt = self.receipts.as_ref()?.find(&origin.archive).filter(|receipt| !receipt.is_undated)?;
+        let receipt = self.receipts.as_ref()?.find(&origin.archive).filter(|receipt| !receipt.awaits_search)?;
         let decide = |file: &ReceivedFile| {
             let is_received = true;
             let action = self.action_for(file, origin.rank, is_received);
@@ -201,7 +201,8 @@ impl Destination {
     pub(super) fn commit(&mut self, staging: &Staging, origin: &FileOrigin) -> io::Result<()> {
         self.switch_to(origin);
         let earlier = self.receipts.as_ref().and_then(|all| all.find(&origin.archive));
-        let (is_received, was_undated) = (earlier.is_some(), earlier.is_some_and(|receipt| receipt.is_undated));
+        let (is_received, was_awaiting_search) =
+            (earlier.is_some(), earlier.is_some_and(|receipt| receipt.awaits_search));
         let (mut files, mut wanted) = (Vec::new(), Vec::new());
         for staged in staging.files() {
             let (name, content) = (Word(staged.name.clone().into()), short_hash(staged.sha256));
@@ -221,21 +222,21 @@ impl Destination {
             line: origin.line,
             files,
             series: origin.series.clone(),
-            is_undated: true,
+            awaits_search: true,
         };
         self.note_leftovers(&receipt);
         self.owners.add_claims(origin.rank, &receipt);
         self.owners.add_written(origin.rank, &receipt);
         self.results.add(&receipt);
         self.store(&receipt);
-        self.undated.push(receipt);
-        if !wanted.is_empty() || was_undated {
-            self.dating.add(staging, &self.root, wanted.iter().map(|(file, _)| *file));
+        self.awaiting_search.push(receipt);
+        if !wanted.is_empty() || was_awaiting_search {
+            self.toucher.note_results(staging, &self.root, wanted.iter().map(|(file, _)| *file));
         }
-        if self.dating.is_due() {
+        if self.toucher.is_search_due() {
             self.touch_changed_sources();
         } else {
-            let outcomes = self.dating.touch_sources(&self.root);
+            let outcomes = self.toucher.touch_known_sources(&self.root);
             self.note_touches(outcomes);
         }
         Ok(())
@@ -243,7 +244,7 @@ impl Destination {
 
     /// Runs the search for changed sources that was postponed, if its pause has ended.
     pub(super) fn search_if_due(&mut self) {
-        if !self.undated.is_empty() && self.dating.is_due() {
+        if !self.awaiting_search.is_empty() && self.toucher.is_search_due() {
             self.touch_changed_sources();
         }
     }
@@ -253,7 +254,7 @@ impl Destination {
     fn switch_to(&mut self, origin: &FileOrigin) {
         if origin.line == 0 && (origin.series.is_none() || origin.series != self.series) {
             self.touch_changed_sources();
-            self.dating = Dating::default();
+            self.toucher = SourceToucher::default();
             self.owners.forget_written();
         }
         self.series.clone_from(&origin.series);
@@ -341,14 +342,14 @@ impl Destination {
 
     /// Makes the sources that have changed since the sending newer than the results that have arrived.
     fn touch_changed_sources(&mut self) {
-        let mut dating = std::mem::take(&mut self.dating);
-        let outcomes = dating.touch_changed(&self.root, |file| self.is_unedited_result(file));
-        self.dating = dating;
+        let mut toucher = std::mem::take(&mut self.toucher);
+        let outcomes = toucher.search_and_touch(&self.root, |file| self.is_unedited_result(file));
+        self.toucher = toucher;
         self.note_touches(outcomes);
-        for receipt in std::mem::take(&mut self.undated) {
+        for receipt in std::mem::take(&mut self.awaiting_search) {
             // Single tasks are fetched again in any case.
             if self.receipts.is_some() {
-                self.store(&Receipt { is_undated: false, ..receipt });
+                self.store(&Receipt { awaits_search: false, ..receipt });
             }
         }
     }
@@ -731,12 +732,12 @@ mod tests {
         let origin = FileOrigin { line: 1, rank: 1, archive: "f/1".to_owned(), series: None };
         let is_complete = || destination_of(root.path(), state.path().join("job")).is_complete(&origin);
         let mut it = destination_of(root.path(), state.path().join("job"));
-        it.dating.pause_until(Some(Instant::now() + Duration::from_hours(1)));
+        it.toucher.pause_until(Some(Instant::now() + Duration::from_hours(1)));
         deliver(&mut it, 1, "1");
         it.search_if_due();
         assert!(!is_complete());
 
-        it.dating.pause_until(None);
+        it.toucher.pause_until(None);
         let (_timer, begin) = (SearchTimer::start(Arc::new(Mutex::new(it))), Instant::now());
         while !is_complete() {
             assert!(begin.elapsed() < Duration::from_secs(60), "the timer has not started the search");

@@ -19,7 +19,6 @@
 mod absences;
 mod command_output;
 mod copied;
-mod dating;
 mod destination;
 mod earlier_files;
 pub(crate) mod erase;
@@ -30,6 +29,7 @@ mod results_directory;
 mod results_index;
 mod returned;
 mod search_timer;
+mod source_toucher;
 
 use std::cell::{OnceCell, RefCell};
 use std::path::Path;

@@ -43,10 +43,10 @@ pub(super) struct Receipt {
     pub(super) files: Vec<ReceivedFile>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) series: Option<Series>,
-    /// True if the changed sources have yet to be made newer than these files (see `dating.rs`). Afterwards, the
-    /// receipt is stored again without this mark.
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(super) is_undated: bool,
+    /// True if the changed sources have yet to be made newer than these files (see `source_toucher.rs`).
+    /// Afterwards, the receipt is stored again without this mark.
+    #[serde(rename = "is_undated", default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) awaits_search: bool,
 }
 
 /// The named schedule or job to which a command belongs.

@@ -1,4 +1,5 @@
-//! The timer that starts a postponed search for changed sources (see `dating.rs`), even if no further result arrives.
+//! The timer that starts a postponed search for changed sources (see `source_toucher.rs`), even if no further result
+//! arrives.
 
 use std::sync::Arc;
 use std::sync::mpsc::{self, RecvTimeoutError, Sender};

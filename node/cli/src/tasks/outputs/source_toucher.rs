@@ -1,19 +1,30 @@
 //! Adjusts the modification times of source files, so that `make` notices edits that were made while a command ran.
 //!
 //! A *source* is a local file that was sent with `--send`, and a *result* is a file that the command has returned. A
-//! result gets the time of its arrival, so it is newer than anything that was made from its previous version. That also
-//! makes it newer than a source that was edited while the command ran. `make` would then consider the result up to
-//! date, although it was built from the old source. So such sources are touched after the results have arrived. They
-//! keep their order among themselves. A rule of a makefile may also depend on a directory, so a directory that has
-//! gained or lost an entry is touched too.
+//! result gets the time of its arrival, so it is newer than anything that was made from its previous version. But that
+//! can hide an edit:
 //!
-//! Many input lines of `tenure map` may share a large directory tree, and searching it after each result would take too
-//! long. So a pause follows each search. The results that arrive in a pause are *undated* until the next search, which
-//! a timer starts (see `search_timer.rs`). Meanwhile, the sources that the last search has found are touched again.
+//! ```text
+//! 10:00  main.c is sent, and the command starts
+//! 10:01  the user edits main.c
+//! 10:02  main.o arrives; it was built from the old main.c, but `make` would consider it up to date
+//! ```
+//!
+//! So the changed sources are touched after the results have arrived. They keep their order among themselves. A rule of
+//! a makefile may also depend on a directory, so a directory that has gained or lost an entry is touched too.
+//!
+//! Many input lines of `tenure map` may share a large directory tree, and searching it for changes after each result
+//! would take too long. So a pause follows each search, and `Destination` makes these calls:
+//!
+//! 1. It calls `note_results` when it has written the files of an archive.
+//! 2. If `is_search_due`, it calls `search_and_touch`. Otherwise it calls `touch_known_sources`, which only touches the
+//!    sources that the last search has found.
+//! 3. It makes up for a postponed search when the pause has ended (see `search_timer.rs`), or when it is dropped.
 //!
 //! # Invariants
 //!
-//! * No file outside the destination is touched, because the paths of the sources come from a node.
+//! * No file outside the destination is touched. The paths of the sources come from a node and could lead anywhere, so
+//!   `resolve_inside` checks each path first.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::io;
@@ -25,14 +36,15 @@ use sdk::handler::tarball::{ChangedFile, SentTree, StagedFile, Staging, modified
 
 use super::NAMES_MAX;
 
-/// The sent trees whose results have arrived since the last search for changed files.
+/// Finds the sources that have changed since they were sent, and makes them newer than the results.
 #[derive(Default)]
-pub(super) struct Dating {
+pub(super) struct SourceToucher {
+    /// The sent trees whose results have arrived since the last search for changed files.
     trees: HashSet<SentTree>,
     /// The time of the newest result, in nanoseconds since 1970.
     newest_ns: u64,
-    /// The files that this process has written, and their directories. They are recognized under any name, and without
-    /// being read.
+    /// The files that this process has written, and their directories. A search must not take them for edited sources.
+    /// The key identifies such a file under any of its names, without reading it.
     written: HashMap<FileVersion, PathBuf>,
     /// The number of entries of `written` that were left after the outdated ones were last removed.
     written_after_pruning: usize,
@@ -45,9 +57,14 @@ pub(super) struct Dating {
 /// The device, the inode and the modification time of a file.
 type FileVersion = (u64, u64, u64);
 
-impl Dating {
+impl SourceToucher {
     /// Notes that these files of an archive have been written.
-    pub(super) fn add<'a>(&mut self, staging: &Staging, root: &Path, files: impl Iterator<Item = &'a StagedFile>) {
+    pub(super) fn note_results<'a>(
+        &mut self,
+        staging: &Staging,
+        root: &Path,
+        files: impl Iterator<Item = &'a StagedFile>,
+    ) {
         self.trees.extend(staging.sent_trees().iter().cloned());
         self.newest_ns = self.newest_ns.max(staging.arrival_ns());
         if staging.sent_trees().is_empty() {
@@ -68,7 +85,7 @@ impl Dating {
     }
 
     /// Returns true if the pause after the last search for changed files has ended.
-    pub(super) fn is_due(&self) -> bool {
+    pub(super) fn is_search_due(&self) -> bool {
         self.paused_until.is_none_or(|time| time <= Instant::now())
     }
 
@@ -80,7 +97,7 @@ impl Dating {
 
     /// Makes the changed files and directories newer than the results, except for the results themselves. Returns the
     /// outcome for each path, and for each tree that cannot be listed. A path outside `root` gets an error.
-    pub(super) fn touch_changed(
+    pub(super) fn search_and_touch(
         &mut self,
         root: &Path,
         is_result: impl Fn(&ChangedFile) -> bool,
@@ -93,7 +110,7 @@ impl Dating {
             }
         }
         self.sources = self.sources_among(root, &changed, is_result);
-        outcomes.extend(self.touch_sources(root));
+        outcomes.extend(self.touch_known_sources(root));
         if self.sources.len() > RETOUCHED_MAX {
             self.sources.clear();
         }
@@ -102,7 +119,7 @@ impl Dating {
     }
 
     /// Makes the sources that the last search has found newer than the results, and returns the outcome for each path.
-    pub(super) fn touch_sources(&self, root: &Path) -> Vec<(PathBuf, io::Result<()>)> {
+    pub(super) fn touch_known_sources(&self, root: &Path) -> Vec<(PathBuf, io::Result<()>)> {
         let mut ranked = BTreeSet::new();
         for name in &self.sources {
             let path = root.join(name);
@@ -147,8 +164,9 @@ impl Dating {
     /// Returns the number by which a source is sorted for touching, which is usually its modification time. Returns
     /// `None` if the source is missing, or is already newer than the results.
     ///
-    /// A directory that has received results has lost its own time. It comes first, because `make` may build it from
-    /// the other sources, and must then find it older than they are.
+    /// Writing a result into a directory overwrites the directory's modification time, so its order among the sources
+    /// is unknown. It comes first, because `make` may build it from the other sources, and must then find it older than
+    /// they are.
     fn rank_of(&self, path: &Path) -> Option<u64> {
         let version @ (_, _, time_ns) = version_of(path)?;
         (time_ns <= self.newest_ns).then(|| if self.written.contains_key(&version) { 0 } else { time_ns })
@@ -177,36 +195,36 @@ mod tests {
 
     use super::*;
 
-    fn dating_of(root: &Path, results: &[&str]) -> Dating {
-        let mut dating = Dating::default();
+    fn toucher_of(root: &Path, results: &[&str]) -> SourceToucher {
+        let mut toucher = SourceToucher::default();
         for name in results {
             fs::write(root.join(name), "").unwrap();
-            dating.written.insert(version_of(&root.join(name)).unwrap(), PathBuf::from(name));
+            toucher.written.insert(version_of(&root.join(name)).unwrap(), PathBuf::from(name));
         }
-        dating
+        toucher
     }
 
     #[test]
     fn a_known_source_is_touched_after_each_result_unless_a_result_has_replaced_it() {
         let root = tempfile::tempdir().unwrap();
-        let mut dating = dating_of(root.path(), &["replaced"]);
+        let mut toucher = toucher_of(root.path(), &["replaced"]);
         fs::write(root.path().join("source"), "").unwrap();
-        dating.sources = BTreeSet::from(["replaced", "source"].map(PathBuf::from));
+        toucher.sources = BTreeSet::from(["replaced", "source"].map(PathBuf::from));
         let time_of = |name: &str| version_of(&root.path().join(name)).unwrap().2;
         for _ in 0..2 {
-            dating.newest_ns = time_of("source") + 10_000_000_000;
-            assert_eq!(dating.touch_sources(root.path()).len(), 1);
-            assert!(time_of("source") > dating.newest_ns);
+            toucher.newest_ns = time_of("source") + 10_000_000_000;
+            assert_eq!(toucher.touch_known_sources(root.path()).len(), 1);
+            assert!(time_of("source") > toucher.newest_ns);
         }
     }
 
     #[test]
     fn only_the_results_that_no_longer_exist_are_forgotten() {
         let root = tempfile::tempdir().unwrap();
-        let mut dating = dating_of(root.path(), &["kept", "removed"]);
+        let mut toucher = toucher_of(root.path(), &["kept", "removed"]);
         fs::remove_file(root.path().join("removed")).unwrap();
-        dating.prune(root.path());
-        assert_eq!(dating.written.len(), 1);
-        assert!(!dating.is_written_by_others(&root.path().join("kept")));
+        toucher.prune(root.path());
+        assert_eq!(toucher.written.len(), 1);
+        assert!(!toucher.is_written_by_others(&root.path().join("kept")));
     }
 }
