@@ -5,7 +5,8 @@
 //! that the fault costs only the work that depends on it (I14):
 //!
 //! * A healthy node loses no attempt, and a node that reaches any voter loses no session, and so no lock.
-//! * No slot of a healthy node stays free, and no result of such a node waits for a timer.
+//! * No slot of a healthy node stays free, except while the node isolates a task that was lost twice, and no result of
+//!   such a node waits for a timer.
 //! * A flapping worker soon ceases to take tasks that it would lose.
 //!
 //! `TENURE_SEED=123 cargo test -p tenure-protocol --test cluster gray::replay -- --nocapture` prints the events of a
@@ -16,6 +17,7 @@ use std::time::Duration;
 
 use protocol::client::CallWork;
 use protocol::effects::Event;
+use protocol::state::bounds::MAX_DEATHS;
 use protocol::state::dice::Dice;
 use protocol::state::{About, MasterCommand, OpenSession, Operation, TaskSpec};
 use protocol::{Fence, Profile, TaskId};
@@ -35,6 +37,11 @@ fn swarm_with_gray_failures() {
     for seed in first..first + (crate::swarm_size() / 4).max(2 * FAULTS) {
         assert_eq!(run(seed, false), Ok(()), "seed {seed}");
     }
+}
+
+#[test]
+fn a_task_that_a_flapping_worker_has_lost_twice_may_keep_slots_free() {
+    assert_eq!(run(510_269_429, false), Ok(()));
 }
 
 #[test]
@@ -133,6 +140,8 @@ struct Trial {
     unfinished: usize,
     /// For each healthy node with a free slot, the time since which it has had one and has started no attempt.
     idle_since: BTreeMap<usize, u64>,
+    /// For each node that has started a task that was lost twice, the latest end of that task's isolation.
+    isolated_until: BTreeMap<usize, u64>,
     /// The times at which the attempts on healthy nodes end, until their results are in the log.
     ends: BTreeMap<Fence, u64>,
 }
@@ -140,7 +149,8 @@ struct Trial {
 impl Trial {
     fn new(mut world: World, fault: Fault, dice: Dice) -> Self {
         (world.seen, world.check.oracle.decided) = (Some(Vec::new()), Some(Vec::new()));
-        Self { world, fault, dice, unfinished: 0, idle_since: BTreeMap::new(), ends: BTreeMap::new() }
+        let (idle_since, isolated_until, ends) = Default::default();
+        Self { world, fault, dice, unfinished: 0, idle_since, isolated_until, ends }
     }
 
     fn run(&mut self) -> Verdict {
@@ -194,6 +204,12 @@ impl Trial {
     fn check_event(&mut self, seen: Seen, elapsed: u64) -> Verdict {
         match seen {
             Seen::Said(at, Event::Start(run)) => {
+                if let Fault::Flapping { period, .. } = self.fault
+                    && run.grant.attempt.number >= MAX_DEATHS
+                {
+                    // The isolation lasts a second, and twice the longest lost attempt, which was within one period.
+                    self.isolated_until.insert(at, self.world.time + SECOND + 2 * period);
+                }
                 return self.on_start(at, run.grant.attempt.task, run.grant.fence, elapsed);
             }
             Seen::Said(at, Event::Abort { attempt, why, .. }) if self.fault.spares_attempts(at) => {
@@ -232,7 +248,8 @@ impl Trial {
             return Err(format!("I14 the result under {fence} has waited for {} ms", delay / MS));
         }
         for at in (0..NODES).filter(|&at| self.fault.spares_attempts(at)) {
-            if self.world.hosts[at].handlers.len() >= SLOTS {
+            let is_isolating = self.isolated_until.get(&at).is_some_and(|&end| now < end);
+            if is_isolating || self.world.hosts[at].handlers.len() >= SLOTS {
                 self.idle_since.remove(&at);
             } else if now > *self.idle_since.entry(at).or_insert(now) + 2 * delay + SECOND {
                 return Err(format!("I14 the healthy n{} has a free slot beside a backlog", at + 1));
