@@ -48,7 +48,11 @@ pub enum Stall {
 impl Stall {
     /// Returns the longest time for which it may last.
     fn limit(&self) -> u64 {
-        if matches!(self, Self::Margin(..)) { MARGIN_MAX } else { STALL_MAX }
+        match self {
+            Self::Margin(..) => MARGIN_MAX,
+            Self::Shard(..) | Self::Mailbox(..) => HOST_STALL_MAX,
+            _ => STALL_MAX,
+        }
     }
 }
 
@@ -103,7 +107,7 @@ impl World {
     pub fn run_while_stalled(&mut self) -> Result<(), String> {
         self.run_until(self.time + INTERVAL)?;
         let is_free =
-            self.run_while(self.time + 4 * STALL_MAX, |world| world.stalls.keys().all(|it| it.limit() > STALL_MAX))?;
+            self.run_while(self.time + 4 * STALL_MAX, |world| world.stalls.keys().all(|it| it.limit() == MARGIN_MAX))?;
         if is_free { Ok(()) } else { Err(format!("I13 one stall follows another: {:?}", self.stalls)) }
     }
 
@@ -212,6 +216,9 @@ const INTERVAL: u64 = 250 * MS;
 
 /// The longest time for which a stall may last. It leaves time for the session of a lost process to expire.
 const STALL_MAX: u64 = 5 * SECOND;
+
+/// That time for shards and mailboxes. Their hosts have sessions of up to six seconds, which a new master extends.
+const HOST_STALL_MAX: u64 = 7 * SECOND;
 
 /// That time for a margin: ten minutes by the clock of a worker, which may be slow.
 const MARGIN_MAX: u64 = 615 * SECOND;
