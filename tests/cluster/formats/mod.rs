@@ -210,9 +210,9 @@ fn check_format_10(cluster: &TestCluster) {
 fn check_format_9(cluster: &TestCluster) {
     check_format_8(cluster);
     let written = cluster.task("t1").submitted_at.expect("the log has its date");
-    let days = ["2026-12-27T", "2026-12-28T", "2027-01-01T", "2027-01-02T", "2027-01-04T", "2027-01-06T"];
+    let days = ["2026-12-27T", "2026-12-28T", "2027-01-01T", "2027-01-02T", "2027-01-04T", "2027-01-08T"];
     // A clock that is behind the data moves its dates back. The number is the beginning of the last of these days.
-    let is_behind = UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() < 1_799_193_600);
+    let is_behind = UNIX_EPOCH.elapsed().is_ok_and(|now| now.as_secs() < 1_799_366_400);
     assert!(is_behind || days.iter().any(|day| written.starts_with(day)), "{written}");
 }
 
