@@ -56,7 +56,7 @@ pub struct FileWorld {
     is_store_down: bool,
     /// True if lookups in the store time out, although no node has recorded a fault yet.
     is_store_hanging: bool,
-    /// The calls to the cluster that have not ended. Those of the machines have their request.
+    /// The calls to the cluster that have not ended. A call that a machine has made is stored with its request.
     cluster_calls: BTreeMap<u64, Option<(RequestId, Request)>>,
     /// The number of calls of any kind.
     calls: u64,
