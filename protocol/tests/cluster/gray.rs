@@ -204,8 +204,10 @@ impl Trial {
     fn check_event(&mut self, seen: Seen, elapsed: u64) -> Verdict {
         match seen {
             Seen::Said(at, Event::Start(run)) => {
-                if let Fault::Flapping { period, .. } = self.fault
+                // The master learns that the victim has not crashed only shortly after it has returned.
+                if let Fault::Flapping { period, down, .. } = self.fault
                     && run.grant.attempt.number >= MAX_DEATHS
+                    && elapsed % period < down + SECOND
                 {
                     // The isolation lasts a second, and twice the longest lost attempt, which was within one period.
                     self.isolated_until.insert(at, self.world.time + SECOND + 2 * period);
