@@ -353,7 +353,7 @@ impl Consensus {
         let wait = self.draw(nanos(timeout) / 2);
         self.deadline = self.deadline.min(Nanos(sticky_until.0.saturating_add(wait)));
         let hears_leader = self.contact.is_some_and(|(at, _)| self.now < at + self.profile.heartbeat * 2);
-        if self.is_sticky() && !hears_leader {
+        if self.is_sticky() && (!hears_leader || is_on(Bug::BreaksOwnPromise)) {
             self.pre_campaign(effects);
         }
     }
