@@ -90,8 +90,9 @@ class ClusterStore(TaskRequests):
         return pages
 
     def announce(self, name: str) -> None:
+        body = {"fence": self._attempt.fence, "name": name}
         try:
-            self._send_until_answered("POST", f"{self._path}/blame", {"fence": self._attempt.fence, "name": name})
+            self._send_until_answered("POST", f"{self._path}/blame", body, is_optional=True)
         except (Lost, Stopped):
             raise Stopped from None
         except TenureError:
@@ -245,7 +246,13 @@ class ClusterStore(TaskRequests):
         return record
 
     def _send_until_answered(
-        self, method: str, path: str, body: dict[str, Any] | None, *, outcome_of: str | None = None
+        self,
+        method: str,
+        path: str,
+        body: dict[str, Any] | None,
+        *,
+        outcome_of: str | None = None,
+        is_optional: bool = False,
     ) -> Any:
         """Send a request until a node responds, or until the attempt must stop.
 
@@ -262,9 +269,9 @@ class ClusterStore(TaskRequests):
             except TenureError as error:
                 note, shortest, longest = "", PAUSE_MIN, PAUSE_MAX
                 # Two kinds of requests do not wait for an upgrade. A cluster that only lacks version 9 can pause the
-                # task instead, and a task can continue without an announcement or the `NO_WAIT_FIELDS`.
-                is_optional = path.endswith("/blame") or not NO_WAIT_FIELDS.isdisjoint(body or ())
-                if needs_upgrade(error) and not _needs_version_9(body or {}) and not is_optional:
+                # task instead, and a task can continue without an optional request or the `NO_WAIT_FIELDS`.
+                is_required = not is_optional and NO_WAIT_FIELDS.isdisjoint(body or ())
+                if needs_upgrade(error) and not _needs_version_9(body or {}) and is_required:
                     note = "the step waits for an upgrade"
                 elif outcome_of is not None and error.code == "quota":
                     note, shortest, longest = (
