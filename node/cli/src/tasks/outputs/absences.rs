@@ -1,8 +1,10 @@
 //! Tracks how long to wait for a node whose output files cannot be read. The node may only be restarting, so its
 //! outputs count as missing only after [`ABSENCE_MAX`].
 //!
-//! Each member of the cluster gets its own wait. Nodes that the cluster does not know, as after a restore, share one
-//! wait, because any of them could have joined during that time.
+//! Each member of the cluster gets its own wait. After a restore, however, a job's outputs may name hundreds of nodes
+//! that the cluster does not know, and waiting for each of them in turn would take hours. So all unknown nodes share
+//! one wait. That is long enough for each of them, because all had the same chance to join the cluster during that
+//! time.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -10,6 +12,7 @@ use std::time::{Duration, Instant};
 /// The nodes whose files could not be read.
 #[derive(Default)]
 pub(super) struct Absences {
+    /// The start of the wait for each node.
     nodes: HashMap<String, Instant>,
     /// The start of the wait for unknown nodes.
     shared: Option<Instant>,
@@ -32,8 +35,9 @@ impl Absences {
 
     /// Notes that a file of this node was read.
     pub(super) fn end(&mut self, node: &str) {
-        // If this node took part in the shared wait, unknown nodes are still joining, so the next one gets a new wait.
-        if self.nodes.remove(node) == self.shared {
+        let was_in_shared_wait = self.nodes.remove(node) == self.shared;
+        // An unknown node has joined after all, so others may follow. The next unknown node gets a full wait again.
+        if was_in_shared_wait {
             self.shared = None;
         }
     }

@@ -1,92 +1,69 @@
 //! The local directory into which the files of `--return` are written. This module decides which files are written, and
-//! tells the user what they replace.
+//! which local files need a backup first.
 //!
 //! Suppose that `tenure map --job` runs a command for each input line, and each command returns files. They arrive in
 //! any order, and arrive again if the user attaches to the job a second time. Meanwhile, the user may have edited some
 //! of them. For each command, `returned.rs` asks `Destination::has` whether its files are still needed, and if so,
-//! downloads them and calls `Destination::commit`.
+//! downloads them and calls `Destination::commit`. That function works in four steps:
 //!
-//! Each command returns its files as one tar *archive*. A *receipt* records which files an archive has brought into
-//! this directory (see `receipts.rs`). A *result* is a returned file, and its *sent version* is the content that the
-//! command received under the same name, if any. Two lines *clash* if they return different content under one name.
+//! 1. It decides for each file whether to write it (`action_for`).
+//! 2. It makes backups of the local files that would otherwise be lost, and writes the new files.
+//! 3. It stores a *receipt*, the record of the files that this command has brought here (see `receipts.rs`).
+//! 4. It updates the modification times of the *sources*, the sent files, if the user has edited them while the command
+//!    ran. Otherwise `make` would overlook those edits (see `source_toucher.rs`).
+//!
+//! Each command returns its files as one tar *archive*. A *result* is a returned file, and its *sent version* is the
+//! content that the command received under the same name, if any. Two lines *clash* if they return different content
+//! under one name. Tasks that are fetched without a job follow the same rules, with their ids in place of the lines.
 //!
 //! # Invariants
 //!
-//! * If several lines return one name, the directory ends up with the file of the last line, in whatever order they
-//!   arrive. Among single tasks, the newest one wins (see `owners.rs`).
-//! * A local file is **disposable** if it has the content that the command was sent. It is also disposable if it is the
-//!   unedited result of an earlier command with the same sent version, which may be none for both commands. Any other
-//!   file gets a backup before it is replaced. Comparing large files takes long, so a file that has changed meanwhile
-//!   is judged again immediately before it is replaced.
-//! * A file of an archive that has a receipt is written again only if it is missing, or if the unedited result of
-//!   another command with the same sent version has replaced it. So no edit is reverted. A file that stays although it
-//!   differs is counted in a warning.
-//! * An archive is fetched again if the process that wrote it was killed before it had touched the changed sources.
+//! * If several lines return one name, the last line *owns* it, and the directory ends up with that line's file in
+//!   whatever order they arrive (see `owners.rs`).
+//! * A local file gets a backup before it is replaced, unless it is **disposable**. It is disposable if it still has
+//!   the content that the command was sent. It is also disposable if an earlier command has produced it from the same
+//!   sent version (or if neither command was sent that file), and the user has not edited it since.
 //! * A file behind a symbolic link to a directory is never disposable, because the command did not see the link.
-//! * Each file whose content is replaced is counted in a message, which is printed when the `Destination` is
-//!   dropped.
+//! * Fetching an archive a second time reverts no edit. It writes a file only if that file is missing, or is the
+//!   unedited result of another command with the same sent version.
+//! * An archive is fetched again if the process was killed before step 4.
+//! * Each file that is replaced, or that stays although it differs, is counted in the [`FetchReport`].
 
 use std::collections::{BTreeMap, HashMap, HashSet};
-use std::hash::{BuildHasher as _, RandomState};
 use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use api::text::counted;
 use sdk::handler::tarball::{ChangedFile, SentVersion, StagedFile, Staging, modified_ns, sha256_of, short_hash};
 use sdk::handler::word::Word;
 
-use super::NAMES_MAX;
+use super::fetch_report::FetchReport;
 use super::known_results::KnownResults;
 use super::owners::Owners;
 use super::receipts::{Receipt, Receipts, ReceivedFile, Series};
 use super::source_toucher::SourceToucher;
 use crate::shell::output::Output;
-use crate::tasks::sending::shown;
 
 /// The state of the directory, as far as returned files have changed it.
 pub(super) struct Destination {
     root: PathBuf,
     output: Output,
-    /// The job whose receipts are opened when its first files arrive.
+    /// The messages for the user, which are printed when the `Destination` is dropped.
+    report: FetchReport,
+    /// The job whose receipts are opened when its first files arrive. Without a job, `receipts` stays `None`.
     job: Option<String>,
     receipts: Option<Receipts>,
     /// The schedule or job whose files have arrived last.
     series: Option<Series>,
     is_prepared: bool,
-    /// True if the clashes are between input lines, and not between single tasks.
-    has_lines: bool,
     owners: Owners,
-    hasher: RandomState,
-    /// The names that several lines have returned with different content.
-    clashes: ListedNames,
-    /// The disposable files that were replaced.
-    replaced: ListedNames,
-    /// The files that the user has changed since they were fetched, and that were therefore kept.
-    edited: ListedNames,
-    /// The backups that were made of replaced files.
-    backups: ListedNames,
-    /// The symbolic links that have become files.
-    links: ListedNames,
+    /// The results that earlier commands have written here, according to their receipts.
+    results: KnownResults,
     /// The files of a line's earlier run that its retry has not returned, with their content.
     leftovers: BTreeMap<PathBuf, u64>,
-    /// The symbolic links to directories through which files were written.
-    followed_links: ListedNames,
-    /// The sent files that were missing locally, and have come back.
-    restored: ListedNames,
-    /// The sent files and directories (*sources*) that changed after the sending, and were made newer than the results,
-    /// so that `make` notices the change (see `source_toucher.rs`).
-    touched: ListedNames,
-    /// The sources that may have changed, and could not be made newer or are outside the directory.
-    untouched: ListedNames,
-    /// The schedule whose sources were found to have changed.
-    outdated_schedule: Option<String>,
-    /// Finds and touches the changed sources.
     toucher: SourceToucher,
     /// The receipts of the archives that have arrived since the last search for changed sources, in their order.
     awaiting_search: Vec<Receipt>,
-    /// The results that earlier commands have written here, according to their receipts.
-    results: KnownResults,
 }
 
 /// The decision about a returned file.
@@ -106,7 +83,7 @@ pub(super) struct FileOrigin {
     pub(super) line: u64,
     /// The line, or else the id of the task. Of several versions of a file, the one with the greatest rank is kept.
     pub(super) rank: u64,
-    /// A text that tells the archive from all others of its job.
+    /// A string that distinguishes the archive from all others of its job.
     pub(super) archive: String,
     pub(super) series: Option<Series>,
 }
@@ -125,40 +102,21 @@ struct ReplaceableFile {
 /// The local files that an archive is about to replace, by name.
 type ReplaceableFiles = HashMap<PathBuf, ReplaceableFile>;
 
-/// The file names that one message reports: the number of distinct names, and the first few of them.
-#[derive(Default)]
-struct ListedNames {
-    hashes: HashSet<u64>,
-    first: Vec<String>,
-    count: u64,
-}
-
 impl Destination {
     pub(super) fn new(root: &Path, output: &Output) -> Self {
         Self {
             root: root.to_owned(),
             output: output.clone(),
+            report: FetchReport::default(),
             job: None,
             receipts: None,
             series: None,
             is_prepared: false,
-            has_lines: false,
             owners: Owners::default(),
-            hasher: RandomState::new(),
-            clashes: ListedNames::default(),
-            replaced: ListedNames::default(),
-            edited: ListedNames::default(),
-            backups: ListedNames::default(),
-            links: ListedNames::default(),
+            results: KnownResults::default(),
             leftovers: BTreeMap::new(),
             toucher: SourceToucher::default(),
             awaiting_search: Vec::new(),
-            followed_links: ListedNames::default(),
-            restored: ListedNames::default(),
-            touched: ListedNames::default(),
-            untouched: ListedNames::default(),
-            outdated_schedule: None,
-            results: KnownResults::default(),
         }
     }
 
@@ -174,7 +132,7 @@ impl Destination {
             self.note_clash(file, origin);
             self.note_edit(file.name(), action);
         }
-        self.owners.add_claims(origin.rank, &receipt);
+        self.owners.add_returned(origin.rank, &receipt);
         true
     }
 
@@ -225,7 +183,7 @@ impl Destination {
             awaits_search: true,
         };
         self.note_leftovers(&receipt);
-        self.owners.add_claims(origin.rank, &receipt);
+        self.owners.add_returned(origin.rank, &receipt);
         self.owners.add_written(origin.rank, &receipt);
         self.results.add(&receipt);
         self.store(&receipt);
@@ -277,7 +235,7 @@ impl Destination {
         replaceable: &mut ReplaceableFiles,
     ) -> io::Result<()> {
         let name = file.name.as_path();
-        // The file may change again while it is read or copied.
+        // Comparing a large file takes long, and the file may change again meanwhile.
         for _ in 0..COMPARISONS_MAX {
             let found = LocalVersion::of(&self.root.join(name));
             let judged = replaceable.get(name).map(|local| local.version);
@@ -285,7 +243,7 @@ impl Destination {
             let mut is_discarded = staging.would_change(file);
             if is_discarded && (self.linked_parent(name).is_some() || !self.is_disposable(name, file.sent_version())) {
                 let backup = staging.back_up(file)?;
-                self.backups.add(self.hasher.hash_one(&backup), &backup);
+                self.report.backups.add(&backup);
                 is_discarded = false;
             }
             replaceable.insert(name.to_owned(), ReplaceableFile { version, is_discarded });
@@ -315,12 +273,12 @@ impl Destination {
         let files = Vec::from_iter(files.iter().map(|(file, _)| *file));
         staging.commit(&files, |file| self.save_local_file(staging, file, &mut replaceable))?;
         for (names, listed) in [
-            (links, &mut self.links),
-            (followed, &mut self.followed_links),
-            (replaced, &mut self.replaced),
-            (restored, &mut self.restored),
+            (links, &mut self.report.links),
+            (followed, &mut self.report.followed_links),
+            (replaced, &mut self.report.replaced),
+            (restored, &mut self.report.restored),
         ] {
-            names.into_iter().for_each(|name| listed.add(self.hasher.hash_one(name), name));
+            names.into_iter().for_each(|name| listed.add(name));
         }
         Ok(())
     }
@@ -358,11 +316,11 @@ impl Destination {
         if let Some(Series::Schedule(name)) = &self.series
             && outcomes.iter().any(|(_, outcome)| outcome.is_ok())
         {
-            self.outdated_schedule = Some(name.clone());
+            self.report.outdated_schedule = Some(name.clone());
         }
         for (name, outcome) in outcomes {
-            let listed = if outcome.is_ok() { &mut self.touched } else { &mut self.untouched };
-            listed.add(self.hasher.hash_one(&name), &name);
+            let listed = if outcome.is_ok() { &mut self.report.touched } else { &mut self.report.untouched };
+            listed.add(&name);
         }
     }
 
@@ -403,18 +361,17 @@ impl Destination {
         }
     }
 
-    /// Returns the leftovers that no other line has replaced. The first list has the names that no line returns any
-    /// more. The second has the names that an earlier line returns too, whose turn came before the retry was known.
-    fn remaining_leftovers(&self) -> (ListedNames, ListedNames) {
-        let (mut unowned, mut outdated) = (ListedNames::default(), ListedNames::default());
-        for (name, &content) in &self.leftovers {
-            let owned = self.owners.claim(name).map(|claim| claim.content);
-            if owned != Some(content) && self.content_of(name) == Some(content) {
-                let listed = if owned.is_some() { &mut outdated } else { &mut unowned };
-                listed.add(self.hasher.hash_one(name), name);
+    /// Reports the leftovers that are still in the directory, and that are not the version of their present owner.
+    fn report_leftovers(&mut self) {
+        for (name, content) in std::mem::take(&mut self.leftovers) {
+            let owned = self.owners.owner(&name).map(|owner| owner.content);
+            if owned != Some(content) && self.content_of(&name) == Some(content) {
+                let report = &mut self.report;
+                let listed =
+                    if owned.is_some() { &mut report.outdated_leftovers } else { &mut report.unowned_leftovers };
+                listed.add(&name);
             }
         }
-        (unowned, outdated)
     }
 
     /// Removes the staging directories that killed processes have left, and reads the receipts. Only the first call
@@ -441,16 +398,22 @@ impl Destination {
     /// Decides about a file of the archive with this rank. `is_received` is true if the archive has a receipt.
     fn action_for(&self, file: &ReceivedFile, rank: u64, is_received: bool) -> FileAction {
         let name = file.name();
-        // A missing file is always written, and so is a new archive, unless a later line is known to return the name.
-        // An archive that was received before replaces the file of an earlier line, but must not revert an edit.
-        match self.owners.writer(name) {
-            _ if self.root.join(name).symlink_metadata().is_err() => FileAction::Write,
-            _ if self.owners.claim(name).is_some_and(|claim| claim.rank > rank) => FileAction::Skip,
-            _ if !is_received => FileAction::Write,
+        if self.root.join(name).symlink_metadata().is_err() {
+            return FileAction::Write;
+        }
+        if self.owners.owner(name).is_some_and(|owner| owner.rank > rank) {
+            return FileAction::Skip;
+        }
+        if !is_received {
+            return FileAction::Write;
+        }
+        // The archive was received before. It replaces the file of an earlier line, but must not revert an edit.
+        match self.owners.last_writer(name) {
             Some(writer) if writer > rank => FileAction::Skip,
             Some(writer) if writer < rank => FileAction::Write,
             _ => match self.content_of(name) {
                 Some(content) if content == file.content => FileAction::Skip,
+                // The result of another job or task has replaced the file, and the user has not edited that result.
                 Some(content) if self.results.contains(name, content, file.sent) => FileAction::Write,
                 _ => FileAction::KeepEdit,
             },
@@ -459,17 +422,17 @@ impl Destination {
 
     fn note_edit(&mut self, name: &Path, action: FileAction) {
         if action == FileAction::KeepEdit {
-            self.edited.add(self.hasher.hash_one(name), name);
+            self.report.edited.add(name);
         }
     }
 
     /// Notes a clash, and returns true, if another line or task returns this name with other content.
     fn note_clash(&mut self, file: &ReceivedFile, origin: &FileOrigin) -> bool {
-        let claim = self.owners.claim(file.name());
-        let is_clash = claim.is_some_and(|claim| claim.rank != origin.rank && claim.content != file.content);
+        let owner = self.owners.owner(file.name());
+        let is_clash = owner.is_some_and(|owner| owner.rank != origin.rank && owner.content != file.content);
         if is_clash {
-            self.has_lines = origin.line != 0;
-            self.clashes.add(self.hasher.hash_one(file.name()), file.name());
+            self.report.are_clashes_between_lines = origin.line != 0;
+            self.report.clashes.add(file.name());
         }
         is_clash
     }
@@ -482,72 +445,8 @@ impl Destination {
 impl Drop for Destination {
     fn drop(&mut self) {
         self.touch_changed_sources();
-        if let Some((count, names)) = self.edited.summary("local file") {
-            self.output.warning(&format!(
-                "the job's version differs from {count} that changed after an earlier fetch: {names}; remove a file \
-                 to get the job's version again"
-            ));
-        }
-        if let Some((count, names)) = self.replaced.summary("local file") {
-            self.output.note(format!("returned files have replaced {count}: {names}"));
-        }
-        if let Some((count, names)) = self.backups.summary("local file") {
-            self.output.warning(&format!(
-                "returned files have replaced {count} whose content may exist nowhere else; it is saved as {names}"
-            ));
-        }
-        if let Some((count, names)) = self.restored.summary("sent file") {
-            self.output.note(format!("the results include {count} that this directory did not have any more: {names}"));
-        }
-        if let Some((count, names)) = self.followed_links.summary("symbolic link") {
-            self.output.warning(&format!(
-                "returned files were written through {count}, so they have changed the directory that it points to, \
-                 and not the link: {names}"
-            ));
-        }
-        if let Some((count, names)) = self.links.summary("symbolic link") {
-            self.output
-                .warning(&format!("returned files have replaced {count}, instead of writing to the target: {names}"));
-        }
-        let (unowned, outdated) = self.remaining_leftovers();
-        if let Some((count, names)) = outdated.summary("file") {
-            self.output.warning(&format!(
-                "a retry has not returned {count} that an earlier run wrote, and another line's version was not \
-                 fetched: {names}; attach to the job again to get that version"
-            ));
-        }
-        if let Some((count, names)) = unowned.summary("file") {
-            self.output.warning(&format!(
-                "a retry has not returned {count} that an earlier run wrote, so the earlier run's version stays: {names}"
-            ));
-        }
-        if let Some((count, names)) = self.touched.summary("path") {
-            self.output.note(format!(
-                "touched {count} that changed after the sending, so that make takes the results for outdated: {names}"
-            ));
-        }
-        if let Some(name) = &self.outdated_schedule {
-            self.output.note(format!(
-                "the schedule `{name}` runs with its files as they were last sent; to send your changes, use \
-                 `tenure schedule set {name} --send PATH`"
-            ));
-        }
-        if let Some((count, names)) = self.untouched.summary("sent path") {
-            self.output.warning(&format!(
-                "cannot check or touch {count}, so make may miss the changes made after the sending: {names}"
-            ));
-        }
-        if let Some((count, names)) = self.clashes.summary("file") {
-            let (sources, winner, hint) = if self.has_lines {
-                ("lines", "last line", "use a placeholder such as {/} in the name")
-            } else {
-                ("tasks", "newest task", "fetch each task into its own directory")
-            };
-            self.output.warning(&format!(
-                "several {sources} return different versions of {count}, and only the {winner}'s is kept: \
-                 {names}; {hint}"
-            ));
-        }
+        self.report_leftovers();
+        self.report.print(&self.output);
     }
 }
 
@@ -559,26 +458,8 @@ impl LocalVersion {
     }
 }
 
-impl ListedNames {
-    fn add(&mut self, hash: u64, name: &Path) {
-        if self.hashes.len() >= NAMES_MAX || self.hashes.insert(hash) {
-            self.count += 1;
-            self.first.extend((self.first.len() < SHOWN_MAX).then(|| format!("`{}`", shown(name))));
-        }
-    }
-
-    /// Returns the number of names in words, and the first ones. Returns `None` if there are none.
-    fn summary(&self, noun: &str) -> Option<(String, String)> {
-        let more = if self.count > self.first.len() as u64 { ", ..." } else { "" };
-        (self.count > 0).then(|| (counted(self.count, noun), self.first.join(", ") + more))
-    }
-}
-
 /// Maximum number of times in a row that a changing file is compared and saved. A log file may never stop changing.
 const COMPARISONS_MAX: usize = 3;
-
-/// Maximum number of names in a message.
-const SHOWN_MAX: usize = 5;
 
 #[cfg(test)]
 mod tests {
@@ -633,8 +514,8 @@ mod tests {
         for &(line, name) in lines {
             downloads += u64::from(deliver_as(&mut it, line, name, &line.to_string()));
         }
-        let (unowned, outdated) = it.remaining_leftovers();
-        [downloads, it.clashes.count, unowned.count, outdated.count]
+        it.report_leftovers();
+        [downloads, it.report.clashes.count, it.report.unowned_leftovers.count, it.report.outdated_leftovers.count]
     }
 
     #[test]
@@ -643,7 +524,7 @@ mod tests {
         let attach = |job: &str| {
             let mut it = destination_of(root.path(), state.path().join(format!("directory.{job}")));
             deliver(&mut it, 1, job);
-            (fs::read_to_string(root.path().join("f")).unwrap(), it.edited.count + it.backups.count)
+            (fs::read_to_string(root.path().join("f")).unwrap(), it.report.edited.count + it.report.backups.count)
         };
         for job in ["a", "b", "a", "a", "b"] {
             assert_eq!(attach(job), (job.to_owned(), 0));
@@ -659,7 +540,7 @@ mod tests {
             let run = || {
                 let mut it = destination_of(root.path(), state.path().join("job"));
                 order.into_iter().for_each(|line| deliver(&mut it, line, &line.to_string()));
-                (fs::read_to_string(root.path().join("f")).unwrap(), it.clashes.count, it.backups.count)
+                (fs::read_to_string(root.path().join("f")).unwrap(), it.report.clashes.count, it.report.backups.count)
             };
             fs::write(root.path().join("f"), "local").unwrap();
             assert_eq!(run(), ("3".into(), 1, 1));
@@ -678,7 +559,7 @@ mod tests {
         let staging = stage(root.path(), &[("f", "new"), ("g", "new")]);
         let wanted = Vec::from_iter(staging.files().iter().map(|file| (file, false)));
         let replaceable = it.save_local_files(&staging, &wanted).unwrap();
-        assert_eq!(it.backups.count, 0);
+        assert_eq!(it.report.backups.count, 0);
         ["f", "g"].iter().for_each(|name| fs::write(root.path().join(name), "edited").unwrap());
         it.write(&staging, &wanted, replaceable).unwrap();
         let names = ["f", "g", ".tenure-replaced/1/f", ".tenure-replaced/1/g"];
@@ -722,7 +603,7 @@ mod tests {
                 it.commit(&stage(root.path(), &[("f", origin.archive.as_str())]), &origin).unwrap();
             }
             assert_eq!(fs::read_to_string(root.path().join("f")).unwrap(), "t3");
-            assert_eq!((it.clashes.count, it.backups.count), (1, 0));
+            assert_eq!((it.report.clashes.count, it.report.backups.count), (1, 0));
         }
     }
 

@@ -22,6 +22,7 @@ mod copied;
 mod destination;
 mod earlier_files;
 pub(crate) mod erase;
+mod fetch_report;
 mod known_results;
 mod owners;
 mod receipts;

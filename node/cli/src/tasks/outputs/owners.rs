@@ -4,12 +4,12 @@
 //! command's input line, or else the id of its task.
 //!
 //! A retry gives a line a new archive, which may have other names. A receipt of an earlier process cannot tell whether
-//! that has happened since. So a line's claim is certain only when this process has met its archive in the cluster.
+//! that has happened since. So a line owns a name only after this process has met its archive in the cluster.
 //!
 //! # Invariants
 //!
 //! * An archive that is known to be superseded owns nothing.
-//! * Only a certain claim keeps a new archive from being written. If the new archive replaces the file of a later line,
+//! * Only an owner keeps a new archive from being written. If the new archive replaces the file of a later line,
 //!   that file is fetched again when its line's turn comes.
 
 use std::collections::HashMap;
@@ -23,7 +23,7 @@ use super::receipts::Receipt;
 #[derive(Default)]
 pub(super) struct Owners {
     /// The version with the greatest rank among the archives that this process has met.
-    claims: HashMap<u64, ReturnedVersion>,
+    owned: HashMap<u64, ReturnedVersion>,
     /// The version that was written last, by this process or according to the receipts.
     written: HashMap<u64, ReturnedVersion>,
     /// The hash of the latest archive of each rank.
@@ -43,12 +43,12 @@ pub(super) struct ReturnedVersion {
 
 impl Owners {
     /// Returns the version of a file with the greatest rank that this process has met.
-    pub(super) fn claim(&self, name: &Path) -> Option<ReturnedVersion> {
-        self.claims.get(&self.hasher.hash_one(name)).copied().filter(|version| self.is_current(version))
+    pub(super) fn owner(&self, name: &Path) -> Option<ReturnedVersion> {
+        self.owned.get(&self.hasher.hash_one(name)).copied().filter(|version| self.is_current(version))
     }
 
     /// Returns the rank that has written a file last, unless that archive is superseded.
-    pub(super) fn writer(&self, name: &Path) -> Option<u64> {
+    pub(super) fn last_writer(&self, name: &Path) -> Option<u64> {
         let version = self.written.get(&self.hasher.hash_one(name))?;
         self.is_current(version).then_some(version.rank)
     }
@@ -58,13 +58,14 @@ impl Owners {
         self.written.get(&self.hasher.hash_one(name)).map(|version| version.content)
     }
 
-    /// Notes that the archive of this receipt is the present one of its rank, and claims its names.
-    pub(super) fn add_claims(&mut self, rank: u64, receipt: &Receipt) {
+    /// Notes that the archive of this receipt is the present one of its rank. It becomes the owner of its names, unless
+    /// an archive with a greater rank owns them.
+    pub(super) fn add_returned(&mut self, rank: u64, receipt: &Receipt) {
         let archive = self.supersede(rank, receipt);
         for file in &receipt.files {
-            if self.claim(file.name()).is_none_or(|claim| claim.rank <= rank) {
+            if self.owner(file.name()).is_none_or(|owner| owner.rank <= rank) {
                 let version = ReturnedVersion { rank, content: file.content, archive };
-                insert_bounded(&mut self.claims, self.hasher.hash_one(file.name()), version);
+                insert_bounded(&mut self.owned, self.hasher.hash_one(file.name()), version);
             }
         }
     }

@@ -17,7 +17,7 @@ pub(super) struct SearchTimer(Option<(Sender<()>, JoinHandle<()>)>);
 impl SearchTimer {
     pub(super) fn start(destination: Arc<Mutex<Destination>>) -> Self {
         let (stop, stopped) = mpsc::channel::<()>();
-        let started = thread::Builder::new().name("dating".to_owned()).spawn(move || {
+        let started = thread::Builder::new().name("source-search".to_owned()).spawn(move || {
             while stopped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
                 destination.lock().search_if_due();
             }
