@@ -4,6 +4,10 @@
 //! A *replay* submits a new task with the input of a dead task. The replay of a workflow can keep the stored values of
 //! finished steps, so that these steps do not run again. If the undo task of a step has run, that step and the later
 //! steps do run again, except for later steps that the request lists in `keep_steps`.
+//!
+//! A step such as a `map` has child tasks. If only some of them have succeeded, the replay *continues* the step: those
+//! children keep their results, and each other child resumes after its own finished steps. A *preview* replays nothing,
+//! and only tells the caller which work a replay would repeat or keep.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Not;
@@ -60,8 +64,8 @@ pub struct WantedDeadTasks {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub from_step: Option<String>,
     /// For a replay only: finished steps that keep their values, although an earlier step was undone. If the request
-    /// lists a single task, each name must belong to a finished step without an undo task. The name of a step with
-    /// children that have not all succeeded makes the replay continue those children.
+    /// lists a single task, each name must belong to a finished step without an undo task. You can also name a step of
+    /// which only some children have succeeded. These children then keep their results, and the other children resume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub keep_steps: Vec<String>,
     /// For a replay only: true to replay nothing, and to return only `repeated_steps`, `kept_in_children`,
@@ -92,12 +96,13 @@ pub struct ReplayedTasks {
     /// In a preview: the finished or interrupted steps that the replays would run again, although they were not undone.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub repeated_steps: Vec<RepeatedStep>,
-    /// In a preview: the finished steps whose values the replays would keep in children that have not succeeded, as paths
-    /// such as `import/read`. A path that ends with `*` stands for further steps.
+    /// In a preview: the steps that would not run again when a child that has not succeeded resumes. Each is a path:
+    /// `import/read` is the step `read` in a child of the step `import`. A path that ends with `*` stands for further
+    /// steps.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub kept_in_children: Vec<String>,
-    /// In a preview: the failed steps that the replays would run again or continue, each with the later steps that
-    /// would keep their values, although they may depend on the failure.
+    /// In a preview: the steps that ran after a failure and would keep their values, by the name of the failed step.
+    /// The replay tries the failed step again, so these values may be outdated if it succeeds.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub kept_after_failures: BTreeMap<String, BTreeSet<String>>,
     /// In a preview: the undo tasks without a result, of the dead tasks and of their descendants. Replay them first.
@@ -130,8 +135,8 @@ pub struct RepeatedStep {
     pub name: String,
     /// The ids of the dead tasks that have run it.
     pub tasks: Vec<String>,
-    /// True if it is the step of a descendant, which `keep_steps` cannot name. `name` is then its path, as in the
-    /// `repeated_in_children` of a step.
+    /// True if it is the step of a descendant, which `keep_steps` cannot name. `name` is then a path: `seller/payout`
+    /// is the step `payout` in a child of the step `seller`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_in_child: bool,
 }
@@ -153,8 +158,8 @@ pub struct LeftOutTask {
     /// True if the task's children or undo tasks have not finished yet. The task can be replayed when they have.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_closing: bool,
-    /// True if the task in `needs` has the same idempotency key, receives its signals, and has not finished. The dead
-    /// task can be replayed when it has.
+    /// True if the task in `needs` is a newer task with the same idempotency key, which now receives the signals for
+    /// that key. The dead task can be replayed when the newer task has finished.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_rival: bool,
 }
