@@ -19,7 +19,7 @@
 
 use std::time::Duration;
 
-use super::bounds::{MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, storable};
+use super::bounds::{MAX_ENDED_PER_COMMAND, MAX_EXPIRED_PER_COMMAND, storable};
 use super::clients::RequestAdmission;
 use super::keys::{Keys, WriteContext};
 use super::nodes::NodeRun;
@@ -474,25 +474,25 @@ impl State {
         self.tasks.unpin();
         // Old records are removed first. A task that ends with its session below is therefore visible after this
         // command.
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.tasks.expire_one(time, pressure)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.tasks.forget_spent_key(time)).for_each(drop);
         // Move finished tasks to the archive, first for one prefix with a quota and then for the whole cluster.
         self.sweep_team(pressure);
         self.tasks.sweep(pressure);
         self.tasks.maintain_archive(time, self.quota);
         // Evict records if memory is short, and remove the remains of tasks that have no record.
-        self.tasks.give_way(self.quota, self.bytes_beside_tasks(), self.time);
+        self.tasks.evict_early(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.expire_uploads(time, || self.schedules.uploads());
         self.tasks.discard_steps();
         self.tasks.expire_retired_keys(time);
         self.tasks.discard_rounds();
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.counters.forget_one(time)).for_each(drop);
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.idempotency_keys.forget_one(time)).for_each(drop);
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.joins.forget_one(time)).for_each(drop);
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.schedules.retry_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.counters.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.idempotency_keys.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.joins.forget_one(time)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.schedules.retry_one(time)).for_each(drop);
         // Ending a session also ends all that it owns, so this loop is bounded by the number of changes, too.
-        let changes_max = changes.len() + MAX_ENDED_AT_ONCE;
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        let changes_max = changes.len() + MAX_ENDED_PER_COMMAND;
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             if changes.len() > changes_max {
                 break;
             }
@@ -505,8 +505,8 @@ impl State {
             }
         }
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.keys.expire_one(time, step)).for_each(drop);
-        (0..MAX_EXPIRED_AT_ONCE).take_while(|_| self.actors.expire_one(time, step)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.keys.expire_one(time, step)).for_each(drop);
+        (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.actors.expire_one(time, step)).for_each(drop);
         // The next expiry is reported even if it has not changed. One `Expire` does a limited amount of work, so more
         // may be due already.
         self.announce(changes);
@@ -741,7 +741,7 @@ impl State {
     /// Returns the time at which the next `Expire` is needed. Zero means immediately.
     pub(super) fn upcoming(&self) -> Option<ClusterTime> {
         let pressure = self.pressure();
-        if self.tasks.next_to_give_way(self.quota, pressure.others).is_some() {
+        if self.tasks.next_to_evict(self.quota, pressure.others).is_some() {
             return Some(ClusterTime(0));
         }
         super::earliest([

@@ -283,7 +283,7 @@ impl Engine {
             .filter(|peer| now.since(peer.since) >= self.timing.gossip * 2)
             .filter(|peer| self.broadcasts.lock().tags_version(peer.id.node, peer.id.incarnation) == 0)
             .map(|peer| (peer.id.node, peer.id.addr))
-            .take(ASK_AT_ONCE)
+            .take(TAG_REQUESTS_PER_ROUND)
             .collect();
         for (node, addr) in missing {
             self.send_message(addr, &Message::WantTags { nodes: vec![node] }, effects);
@@ -320,4 +320,4 @@ fn next_event(old: &MemberRecord, member: Member) -> Option<ViewEvent> {
 }
 
 /// Maximum number of members that are asked for their tags in one round.
-const ASK_AT_ONCE: usize = 8;
+const TAG_REQUESTS_PER_ROUND: usize = 8;

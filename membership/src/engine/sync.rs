@@ -56,8 +56,8 @@ impl Engine {
         self.rejoin_at = now + self.jitter(self.timing.rejoin);
         let mut known = self.unreachable();
         known.extend(self.neighbour_peers().map(|peer| peer.id.addr));
-        let mut targets = known.into_iter().sample(&mut self.rng, REJOIN_AT_ONCE);
-        targets.extend(self.seeds.iter().copied().sample(&mut self.rng, SEEDS_AT_ONCE));
+        let mut targets = known.into_iter().sample(&mut self.rng, REJOINS_PER_ROUND);
+        targets.extend(self.seeds.iter().copied().sample(&mut self.rng, SEEDS_PER_ROUND));
         targets.sort_unstable();
         targets.dedup();
         for target in targets {
@@ -413,10 +413,10 @@ fn foca_row(entry: &Entry) -> foca::Member<Identity> {
 const HEAD: usize = 1 + 1 + (9 + 9 + 5 + 20 + 20) + 3 + 1 + 3 + 3;
 
 /// The number of known members that a node contacts in one round to join again.
-const REJOIN_AT_ONCE: usize = 3;
+const REJOINS_PER_ROUND: usize = 3;
 
 /// The number of seeds that a node contacts in one round.
-const SEEDS_AT_ONCE: usize = 8;
+const SEEDS_PER_ROUND: usize = 8;
 
 /// Maximum number of members in a table that is sent whole. They fit about one datagram.
 const SHORT_TABLE: usize = 16;

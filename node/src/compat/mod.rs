@@ -78,7 +78,7 @@ pub(crate) async fn ignores_idempotency_keys(client: &Client) -> Result<bool, Er
 }
 
 /// Returns true if a replica answers a linearizable query for changes without waiting for one.
-pub(crate) async fn answers_changes_at_once(client: &Client) -> Result<bool, Error> {
+pub(crate) async fn answers_changes_immediately(client: &Client) -> Result<bool, Error> {
     client.clone().stale().has_reached(Version::V11).await
 }
 

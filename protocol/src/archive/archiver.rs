@@ -288,7 +288,7 @@ impl<S: ArchiveDisk> Archiver<S> {
             if self.copies.is_outdated(name) {
                 outdated.push(name);
             } else if !bundle.is_stored() && !self.copies.has(name) && self.may_write() && !postpones_new_files {
-                if writes == WRITES_AT_ONCE {
+                if writes == WRITES_PER_STEP {
                     self.review_at = self.now;
                 } else if let Some(frames) = catalog.frames_of(name.bundle) {
                     writes += 1;
@@ -299,7 +299,7 @@ impl<S: ArchiveDisk> Archiver<S> {
             }
         }
         let mut rewritten = 0;
-        for &name in outdated.iter().take(WRITES_AT_ONCE) {
+        for &name in outdated.iter().take(WRITES_PER_STEP) {
             rewritten += usize::from(self.try_change(|copies| copies.rewrite(name)));
         }
         self.health.has_removed_tasks = rewritten < outdated.len();
@@ -385,7 +385,7 @@ fn files(catalog: &Catalog) -> impl Iterator<Item = (&Bundle, FileName)> {
 }
 
 /// The number of files that one step writes, and the number that it rewrites.
-const WRITES_AT_ONCE: usize = 4;
+const WRITES_PER_STEP: usize = 4;
 
 /// The pause after a change of the files has failed.
 const RETRY: Duration = Duration::from_secs(1);

@@ -47,7 +47,7 @@ impl FileRecords {
     pub fn add_task(&mut self, task: &TaskDetails) {
         let is_command = task.definition.spec.kind == EXEC;
         if !task.is_past_keep {
-            let retention = FileRetention { stage: task.stage, is_evictable: task.output_gives_way(), is_command };
+            let retention = FileRetention { stage: task.stage, is_evictable: task.is_output_evictable(), is_command };
             self.tasks.insert(task.task, retention);
         }
     }

@@ -692,7 +692,7 @@ impl Replica {
                 }
                 consensus::Effect::ReadReady { context, .. } => match self.reads.remove(&context) {
                     Some(UnconfirmedRead { waiter, query: Query::Watch(watch) }) => {
-                        self.answer_watch_at_once(waiter, &watch, effects);
+                        self.answer_watch_immediately(waiter, &watch, effects);
                     }
                     Some(UnconfirmedRead { waiter, query }) => self.answer(waiter, &query, effects),
                     None => {}

@@ -68,7 +68,7 @@ impl Replica {
             RequestBody::Read { query: Query::Roster, consistency: Consistency::Stale }
                 if self.consensus.role() == Role::Leader =>
             {
-                self.answer_roster_at_once(now, waiter, effects);
+                self.answer_roster_immediately(now, waiter, effects);
             }
             RequestBody::Read { query, consistency: Consistency::Stale } if !self.is_outside() => {
                 self.answer(waiter, &query, effects)

@@ -3,7 +3,7 @@
 //! A node applies an expensive entry on a separate thread, so that its heartbeats continue. The cost decides only that.
 //! So it may be wrong, and may differ between releases.
 
-use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::bounds::MAX_EXPIRED_PER_COMMAND;
 use crate::types::{ClusterTime, Incarnation, NodeId, SessionId};
 use crate::{
     ActorAction, Command, HostWork, JobAction, MasterCommand, Operation, Outcome, Remedy, RosterChange, State,
@@ -103,7 +103,7 @@ impl State {
 
     fn cost_of_expiry(&self, before: ClusterTime) -> usize {
         let due = self.nodes.sessions().all_due(before).chain(self.clients.sessions().all_due(before));
-        SEVERAL + total(due.take(MAX_EXPIRED_AT_ONCE).map(|session| self.cost_of_session_end(session)))
+        SEVERAL + total(due.take(MAX_EXPIRED_PER_COMMAND).map(|session| self.cost_of_session_end(session)))
     }
 
     /// Returns the cost of the end of all sessions in those processes of a node for whose incarnation `is_ending`

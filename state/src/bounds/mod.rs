@@ -174,11 +174,11 @@ pub const COMMAND_BYTES: usize = 64;
 pub const MAX_ANSWER: usize = MAX_MESSAGE - 256;
 /// The greatest number of sessions, and of records of each kind, that one `Expire` command ends. The next one
 /// continues. A longer step would delay heartbeats (F28).
-pub const MAX_EXPIRED_AT_ONCE: usize = 2_048;
+pub const MAX_EXPIRED_PER_COMMAND: usize = 2_048;
 /// The number of changes (keys, claims and attempts of the ended sessions) after which an `Expire` ends no further
 /// sessions. It also limits the ending of tasks: a step ends no further tasks once the ended ones have had this many
 /// dependencies in total.
-pub(super) const MAX_ENDED_AT_ONCE: usize = 4 * MAX_EXPIRED_AT_ONCE;
+pub(super) const MAX_ENDED_PER_COMMAND: usize = 4 * MAX_EXPIRED_PER_COMMAND;
 /// The number of attempts of a task whose fencing tokens are stored. Older ones are removed.
 pub(super) const MAX_PAST: usize = 16;
 /// The greatest length of the message of a failure or the reason of a cancellation, in bytes. Longer messages are

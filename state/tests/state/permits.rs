@@ -154,7 +154,7 @@ fn a_paused_kind_leaves_its_permits_to_others() {
 fn a_pause_of_very_many_tasks_takes_several_steps() {
     let mut world = World::with_worker();
     let plan = TaskPlan { limits: limits(&["unset"], None), ..TaskPlan::default() };
-    let count = bounds::MAX_EXPIRED_AT_ONCE + 10;
+    let count = bounds::MAX_EXPIRED_PER_COMMAND + 10;
     let plans = (0..count as u32).map(|place| (place, plan.clone())).collect();
     world.client(Operation::SubmitPlanned { tasks: vec![TaskSpec::new("a", ""); count], plans });
     let settle = |world: &mut World| {

@@ -272,12 +272,12 @@ fn a_client_that_asks_for_nothing_more_takes_no_room_for_answers_that_it_has() {
 fn one_expire_ends_a_bounded_number_and_the_master_hears_that_there_is_more() {
     let mut state = State::default();
     let mut changes = Vec::new();
-    for _ in 0..=bounds::MAX_EXPIRED_AT_ONCE {
+    for _ in 0..=bounds::MAX_EXPIRED_PER_COMMAND {
         state.apply(ClusterTime(1), &Command::Register { ttl: Duration::from_millis(1) }, &mut changes);
     }
     changes.clear();
     state.apply(ClusterTime(9), &Command::Expire { before: ClusterTime(9) }, &mut changes);
-    assert_eq!(changes.len(), bounds::MAX_EXPIRED_AT_ONCE + 1);
+    assert_eq!(changes.len(), bounds::MAX_EXPIRED_PER_COMMAND + 1);
     assert_eq!(changes.last(), Some(&ClusterChange::NextExpiry(ClusterTime(2))));
     assert_eq!(state.client_sessions(), 1);
     state.apply(ClusterTime(9), &Command::Expire { before: ClusterTime(9) }, &mut changes);

@@ -119,7 +119,7 @@ class Supervisor(Cluster):
         link, has_ended = mock.Mock(ttl=10), threading.Event()
         reports = Reports(link, mock.Mock(), mock.Mock(take=list), lambda: False, lambda _: has_ended.set(), None)
         self.addCleanup(reports.close)
-        reports.end(run_of(1), Done(1, b"", [], gives_way=True))
+        reports.end(run_of(1), Done(1, b"", [], is_evictable=True))
         assert has_ended.wait(60)
         link.acknowledge.assert_called_once_with("t1")
 

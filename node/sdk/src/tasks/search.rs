@@ -83,7 +83,7 @@ impl Client {
     /// # Errors
     ///
     /// See [`Error`].
-    pub async fn find_tasks(&self, limit: u32, is_meant: impl Fn(&TaskView) -> bool) -> Result<Vec<TaskView>, Error> {
+    pub async fn find_tasks(&self, limit: u32, is_wanted: impl Fn(&TaskView) -> bool) -> Result<Vec<TaskView>, Error> {
         let (mut found, mut before) = (Vec::new(), None);
         while found.len() < limit as usize {
             let page = self.newest_tasks(before, PAGE).await?;
@@ -91,7 +91,7 @@ impl Client {
             let Some(last) = page.last() else { break };
             before = Some(last.id);
             let left = limit as usize - found.len();
-            found.extend(page.into_iter().filter(&is_meant).take(left));
+            found.extend(page.into_iter().filter(&is_wanted).take(left));
         }
         Ok(found)
     }

@@ -34,7 +34,7 @@ pub(in crate::replica) struct EventHistory {
     /// The last event that was dropped, or the place where the history begins.
     dropped: EventId,
     /// True if there are events since the last call of [`EventHistory::take_news`].
-    has_news: bool,
+    has_new_events: bool,
     /// The state's count of erased ranges of task ids at the last removal of their events. A change shows a new
     /// erasure.
     erased_ranges: u64,
@@ -114,7 +114,7 @@ impl EventHistory {
     pub(in crate::replica) fn new(snapshot: Option<Index>) -> Self {
         let begin = snapshot.map(|last| EventId { entry: last.next().0, ..EventId::default() }).unwrap_or_default();
         let (events, ids) = (BTreeMap::new(), Default::default());
-        Self { events, ids, position: begin, dropped: begin, has_news: false, erased_ranges: 0 }
+        Self { events, ids, position: begin, dropped: begin, has_new_events: false, erased_ranges: 0 }
     }
 
     /// Moves the position to the start of this log entry. The events that are recorded next are caused by that entry,
@@ -128,7 +128,7 @@ impl EventHistory {
         self.reach(entry);
         self.dropped = self.position;
         // Clients that follow the events learn of the gap.
-        self.has_news = true;
+        self.has_new_events = true;
     }
 
     /// Adds an event at the present place in the log, and drops the oldest one of its class if there are too many.
@@ -145,7 +145,7 @@ impl EventHistory {
         let event = ClusterEvent { id, name, time, age: Duration::ZERO, node, subject, predicate };
         self.events.insert(id, RecordedEvent { at, scope, task, event });
         self.position = id;
-        self.has_news = true;
+        self.has_new_events = true;
         let ids = &mut self.ids[class as usize];
         ids.push_back(id);
         if ids.len() > CLASS_MAX
@@ -182,7 +182,7 @@ impl EventHistory {
 
     /// Returns true if there are events since the last call.
     pub(in crate::replica) fn take_news(&mut self) -> bool {
-        std::mem::take(&mut self.has_news)
+        std::mem::take(&mut self.has_new_events)
     }
 }
 

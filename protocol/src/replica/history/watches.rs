@@ -48,7 +48,7 @@ impl Replica {
     }
 
     /// Answers a linearizable watch, which does not wait. So the client learns that it has all acknowledged changes.
-    pub(in crate::replica) fn answer_watch_at_once(
+    pub(in crate::replica) fn answer_watch_immediately(
         &mut self,
         waiter: WaitingRequest,
         watch: &Watch,

@@ -45,7 +45,7 @@ impl Replica {
     }
 
     /// Answers a stale read of the roster at the leader.
-    pub(in crate::replica) fn answer_roster_at_once(
+    pub(in crate::replica) fn answer_roster_immediately(
         &mut self,
         now: Nanos,
         waiter: WaitingRequest,

@@ -239,7 +239,7 @@ impl World {
             FileKind::Log => false,
             FileKind::Upload => self.files.uploads.contains_key(&id.task()),
             _ => self.task_details(id.task()).is_some_and(|task| {
-                !task.output_gives_way() && self.named_output(&task).flatten().is_some_and(|(_, file)| file.id == id)
+                !task.is_output_evictable() && self.named_output(&task).flatten().is_some_and(|(_, file)| file.id == id)
             }),
         }
     }

@@ -28,7 +28,7 @@ use serde::{Deserialize, Serialize};
 
 use super::bundle::{Entrant, Term};
 use super::{ArchiveItem, ArchiveMode, Frame};
-use crate::bounds::{MAX_EXPIRED_AT_ONCE, MIN_KEEP, Quota};
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, MIN_KEEP, Quota};
 use crate::image::{ImageEntry, Item, encode};
 use crate::prefix_quotas::PrefixBytes;
 use crate::tasks::features::reports::Notes;
@@ -112,7 +112,7 @@ impl Tasks {
             _ => soon,
         };
         let later = self.queues.expiring().range((Bound::Excluded(last), Bound::Unbounded));
-        let portion: Vec<_> = later.take(MAX_EXPIRED_AT_ONCE).copied().collect();
+        let portion: Vec<_> = later.take(MAX_EXPIRED_PER_COMMAND).copied().collect();
         let mut freed = 0;
         for &(end, task) in &portion {
             if freed >= excess {
@@ -126,7 +126,7 @@ impl Tasks {
             }
             last = (end, task);
         }
-        if portion.len() == MAX_EXPIRED_AT_ONCE {
+        if portion.len() == MAX_EXPIRED_PER_COMMAND {
             return EvictionSweep::After(last.0, last.1);
         }
         EvictionSweep::Resting { bytes: finished.saturating_sub(freed), until: pressure.now + SWEEP_PAUSE }
@@ -180,12 +180,12 @@ impl Tasks {
     /// Returns true if a task is done or cancelled, and nothing needs its record in memory.
     pub(super) fn is_archivable(&self, task: TaskId) -> bool {
         let stored = &self.records[&task];
-        let is_settled = match stored.stage() {
+        let is_final = match stored.stage() {
             TaskStage::Done => true,
             TaskStage::Cancelled => !stored.record().is_replayable(self.version),
             _ => false,
         };
-        is_settled && self.may_remove(task, Removal::Archive)
+        is_final && self.may_remove(task, Removal::Archive)
     }
 
     /// Removes a record whose retention period has ended. It moves to the archive if the archive retains tasks for

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::Pressure;
 use super::index::{Place, Run};
-use crate::bounds::{MAX_EXPIRED_AT_ONCE, check_key};
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, check_key};
 use crate::digest::Tag;
 use crate::table::{Row, Table};
 use crate::tasks::definition::once_keys::is_drawn_key;
@@ -101,7 +101,7 @@ impl Tasks {
 
     /// Frees a limited number of the keys that expire at `time` or earlier.
     pub(super) fn expire_archived_keys(&mut self, time: ClusterTime) {
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some(&(_, task)) = self.archive.keys.expiring.get_min().filter(|(until, _)| *until <= time) else {
                 break;
             };

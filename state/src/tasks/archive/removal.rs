@@ -32,7 +32,7 @@ impl Tasks {
     pub(crate) fn maintain_archive(&mut self, time: ClusterTime, quota: Quota) {
         self.expire_archived_keys(time);
         let due = |next: Option<(ClusterTime, u64)>| next.filter(|(due, _)| *due <= time).map(|(_, number)| number);
-        for _ in 0..BUNDLES_AT_ONCE {
+        for _ in 0..BUNDLES_PER_COMMAND {
             let catalog = &mut self.archive.catalog;
             if let Some(number) = due(catalog.guaranteed.get_min().copied()) {
                 self.end_guarantee(number, time);
@@ -111,7 +111,7 @@ impl Tasks {
 }
 
 /// The number of bundles that one `Expire` seals or removes.
-const BUNDLES_AT_ONCE: usize = 16;
+const BUNDLES_PER_COMMAND: usize = 16;
 
 /// The time for which the guarantee of a bundle is extended while a task depends on one of its results.
 const PIN_EXTENSION: Duration = Duration::from_secs(60);

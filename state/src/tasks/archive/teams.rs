@@ -25,7 +25,7 @@ use serde::{Deserialize, Serialize};
 use super::eviction::PORTION_BYTES;
 use super::{ArchiveMode, Pressure};
 use crate::State;
-use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::bounds::MAX_EXPIRED_PER_COMMAND;
 use crate::digest::Tag;
 use crate::prefix_quotas::{Ceiling, Charged as _};
 use crate::table::Row;
@@ -114,13 +114,13 @@ impl Tasks {
     /// records them as a [`Leftover`].
     fn archive_results(&mut self, index: usize, prefix: &String, pressure: Pressure) {
         let results = self.records.results_by_prefix().tasks_of(index);
-        let portion = Vec::from_iter(results.filter(|task| self.is_archivable(*task)).take(MAX_EXPIRED_AT_ONCE));
+        let portion = Vec::from_iter(results.filter(|task| self.is_archivable(*task)).take(MAX_EXPIRED_PER_COMMAND));
         let (mut freed, mut archived) = (0, 0);
         while archived < portion.len() && freed < PORTION_BYTES {
             freed += self.archive_record(portion[archived], pressure);
             archived += 1;
         }
-        let has_visited_all = archived == portion.len() && archived < MAX_EXPIRED_AT_ONCE;
+        let has_visited_all = archived == portion.len() && archived < MAX_EXPIRED_PER_COMMAND;
         match self.records.results_by_prefix().bytes_of(index) {
             bytes @ 1.. if has_visited_all => {
                 self.archive.leftovers.insert(prefix, Leftover { bytes, until: pressure.now + PAUSE })

@@ -44,7 +44,7 @@ pub(in crate::tasks) struct Acknowledged {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum EvictionRank {
     /// The task is done or cancelled.
-    Settled,
+    DoneOrCancelled,
     /// An operator may want to inspect or replay the task.
     Dead,
     /// A task that depends on this one needs the record, so it is not evicted.
@@ -52,17 +52,17 @@ enum EvictionRank {
 }
 
 impl EvictionRank {
-    const ALL: [Self; 3] = [Self::Settled, Self::Dead, Self::Pinned];
+    const ALL: [Self; 3] = [Self::DoneOrCancelled, Self::Dead, Self::Pinned];
 
     fn of_stage(stage: TaskStage) -> Self {
-        if stage.is_dead() { Self::Dead } else { Self::Settled }
+        if stage.is_dead() { Self::Dead } else { Self::DoneOrCancelled }
     }
 
     /// Returns the total size of all data above which records of this rank are evicted, in bytes. Eviction starts at
     /// half of the quota, because below that no request is refused for exceeding its share of the quota.
     fn threshold(self, quota: Quota) -> u64 {
         match self {
-            Self::Settled => quota.0 / 2,
+            Self::DoneOrCancelled => quota.0 / 2,
             Self::Dead => quota.0 / 4 * 3,
             Self::Pinned => u64::MAX,
         }

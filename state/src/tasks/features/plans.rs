@@ -31,7 +31,7 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{MAX_AFTER, MAX_BATCH, MAX_ENDED_AT_ONCE, MAX_EXPIRED_AT_ONCE, NEED_BYTES, PLAN_BYTES};
+use crate::bounds::{MAX_AFTER, MAX_BATCH, MAX_ENDED_PER_COMMAND, MAX_EXPIRED_PER_COMMAND, NEED_BYTES, PLAN_BYTES};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
 use crate::mutants::{Bug, is_on};
@@ -163,7 +163,7 @@ impl Plans {
     /// the next command. `before` is their number when the command began. The end of a single task can remove
     /// [`MAX_AFTER`] of them.
     pub(in crate::tasks) fn has_removed_many(&self, before: usize) -> bool {
-        self.needs.len() + MAX_ENDED_AT_ONCE < before
+        self.needs.len() + MAX_ENDED_PER_COMMAND < before
     }
 
     /// Returns the hash of all plans. It is zero if there are none, as in builds that know no plans.
@@ -198,7 +198,7 @@ impl Plans {
     }
 
     /// Returns true if some followers have not been told yet that the task they wait for has finished.
-    pub(in crate::tasks) fn has_news(&self) -> bool {
+    pub(in crate::tasks) fn has_untold_followers(&self) -> bool {
         !self.ended.is_empty()
     }
 
@@ -207,7 +207,7 @@ impl Plans {
         if self.conditions.is_empty() {
             return None;
         }
-        if self.has_news() {
+        if self.has_untold_followers() {
             // Followers are waiting to be told, so the work is due immediately.
             return Some(ClusterTime(0));
         }
@@ -453,7 +453,7 @@ impl Tasks {
     pub(crate) fn follow_plans(&mut self, now: ClusterTime, step: &mut Step<'_>) {
         let start_cutoff = if is_on(Bug::StartsEarly) { now + Duration::from_secs(2) } else { now };
         let needs_before = self.plans.count_needs();
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             if self.plans.has_removed_many(needs_before) {
                 break;
             }

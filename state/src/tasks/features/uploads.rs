@@ -19,7 +19,7 @@ use std::time::Duration;
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Serialize};
 
-use crate::bounds::{MAX_EXPIRED_AT_ONCE, MAX_KEY, MAX_PAGE, check_size, full};
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, MAX_KEY, MAX_PAGE, check_size, full};
 use crate::digest::Tag;
 use crate::image::Item;
 use crate::numbered::{Numbered as _, numbered};
@@ -166,7 +166,7 @@ impl Tasks {
     /// Removes the uploads that no task names and whose leases have ended at `time`. Those that schedules name get a
     /// new lease instead. `scheduled` returns their hashes, and is only called if needed.
     pub(crate) fn expire_uploads(&mut self, time: ClusterTime, scheduled: impl FnOnce() -> BTreeSet<UploadHash>) {
-        let due = self.uploads.unheld.iter().take_while(|(end, _)| *end <= time).take(MAX_EXPIRED_AT_ONCE);
+        let due = self.uploads.unheld.iter().take_while(|(end, _)| *end <= time).take(MAX_EXPIRED_PER_COMMAND);
         let due = Vec::from_iter(due.map(|(_, hash)| *hash));
         let scheduled = if due.is_empty() { BTreeSet::new() } else { scheduled() };
         for hash in due {

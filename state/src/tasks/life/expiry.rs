@@ -5,15 +5,13 @@
 //! idempotency key at that time, and its record is **retained for replay** (D46 in `docs/internals/rules.md`). The
 //! stored flag for this is [`Options::is_lingering`].
 //!
-//! Retained records, and the records whose outcome a client has acknowledged, are evicted when memory is short. Done
-//! and cancelled tasks may move to the `archive` instead.
+//! When memory is short, two classes of records are **evicted** before they expire: first the records whose outcome a
+//! client has acknowledged, and then the retained records. Done and cancelled tasks may move to the `archive` instead.
 //!
-//! `expire_one` handles the end of a retention period. `give_way` evicts records early, in the order that
-//! `next_to_give_way` chooses. `Removal::Room` names that reason for a removal, and `may_remove` says whether anything
-//! still needs the record. A *follower* of a task is a task that depends on it. A *team* is a prefix of names that has
-//! a quota of its own.
+//! `expire_one` handles the end of a retention period, and `evict_early` evicts. A *follower* of a task is a task that
+//! depends on it. A *team* consists of the task types that begin with a prefix that has a quota of its own.
 
-use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_AT_ONCE, Quota, STANDARD_KEEP};
+use crate::bounds::{DEAD_KEEP, MAX_EXPIRED_PER_COMMAND, Quota, STANDARD_KEEP};
 use crate::tasks::archive::Pressure;
 use crate::tasks::records::prefixes::RecordsByPrefix;
 use crate::tasks::{Record, Removal, Tasks};
@@ -23,18 +21,20 @@ use crate::{Options, TaskStage};
 
 impl Tasks {
     /// Handles the record that expires first, if it expires at `time` or earlier. Returns false if there is none, or if
-    /// some tasks have not been told yet that a task they wait for has finished. Telling them needs the record of that
-    /// task.
+    /// some followers have not been told yet that their task has finished. Telling them needs the record of that task.
     pub(crate) fn expire_one(&mut self, time: ClusterTime, pressure: Pressure) -> bool {
-        // `has_news` is true while some followers have not been told.
-        let first = self.queues.expiring().get_min().filter(|(end, _)| *end <= time && !self.plans.has_news());
-        let Some(&(_, id)) = first else { return false };
-        // Most tasks are done, and this check avoids unpacking their records.
-        let may_be_needed =
-            self.stage(id) != Some(TaskStage::Done) || self.serves_dead_follower(id) || self.reports_undelivered(id);
+        let first = self.queues.expiring().get_min();
+        let Some(&(_, id)) = first.filter(|(end, _)| *end <= time && !self.plans.has_untold_followers()) else {
+            return false;
+        };
+        // Most tasks are done and needed by nothing, and this check avoids unpacking their records.
+        let may_be_needed = self.stage(id) != Some(TaskStage::Done)
+            || self.is_needed_by_dead_follower(id)
+            || self.is_kept_for_undelivered_signals(id);
         if may_be_needed && self.may_retain_for_replay(&self.records[&id].record()) {
             self.retain_for_replay(id);
         } else {
+            // If this task is a replay, the followers of the task that it has replayed may still need its record.
             self.pin_replay(id);
             self.remove_expired(id, pressure);
         }
@@ -43,29 +43,43 @@ impl Tasks {
 
     /// Returns the task whose record must be evicted next, if any. `others` is the size of all data but tasks, in
     /// bytes.
-    pub fn next_to_give_way(&self, quota: Quota, others: u64) -> Option<TaskId> {
-        // Acknowledged results are evicted once half of the quota is in use, but retained records only at three
-        // quarters. So a flood of results does not displace last night's failures.
-        let is_memory_short = || self.bytes() + self.records.sizes().retained + others > quota.0 / 4 * 3;
-        if self.version < Version::V11 || self.prefix_quotas.is_empty() {
-            let retained = self.queues.first_retained().filter(|_| is_memory_short());
-            return self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Room));
+    ///
+    /// Acknowledged results are evicted once half of the quota is in use, but the records of dead tasks only at three
+    /// quarters. So a flood of results does not displace last night's failures.
+    pub fn next_to_evict(&self, quota: Quota, others: u64) -> Option<TaskId> {
+        if self.version >= Version::V11 && !self.prefix_quotas.is_empty() {
+            return self.next_to_evict_by_team(quota, others);
         }
-        // Prefixes have quotas, so the same two classes of records are tried, but each is chosen by team. The *settled*
-        // ones are the acknowledged results.
-        let settled = (self.bytes() + others > quota.0 / 2).then(|| self.records.evictable_settled_by_prefix());
-        let dead = is_memory_short().then(|| self.records.evictable_dead_by_prefix());
-        let result = settled.and_then(|records| self.choose_by_team(records)).filter(|id| !self.awaits_archive(*id));
-        result.or_else(|| self.choose_by_team(dead?))
+        let retained = self.queues.first_retained().filter(|_| self.must_evict_dead(quota, others));
+        self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Eviction))
     }
 
-    /// Chooses one of these records for eviction, from the prefix whose records exceed half of its quota the most. So
-    /// one team's many records cannot displace another team's few. All names without a quota count as one prefix with a
-    /// quota of zero. Within the prefix, the record that expires first is chosen, unless it is still needed.
+    /// Does the work of `next_to_evict` in a cluster with teams, where each class of records is shared fairly.
+    fn next_to_evict_by_team(&self, quota: Quota, others: u64) -> Option<TaskId> {
+        if self.bytes() + others > quota.0 / 2
+            && let Some(result) = self.choose_by_team(self.records.evictable_results_by_prefix())
+            && !self.awaits_archive(result)
+        {
+            return Some(result);
+        }
+        if self.must_evict_dead(quota, others) {
+            return self.choose_by_team(self.records.evictable_dead_by_prefix());
+        }
+        None
+    }
+
+    fn must_evict_dead(&self, quota: Quota, others: u64) -> bool {
+        self.bytes() + self.retained_bytes() + others > quota.0 / 4 * 3
+    }
+
+    /// Chooses one of these records for eviction, from the team whose records exceed half of its quota the most. So
+    /// one team's many records cannot displace another team's few. The tasks outside of all teams count as one team
+    /// with a quota of zero. Within the team, the record that expires first is chosen, unless it is still needed.
     fn choose_by_team(&self, records: &RecordsByPrefix) -> Option<TaskId> {
-        let candidates = records.sums().filter_map(|(index, bytes)| {
-            let task = records.tasks_of(index).take(CANDIDATES_MAX).find(|id| self.may_remove(*id, Removal::Room))?;
-            Some((i128::from(bytes) - i128::from(self.prefix_quotas.at(index) / 2), task))
+        let candidates = records.sums().filter_map(|(team, bytes)| {
+            let task =
+                records.tasks_of(team).take(CANDIDATES_MAX).find(|id| self.may_remove(*id, Removal::Eviction))?;
+            Some((i128::from(bytes) - i128::from(self.prefix_quotas.at(team) / 2), task))
         });
         candidates.max_by_key(|(excess, _)| *excess).map(|(_, task)| task)
     }
@@ -76,19 +90,19 @@ impl Tasks {
     }
 
     /// Evicts a limited number of records, if memory is short.
-    pub fn give_way(&mut self, quota: Quota, others: u64, now: ClusterTime) {
-        if self.next_to_give_way(quota, others).is_none() {
+    pub fn evict_early(&mut self, quota: Quota, others: u64, now: ClusterTime) {
+        if self.next_to_evict(quota, others).is_none() {
             return;
         }
         // A little more than necessary is evicted. Otherwise, each further write would need another `Expire` command.
         let margin = quota.0 / 64;
         let mut step_bytes = 0;
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
-            let Some(id) = self.next_to_give_way(quota, others + margin) else { break };
-            let record = self.remove(id, Removal::Room).expect("it was chosen because it may be removed");
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
+            let Some(id) = self.next_to_evict(quota, others + margin) else { break };
+            let record = self.remove(id, Removal::Eviction).expect("it was chosen because it may be removed");
             self.spend_key(&record, now);
             // The workflow steps of a removed task are deleted later, so the sums do not show yet how much memory they
-            // free. Stop once they add up to the margin.
+            // free. A retained workflow may have many steps, so they are added up here until they reach the margin.
             step_bytes += if record.options.is_retained_for_replay() { self.workflows.bytes_of(id) as u64 } else { 0 };
             if step_bytes > margin {
                 break;
@@ -109,15 +123,17 @@ impl Tasks {
     /// needs its outcome, or it has finished without receiving queued signals, which is reported to operators.
     fn may_retain_for_replay(&self, record: &Record) -> bool {
         let awaits_replay = record.options.job().is_none() && record.is_replayable(self.version);
-        let is_needed =
-            awaits_replay || self.serves_dead_follower(record.id()) || self.reports_undelivered(record.id());
+        let is_needed = awaits_replay
+            || self.is_needed_by_dead_follower(record.id())
+            || self.is_kept_for_undelivered_signals(record.id());
         self.version >= Version::V9
             && is_needed
             && !record.options.is_retained_for_replay()
             && record.has_default_keep()
     }
 
-    /// Marks a record as retained for replay, and frees its idempotency key. A search by that key still finds the task.
+    /// Marks a record as retained for replay. It then counts against no quota, and its idempotency key is free for a
+    /// new task. An alias lets a search by that key still find this task.
     fn retain_for_replay(&mut self, id: TaskId) {
         self.requeue(id, |record| record.options = Options { is_lingering: true, ..record.options.unpack() }.into());
         self.forget_attachments(id);
@@ -129,6 +145,6 @@ impl Tasks {
     }
 }
 
-/// The number of a prefix's records among which one is sought for eviction. The search runs after every command while
+/// The number of a team's records among which one is sought for eviction. The search runs after every command while
 /// memory is short, so it must be brief.
 const CANDIDATES_MAX: usize = 64;

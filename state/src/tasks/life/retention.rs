@@ -48,7 +48,7 @@ pub(in crate::tasks) enum Removal {
     /// Its retention period has ended.
     Expiry,
     /// It is evicted, because memory is short.
-    Room,
+    Eviction,
     /// It moves to the archive before its retention period ends.
     Archive,
     /// Its job is removed, or its member has a new task.
@@ -67,7 +67,7 @@ impl Removal {
         use RetentionReason::*;
         match self {
             Self::Expiry => &[Stopping, Closing, Job, Pin, UndoneValue],
-            Self::Room | Self::Erase => &[Stopping, Closing, Job, Pin, UntoldFollower],
+            Self::Eviction | Self::Erase => &[Stopping, Closing, Job, Pin, UntoldFollower],
             Self::Archive => &[
                 Stopping,
                 Closing,
@@ -97,22 +97,22 @@ impl Tasks {
             RetentionReason::Pin => self.pins.has(id),
             RetentionReason::UntoldFollower => self.plans.has_followers(id),
             RetentionReason::FailedUndo => self.workflows.is_failed_undo(id),
-            RetentionReason::DeadFollower => self.serves_dead_follower(id),
+            RetentionReason::DeadFollower => self.is_needed_by_dead_follower(id),
             RetentionReason::ReplayMark => self.marks_replay(id),
             RetentionReason::UndoneValue => self.awaits_undo_replay(id),
             RetentionReason::SignalIds => self.version >= Version::V11 && self.workflows.has_signal_ids(id),
-            RetentionReason::Undelivered => self.reports_undelivered(id),
+            RetentionReason::Undelivered => self.is_kept_for_undelivered_signals(id),
         })
     }
 
     /// Returns true if the record of a task stays for the report about its undelivered signals.
-    pub(super) fn reports_undelivered(&self, id: TaskId) -> bool {
+    pub(super) fn is_kept_for_undelivered_signals(&self, id: TaskId) -> bool {
         self.version >= Version::V11 && self.workflows.has_undelivered(id)
     }
 
     /// Returns true if a dead task has waited for this one, and this one is done or was replayed. The replay of that
     /// dead task needs to know this.
-    pub(super) fn serves_dead_follower(&self, id: TaskId) -> bool {
+    pub(super) fn is_needed_by_dead_follower(&self, id: TaskId) -> bool {
         let is_done_or_replayed = || self.stage(id) == Some(TaskStage::Done) || self.lineages.successor(id).is_some();
         self.version >= Version::V9 && self.unmet.names(id) && is_done_or_replayed()
     }

@@ -35,7 +35,7 @@ pub(super) struct PrefixSizes {
     results: RecordsByPrefix,
     /// The done and cancelled tasks among `evictable`. Here and in `dead`, the records without a prefix have the index
     /// after the last prefix.
-    settled: RecordsByPrefix,
+    acknowledged_results: RecordsByPrefix,
     /// The dead tasks among `evictable`, and all records that are retained for replay.
     dead: RecordsByPrefix,
 }
@@ -108,7 +108,7 @@ impl PrefixSizes {
             (true, true) => self.acknowledged_sums.get_mut(kind),
             _ => None,
         };
-        let lists = [is_result.then_some(&mut self.results), is_acknowledged.then_some(&mut self.settled)];
+        let lists = [is_result.then_some(&mut self.results), is_acknowledged.then_some(&mut self.acknowledged_results)];
         PrefixSum { sum, lists, position }
     }
 
@@ -164,8 +164,8 @@ impl Records {
     }
 
     /// Returns the acknowledged tasks that are done or cancelled, if any prefix has a quota.
-    pub(in crate::tasks) fn evictable_settled_by_prefix(&self) -> &RecordsByPrefix {
-        &self.prefixes.settled
+    pub(in crate::tasks) fn evictable_results_by_prefix(&self) -> &RecordsByPrefix {
+        &self.prefixes.acknowledged_results
     }
 
     /// Returns the acknowledged dead tasks and the records that are retained for replay, if any prefix has a quota.

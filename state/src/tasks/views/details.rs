@@ -114,7 +114,7 @@ impl TaskDetails {
     /// it is only retained for replay. The exception is a retained task that is done: it is retained because the replay
     /// of another task needs its output, so its files stay.
     #[must_use]
-    pub fn output_gives_way(&self) -> bool {
+    pub fn is_output_evictable(&self) -> bool {
         let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
         self.is_acknowledged || self.is_delivered || is_unused
     }

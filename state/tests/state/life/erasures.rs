@@ -25,7 +25,7 @@ fn a_follower_keeps_the_files_and_the_record_of_a_member() {
     world.change_job(JobAction::Deliver(vec![member]));
     world.change_job(JobAction::Remove);
     world.pass(Duration::ZERO);
-    assert!(!world.details(member).output_gives_way());
+    assert!(!world.details(member).is_output_evictable());
     assert_eq!(erase(&mut world, &[member]), (0, vec![member]));
     world.cancel(follower);
     world.pass(Duration::ZERO);

@@ -55,7 +55,7 @@ fn an_old_cluster_pins_nothing() {
 fn other_records_give_way_in_the_place_of_a_pinned_one() {
     let mut world = World::with_version(Version::NEWEST);
     let [first, second] = ["1", "2"].map(|output| run(&mut world, task(), done(output)));
-    let next = |world: &World| world.state.parts().tasks.next_to_give_way(Quota(0), 0);
+    let next = |world: &World| world.state.parts().tasks.next_to_evict(Quota(0), 0);
     let follower = follow(&mut world, first);
     world.client(Operation::Acknowledge(vec![first, second]));
     assert_eq!(next(&world), Some(second));

@@ -198,7 +198,7 @@ class Job:
         """Return the outcome of a function that has returned. If a step has ended the attempt, that prevails."""
         state = self.state
         with self._until_suspended():
-            done = Done(self.start.fence, output, effects_of(self.attempt), state.steps.are_stored, state.gives_way)
+            done = Done(self.start.fence, output, effects_of(self.attempt), state.steps.are_stored, state.is_evictable)
         return done if state.ending.error is None else self.ending()
 
     def _suspension(self, ending: Suspended) -> Suspension:

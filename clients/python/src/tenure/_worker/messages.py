@@ -228,7 +228,7 @@ class Done(NamedTuple):
     #: True if a failure of the task could undo steps.
     has_steps: bool = False
     #: True if the cluster may drop the task early when it is short of space.
-    gives_way: bool = False
+    is_evictable: bool = False
 
 
 class Failed(NamedTuple):

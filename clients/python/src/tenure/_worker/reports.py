@@ -142,11 +142,10 @@ class Reports:
         if isinstance(outcome, Suspension):
             self._suspend(run, outcome)
             return
-        run.has_steps, run.gives_way = outcome.has_steps, outcome.gives_way
-        # `gives_way` means that the cluster may evict the result early. `_report` permits that with an acknowledgement,
-        # so such a result is not batched.
+        run.has_steps, run.is_evictable = outcome.has_steps, outcome.is_evictable
+        # An evictable result is not batched, because `_report` must acknowledge it before the cluster may evict it.
         fits_batch = not outcome.effects and len(outcome.output) <= BATCHED_RESULT_MAX and run not in self._logs
-        if fits_batch and self._link.can_move and not run.is_stopped and not run.gives_way:
+        if fits_batch and self._link.can_move and not run.is_stopped and not run.is_evictable:
             self._results.add(run, outcome)
         else:
             self._in_background(self._report, run, "complete", _result(run, outcome))
@@ -256,7 +255,7 @@ class Reports:
                 self._deliver(run, verb, report)
                 if verb == "complete" and not run.is_stopped:
                     may_be_aborted = False
-                    if run.gives_way:
+                    if run.is_evictable:
                         self._link.acknowledge(run.start.task)
             elif run.needs_release and self._link.can_move:
                 # The attempt was given up, but the new node counts its resources as taken until it is handed back.

@@ -266,7 +266,7 @@ def _checked_output(envelope: Envelope | None, value: Any) -> Any:
     if envelope and size > KEPT_ENVELOPE_MAX:
         value_size = len(dumps(value).encode())
         # If the envelope makes up most of the output, a full cluster may evict the finished task early.
-        state_of(current()).gives_way = size - value_size > max(KEPT_ENVELOPE_MAX, value_size)
+        state_of(current()).is_evictable = size - value_size > max(KEPT_ENVELOPE_MAX, value_size)
     return output
 
 

@@ -376,7 +376,7 @@ class WithCluster(TransactionTestCase):
 
         def note(attempt):
             yield
-            seen.append((attempt.args, attempt.kwargs, attempt.result, state_of(attempt).gives_way))
+            seen.append((attempt.args, attempt.kwargs, attempt.result, state_of(attempt).is_evictable))
 
         self.addCleanup(ATTEMPT_HOOKS.pop, tenure.around_attempt(note))
         for times in (0, 2):

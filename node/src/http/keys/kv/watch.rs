@@ -33,7 +33,7 @@ use sdk::keys::kv::{Page, Told, WatchEvent};
 use tokio::time::Instant;
 
 use super::{document, number};
-use crate::compat::answers_changes_at_once;
+use crate::compat::answers_changes_immediately;
 use crate::http::HttpState;
 use crate::http::cluster::status::not_running;
 use crate::http::server::routes::{HandlerResult, json};
@@ -140,7 +140,7 @@ async fn long_poll(
 ) -> HandlerResult {
     let client = state.client(headers);
     // A request that does not wait needs only one query, if the cluster is new enough to answer it immediately.
-    if wait.is_zero() && !stale::is_requested(headers) && state.answer(answers_changes_at_once(&client)).await? {
+    if wait.is_zero() && !stale::is_requested(headers) && state.answer(answers_changes_immediately(&client)).await? {
         let Changes { changes, next } = state.answer(client.changes_so_far(prefix, next)).await?;
         return Ok(json(&KeyChanges { schema: Schema, changes: changes.iter().map(change).collect(), next: next.0 }));
     }

@@ -143,13 +143,13 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
         return Ok(());
     }
     let filter = TaskFilter { stages: vec![TaskStage::Failed, TaskStage::Lost], ..TaskFilter::default() };
-    // A dead task is lingering if its retention period has ended, and its record is kept only for a replay.
-    let (mut counts, mut lingering, mut before) = (DeadCounts::default(), 0, None);
-    while counts.recent <= DEAD_MAX && lingering < LINGERING_MAX {
+    // `retained` counts the dead tasks whose retention period has ended, and whose records are kept only for a replay.
+    let (mut counts, mut retained, mut before) = (DeadCounts::default(), 0, None);
+    while counts.recent <= DEAD_MAX && retained < RETAINED_MAX {
         let page = search::find(client, filter.clone(), TaskRange::Before(before), u32::MAX, Duration::ZERO).await?;
         let ids = Vec::from_iter(page.tasks.iter().map(|task| task.id));
         for task in client.describe(&ids).await?.iter().flatten() {
-            lingering += u64::from(task.definition.options.is_lingering);
+            retained += u64::from(task.definition.options.is_lingering);
             counts.add(task);
         }
         before = page.next;
@@ -202,7 +202,7 @@ const DEAD_MAX: u64 = 100;
 
 /// The number of tasks retained for a replay after which older tasks are not searched. Otherwise each check would read
 /// the failures of days.
-const LINGERING_MAX: u64 = 1_000;
+const RETAINED_MAX: u64 = 1_000;
 
 #[cfg(test)]
 mod tests {

@@ -14,7 +14,7 @@
 
 use super::permits::{KeyRank, LimitedTask, PermitSeat, PermitStage, Window};
 use super::{Limit, LimitOperation, LimitView, LimitWait, TaskLimits, check_name};
-use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_AT_ONCE, MAX_KIND, MAX_TASK_LIMITS, full};
+use crate::bounds::{LIMIT_BYTES, MAX_EXPIRED_PER_COMMAND, MAX_KIND, MAX_TASK_LIMITS, full};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, NodeId, Revision, TaskId};
 use crate::version::Version;
@@ -69,7 +69,7 @@ impl Tasks {
     /// from tasks that must not keep them. Each call handles at most `tasks_max` tasks.
     pub(crate) fn admit(&mut self, tasks_max: usize, step: &mut Step<'_>) {
         let tasks_max =
-            if self.version < Version::V4 { MAX_EXPIRED_AT_ONCE } else { tasks_max.min(MAX_EXPIRED_AT_ONCE) };
+            if self.version < Version::V4 { MAX_EXPIRED_PER_COMMAND } else { tasks_max.min(MAX_EXPIRED_PER_COMMAND) };
         for _ in 0..tasks_max {
             // Each round does one thing. Events that are due come first, such as the end of a rate's window. Then
             // permits are taken back or given out. Last, a task that needs several limits and is stalled moves on.

@@ -14,7 +14,7 @@ use std::ops::RangeInclusive;
 use imbl::OrdSet;
 
 use super::others;
-use crate::bounds::{MAX_EXPIRED_AT_ONCE, NEED_BYTES};
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, NEED_BYTES};
 use crate::digest::{Sum, Tag, fingerprint};
 use crate::image::Item;
 use crate::tasks::Tasks;
@@ -112,7 +112,7 @@ impl Tasks {
 
     /// Removes a limited number of the pins of ended followers.
     pub(crate) fn unpin(&mut self) {
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some(task) = self.pins.pop() else { break };
             if !self.pins.has(task) {
                 self.on_pins_changed(task);

@@ -33,7 +33,7 @@ use serde::{Deserialize, Serialize};
 
 use super::retired_keys::RetiredKeys;
 use crate::TaskDefinition;
-use crate::bounds::{MAX_EXPIRED_AT_ONCE, PLAN_BYTES};
+use crate::bounds::{MAX_EXPIRED_PER_COMMAND, PLAN_BYTES};
 use crate::digest::{Tag, fingerprint};
 use crate::mutants::{Bug, is_on};
 use crate::table::{Row, Table};
@@ -151,7 +151,7 @@ impl Tasks {
     /// Removes a limited number of the rounds of lines without a record.
     pub(crate) fn discard_rounds(&mut self) {
         let lines = &mut self.workflows.lines;
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some(&line) = lines.discarded.get_min() else { break };
             let place = lines.first_place(line).expect("it has rounds while it is listed");
             lines.rounds.remove(&(line, place));

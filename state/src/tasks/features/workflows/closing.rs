@@ -25,7 +25,7 @@ use super::Workflows;
 use super::bounds::{MAX_STEP_VALUES, MAX_TREE_LEVELS};
 use super::records::{StepRecord, StepUndo, SuspensionState, UndoneStep};
 use crate::Step;
-use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::bounds::MAX_EXPIRED_PER_COMMAND;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::types::{ClusterTime, JobId, TaskId};
@@ -188,7 +188,7 @@ impl Tasks {
     /// Removes a limited number of the steps and queued signals of removed tasks.
     pub fn discard_steps(&mut self) {
         let mut bytes = 0;
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some(&task) = self.workflows.discarded.get_min().filter(|_| bytes < MAX_STEP_VALUES) else { break };
             let first = self.workflows.steps_after(task, "").next().cloned();
             if let Some(stored) = first {

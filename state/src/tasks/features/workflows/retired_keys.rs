@@ -20,7 +20,7 @@ use serde::{Deserialize, Serialize};
 use super::Resumed;
 use super::bounds::RETIRED_KEY_KEEP;
 use super::child_keys::{ChildKeyHash, hash_of};
-use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::bounds::MAX_EXPIRED_PER_COMMAND;
 use crate::compat::{replayed_task, schedule_of};
 use crate::digest::Tag;
 use crate::mutants::{Bug, is_on};
@@ -121,7 +121,7 @@ impl Tasks {
 
     /// Forgets a limited number of the keys whose time has come.
     pub(crate) fn expire_retired_keys(&mut self, now: ClusterTime) {
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let keys = &mut self.workflows.lines.retired;
             let Some(&(_, key)) = keys.expiries.get_min().filter(|(until, _)| *until <= now) else { break };
             let retired = keys.remove(key).expect("each expiry has its key");

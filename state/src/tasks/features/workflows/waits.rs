@@ -27,7 +27,7 @@ use super::records::{StepKey, StoredStep};
 use super::steps::TargetStep;
 use super::{StepKind, StepOutcome, StepRecord};
 use crate::answer::require;
-use crate::bounds::MAX_EXPIRED_AT_ONCE;
+use crate::bounds::MAX_EXPIRED_PER_COMMAND;
 use crate::mutants::{Bug, is_on};
 use crate::tasks::Tasks;
 use crate::tasks::features::plans::Moment;
@@ -185,7 +185,7 @@ impl Tasks {
 
     /// Ends a limited number of the waits whose time has come.
     pub(crate) fn follow_waits(&mut self, now: ClusterTime, step: &mut Step<'_>) {
-        for _ in 0..MAX_EXPIRED_AT_ONCE {
+        for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some((due, (task, name))) = self.first_timer().filter(|(time, _)| *time <= now) else { break };
             if self.stage(task).is_none_or(TaskStage::is_final) {
                 self.workflows.edit(task, &name, |stored| stored.until = None);

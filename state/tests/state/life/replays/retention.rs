@@ -48,14 +48,14 @@ fn only_dead_tasks_without_a_chosen_keep_are_retained_and_only_since_version_9()
 fn retained_records_take_no_quota_and_the_oldest_unpinned_one_is_evicted() {
     let mut world = newest();
     let dead = [(); 3].map(|()| world.submit_dead(TaskSpec::new("a", vec![0; 100_000])));
-    assert_eq!(world.state.parts().tasks.next_to_give_way(Quota(0), 0), None, "their first hour is certain");
+    assert_eq!(world.state.parts().tasks.next_to_evict(Quota(0), 0), None, "their first hour is certain");
     world.idle(STANDARD_KEEP);
     assert_eq!(world.state.parts().tasks.bytes(), 0);
 
     world.submit_with(task(), TaskPlan { after: [dead[0]].into(), any_end: true, ..TaskPlan::default() });
     world.reload();
     for (others, kept) in [(400_000, [true; 3]), (500_000, [true, false, true]), (900_000, [true, false, false])] {
-        world.state.parts_mut().tasks.give_way(Quota(1_000_000), others, world.now);
+        world.state.parts_mut().tasks.evict_early(Quota(1_000_000), others, world.now);
         world.state.parts().tasks.assert_coherent();
         assert_eq!(dead.map(|task| world.has_record(task)), kept);
     }
@@ -75,10 +75,10 @@ fn the_steps_of_a_record_that_gives_way_count_before_they_are_removed() {
     });
     world.idle(STANDARD_KEEP);
     let (quota, others) = (Quota(1_000_000), 500_000);
-    world.state.parts_mut().tasks.give_way(quota, others, world.now);
+    world.state.parts_mut().tasks.evict_early(quota, others, world.now);
     assert_eq!(dead.map(|task| world.has_record(task)), [false, true, true]);
     world.state.parts_mut().tasks.discard_steps();
-    assert_eq!(world.state.parts().tasks.next_to_give_way(quota, others), None, "one was enough");
+    assert_eq!(world.state.parts().tasks.next_to_evict(quota, others), None, "one was enough");
 }
 
 #[test]
@@ -93,7 +93,7 @@ fn the_failures_of_one_team_do_not_evict_the_dead_tasks_of_another() {
     let stats: state::archive::ArchiveStats = world.state.query(&Query::Archive).try_into().unwrap();
     assert!(stats.dead_task_bytes > 400_000, "{stats:?}");
 
-    world.state.parts_mut().tasks.give_way(Quota(1_000_000), 500_000, world.now);
+    world.state.parts_mut().tasks.evict_early(Quota(1_000_000), 500_000, world.now);
     world.state.parts().tasks.assert_coherent();
     assert_eq!(dead.map(|task| world.has_record(task)), [true, false, false, true]);
 }
@@ -120,7 +120,7 @@ fn the_acknowledged_tasks_of_one_team_do_not_evict_the_records_of_another() {
             id
         });
         world.reload();
-        world.state.parts_mut().tasks.give_way(Quota(1_000_000), others, world.now);
+        world.state.parts_mut().tasks.evict_early(Quota(1_000_000), others, world.now);
         world.state.parts().tasks.assert_coherent();
         assert_eq!(
             tasks.map(|task| world.has_record(task)),

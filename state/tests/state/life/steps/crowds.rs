@@ -1,7 +1,7 @@
 //! More sleepers and children than one command may handle (F28).
 
 use super::*;
-use state::bounds::MAX_EXPIRED_AT_ONCE;
+use state::bounds::MAX_EXPIRED_PER_COMMAND;
 
 const COUNT: usize = 3_000;
 
@@ -30,7 +30,7 @@ fn a_new_master_reads_no_sleeper_and_each_one_wakes_once() {
         let woken = |it: &ClusterChange| if let ClusterChange::Readmitted(task) = it { Some(task.id) } else { None };
         Vec::from_iter(world.changes.iter().filter_map(woken))
     });
-    assert_eq!(portions[0].len(), MAX_EXPIRED_AT_ONCE);
+    assert_eq!(portions[0].len(), MAX_EXPIRED_PER_COMMAND);
     assert_eq!(portions.concat(), sleepers);
     assert_eq!((world.state.master_view(Epoch(1)).returned.len(), world.state.stats().asleep), (COUNT, 0));
 }

@@ -82,7 +82,7 @@ class Run:
     #: True if its process has ended before its function.
     has_lost_process: bool = False
     #: True if the cluster may evict its result early when the quota is short.
-    gives_way: bool = False
+    is_evictable: bool = False
 
     @property
     def oldest_awaited(self) -> str | None:
