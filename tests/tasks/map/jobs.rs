@@ -46,6 +46,7 @@ fn the_commands_for_jobs_do_what_they_say() {
     let cluster = &mut TestCluster::with(|settings| (settings.nodes, settings.slots) = (1, 2));
     only_the_same_command_resumes_and_changes_settings(cluster);
     failures_stop_a_job_and_a_retry_completes_it(cluster);
+    a_retry_of_a_printed_line_fails_the_attached_client(cluster);
     a_job_names_its_lines_as_a_plain_run_does(cluster);
     missing_outputs_are_named_and_made_again(cluster);
     saved_outputs_are_not_made_again(cluster);
@@ -91,6 +92,27 @@ fn failures_stop_a_job_and_a_retry_completes_it(cluster: &mut TestCluster) {
     mended.open();
     expect(job(cluster, "retry bad"), 0, "3 tasks will run again");
     assert_eq!(out(&expect(job(cluster, "attach bad"), 0, "")), "abcd");
+}
+
+fn a_retry_of_a_printed_line_fails_the_attached_client(cluster: &mut TestCluster) {
+    for (name, retry, code) in [("corrected", "echo new", 0), ("broken", "exit 3", 1)] {
+        let [slow, edited] = ["slow", "edited"].map(|gate| cluster.ledger(&format!("{name}-{gate}")));
+        let first = format!("if [ -e '{}' ]; then {retry}; else echo old; fi", edited.gate().display());
+        let script = format!("if [ $0 = a ]; then {first}; else {}; fi", slow.until_open());
+        expect(run(cluster, &format!("--job={name} --retries=0 --detach"), &script, "a b"), 0, "all 2 lines");
+        let mut attached = start(cluster, &["job", "attach", name], name);
+        cluster.until("the first line is printed", || cluster.ledger(name).lines().len() == 1);
+        edited.open();
+        expect(job(cluster, &format!("retry {name} 1")), 0, "1 task will run again");
+        cluster.until("the retry has finished", || {
+            let job = status(cluster, name);
+            job.done + job.failed == 1
+        });
+        slow.open();
+        assert_eq!(attached.code(), Some(1));
+        expect(job(cluster, &format!("attach {name}")), code, if code == 0 { "new" } else { "1 of 2 lines failed" });
+        expect(job(cluster, &format!("attach {name} --from 2")), code, "");
+    }
 }
 
 fn a_job_names_its_lines_as_a_plain_run_does(cluster: &mut TestCluster) {

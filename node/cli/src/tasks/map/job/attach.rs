@@ -1,7 +1,7 @@
 //! The outputs of a job, printed in the order of its lines while it runs.
 //!
-//! This is `tenure job attach`. The reader only remembers the number of the next task, so it can continue at any node.
-//! One page of results is in memory.
+//! This is `tenure job attach`. The reader remembers the number of the next task, so it can continue at any node. One
+//! page of results is in memory, and the id of each printed task.
 //!
 //! The tasks of a job are numbered from 1 without gaps. A task's number can differ from the number of its input line,
 //! because empty lines and headers have no task. To *remake* a line is to run it again because its output is missing. A
@@ -13,14 +13,19 @@
 //! `run` calls `print_all`, which reads pages of finished tasks. `print_page` fetches their outputs concurrently, and
 //! passes them to `print` in order. If a line has to run again, `print_page` stops there, and `print_all` reads the
 //! next page from that task on.
+//!
+//! Another client may retry a line that is already printed, which gives the line a new task. The reader cannot take an
+//! output back, so it compares the ids at the end, and fails if one has changed.
 
 use std::cell::RefCell;
 
 use api::client::LONG_POLL;
 use api::diagnostic::{Code, Diagnostic};
-use api::text::quoted;
-use api::types::{self, Job, JobTasks, RetryJob, TaskState};
+use api::parse;
+use api::text::{counted, quoted};
+use api::types::{self, Job, JobState, JobTasks, RetryJob, TaskState};
 use futures_util::stream::{self, StreamExt as _};
+use protocol::TaskId;
 use protocol::access::HIDDEN;
 use sdk::handler::exec::WaitGuard;
 
@@ -46,6 +51,8 @@ pub(super) struct Attachment<'a> {
     /// The line at which the outputs begin.
     from: u64,
     next: NextLine,
+    /// The tasks of the printed lines, in order. The last one is the task before `next`.
+    printed: Vec<Option<TaskId>>,
     counts: LineCounts,
     /// True if a line was reported because its output is missing.
     has_missed: bool,
@@ -75,7 +82,16 @@ struct NextLine {
 impl<'a> Attachment<'a> {
     pub(super) fn new(job: &'a JobHandle, printer: &'a LinePrinter, if_missing: IfMissing, from: u64) -> Self {
         let next = NextLine { line: from, ..NextLine::default() };
-        Self { job, printer, if_missing, from, next, counts: LineCounts::default(), has_missed: false }
+        Self {
+            job,
+            printer,
+            if_missing,
+            from,
+            next,
+            printed: Vec::new(),
+            counts: LineCounts::default(),
+            has_missed: false,
+        }
     }
 
     /// Prints all lines and a summary, and returns the exit code.
@@ -96,18 +112,47 @@ impl<'a> Attachment<'a> {
             // If this process is itself the command of a task, tells its worker which task it waits for.
             () = progress::name_first(&awaited, &mut waiting) => unreachable!("it never ends"),
         };
-        let job = printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
+        let mut job =
+            printed.map_err(|error| error.cause(format!("the outputs end before line {}", self.next.line)))?;
         acknowledgements.finish().await;
         self.printer.warn_of_other_files(self.from);
+        let retried = self.retried_lines(&mut job).await;
+        let retried =
+            retried.map_err(|error| error.cause("the outputs are complete, but a retry may have replaced some"))?;
+        let folder = self.printer.folder.as_ref().map(|folder| quoted(&folder.path.to_string_lossy()));
+        let flag = folder.map(|folder| format!(" --results {folder}")).unwrap_or_default();
+        if let Some(first) = retried.first() {
+            // The counts describe the earlier results, so no summary is printed.
+            output.warning(&format!(
+                "a retry has superseded the results of {}, beginning with line {first}; \
+                 `tenure job attach {}{flag}` fetches the current results",
+                counted(retried.len() as u64, "line"),
+                quoted(name),
+            ));
+            return Ok(Exit::FAILED);
+        }
         let exit = self.counts.finish(output);
         view::note_retry(&job, self.job).await;
         if self.has_missed {
-            let folder = self.printer.folder.as_ref().map(|folder| quoted(&folder.path.to_string_lossy()));
-            let flag = folder.map(|folder| format!(" --results {folder}")).unwrap_or_default();
             output.note(format!("`tenure job retry --missing {}{flag}` recreates the missing outputs", quoted(name)));
         }
-        // A job is closed when all its lines have been uploaded.
-        Ok(if job.is_closed { exit } else { Exit::FAILED })
+        Ok(if has_failed(&job) { Exit::FAILED } else { exit })
+    }
+
+    /// Returns the printed lines that have got another task since, and updates `job` to its latest state.
+    async fn retried_lines(&self, job: &mut Job) -> Result<Vec<u64>, Diagnostic> {
+        let (mut unchecked, mut lines) = (self.printed.iter(), Vec::new());
+        let mut next = Some(self.next.number - self.printed.len() as u64);
+        while let Some(from) = next.filter(|&from| from < self.next.number) {
+            let page = self.job.brief_tasks(from).await?;
+            for (task, printed) in page.tasks.iter().zip(&mut unchecked) {
+                if parse::task(&task.id).ok() != *printed {
+                    lines.push(numbering::line_of(task).number);
+                }
+            }
+            (*job, next) = (page.job, page.next);
+        }
+        Ok(lines)
     }
 
     /// Prints page after page, and returns the job. Stores the task that it waits for in `awaited`, and shows that
@@ -188,6 +233,7 @@ impl<'a> Attachment<'a> {
                 self.next.remakes += 1;
                 return Ok(false);
             }
+            self.printed.push(parse::task(&task.id).ok());
             let line = ended.task.line.number.saturating_add(1);
             self.next = NextLine { number: number + 1, line, ..NextLine::default() };
         }
@@ -242,6 +288,13 @@ fn check_visible(task: &types::Task) -> Result<(), Diagnostic> {
     }
     Err(Diagnostic::new(Code::Forbidden, format!("the task type of {} is outside the prefix of the token", task.id))
         .hint("use a token without a prefix to read its output"))
+}
+
+/// Returns true if a job lacks lines or results. That includes the lines before `--from`, which are not printed and may
+/// still be running.
+fn has_failed(job: &Job) -> bool {
+    // A job is closed when all its lines have been uploaded.
+    !job.is_closed || job.failed + job.lost + job.cancelled > 0 || (job.has_ended && job.state != JobState::Done)
 }
 
 /// Returns true if a task was cancelled before it ran. Such lines are only counted, because they may be most of a job.

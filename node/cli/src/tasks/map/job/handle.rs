@@ -90,6 +90,12 @@ impl JobHandle {
         self.cluster.call(jobs::TASKS, &self.name, &self.query(from, limit)).await
     }
 
+    /// Returns a page of the tasks from a number on, in any state and without their outputs.
+    pub(super) async fn brief_tasks(&self, from: u64) -> Result<JobTasks, Diagnostic> {
+        let query = JobTasksQuery { brief: true, ..self.query(from, PAGE) };
+        self.with_retries(|| self.cluster.call(jobs::TASKS, &self.name, &query)).await
+    }
+
     /// Runs the wanted tasks again. The cluster retries one portion of them per request.
     pub(super) async fn retry(&self, wanted: RetryJob) -> Result<RetriedJob, Diagnostic> {
         // With `after`, the node retries one portion and says in `next` where to continue.

@@ -60,7 +60,8 @@ pub enum Verb {
     Logs(JobLogsArgs),
     /// Print the outputs of a job in the order of its input lines, until the job has finished
     ///
-    /// Ctrl-C detaches from the job, which keeps running. Exits with 1 if a line has failed or an output is missing.
+    /// Ctrl-C detaches from the job, which keeps running. Exits with 1 if a line has failed, if an output is missing,
+    /// or if a line was retried after its output was printed.
     ///
     /// The files that the commands return are written into the current directory. A file that was written there before
     /// is fetched again only if it is missing, another job has replaced it, or its line has been retried.
