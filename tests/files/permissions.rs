@@ -1,11 +1,14 @@
 //! Tests of directories that a node or a command may not use. They also prove that the tests of files meet permission
-//! errors when they run as root.
+//! errors when they run as root. Further tests check who may use a file after the command line has replaced it.
 
 use std::fs::{self, DirBuilder, Permissions};
-use std::os::unix::fs::{DirBuilderExt as _, PermissionsExt as _};
+use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, PermissionsExt as _, chown};
+use std::path::Path;
 
 use api::types::{NewTask, TaskState};
+use rustix::fs::{XattrFlags, getxattr, setxattr};
 
+use super::sending::{Laptop, one_node};
 use crate::command_line::{ask, err};
 use crate::support::{TestCluster, do_permissions_apply, shell};
 
@@ -43,5 +46,52 @@ fn a_backup_into_a_directory_without_write_permission_names_the_cause() {
     let refused = ask(&cluster, &["backup", "save", &directory.join("backup").display().to_string()]);
     assert!(!refused.status.success() && err(&refused).contains(EACCES), "{}", err(&refused));
 }
+
+#[test]
+fn a_replaced_file_keeps_its_acl_and_gets_no_other() {
+    let names = ["shared", "plain", "res/1.out", "res/.index.jsonl"];
+    let (cluster, laptop) = (one_node(), Laptop::with(&names.map(|name| (name, ""))));
+    laptop.write("lines", "1\n");
+    // A file system without ACLs leaves only the modes to compare.
+    for (name, kind, bits) in [("shared", ACL, 6), ("res/1.out", ACL, 6), (".", "system.posix_acl_default", 7)] {
+        let _ = setxattr(laptop.path(name), kind, &acl_with(bits), XattrFlags::empty());
+    }
+    let access = || names.map(|name| access_of(&laptop.path(name)));
+    let before = access();
+    let words = "map --input lines --results res --return shared --return plain -- sh -c";
+    laptop.ok(&cluster, words, &["umask 0; echo new | tee shared plain"]);
+    assert_eq!(["shared", "plain", "res/1.out"].map(|name| laptop.read(name)), ["new\n"; 3]);
+    assert_eq!(access(), before);
+}
+
+#[test]
+fn a_replaced_file_does_not_pass_its_permissions_to_another_group() {
+    let (cluster, laptop) = (one_node(), Laptop::with(&[("file", "old"), ("res/1.out", "old"), ("lines", "1\n")]));
+    // Only root can give a file to a foreign group. The command line runs without that capability.
+    let names = ["file", "res/1.out"];
+    if !do_permissions_apply() || names.iter().any(|name| chown(laptop.path(name), None, Some(27_005)).is_err()) {
+        return;
+    }
+    let ran = laptop.run(&cluster, "map --input lines --results res --return file -- sh -c", &["echo new | tee file"]);
+    assert!(ran.status.success() && err(&ran).matches("cannot keep the group").count() == 2, "{}", err(&ran));
+    assert_eq!(names.map(|name| access_of(&laptop.path(name)).0), [0o600; 2]);
+}
+
+/// Returns an ACL that gives these permissions to the owner and to one other user, and none to the owning group.
+fn acl_with(bits: u32) -> Vec<u8> {
+    // The version of the format comes first. Each entry then has a tag, its permissions and an id.
+    let entries = [(1, bits, u32::MAX), (2, bits, 27_002), (4, 0, u32::MAX), (16, bits, u32::MAX), (32, 0, u32::MAX)];
+    let words = entries.into_iter().flat_map(|(tag, bits, id): (u32, u32, u32)| [tag | (bits << 16), id]);
+    std::iter::once(2).chain(words).flat_map(u32::to_le_bytes).collect()
+}
+
+/// Returns the mode, the group and the ACL of a file.
+fn access_of(path: &Path) -> (u32, u32, Vec<u8>) {
+    let (found, mut acl) = (fs::metadata(path).unwrap(), [0_u8; 256]);
+    let len = getxattr(path, ACL, &mut acl[..]).unwrap_or(0);
+    (found.mode() & 0o777, found.gid(), acl[..len].to_vec())
+}
+
+const ACL: &str = "system.posix_acl_access";
 
 const EACCES: &str = "Permission denied";

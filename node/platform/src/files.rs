@@ -6,9 +6,9 @@
 //! That also holds after a power failure only with [`Draft::replace_durably`]. It syncs the draft before the rename, so
 //! the name never leads to content that the disk lacks. It then syncs the directory, so the old file cannot come back.
 
-use std::fs::{self, File, OpenOptions, Permissions};
+use std::fs::{self, File, Metadata, OpenOptions, Permissions};
 use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt as _, PermissionsExt as _};
+use std::os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, PermissionsExt as _, fchown};
 use std::path::{Path, PathBuf};
 
 /// A new file that is going to replace another one. It is removed if it is dropped before that.
@@ -80,6 +80,34 @@ impl Drop for Draft {
             let _ = fs::remove_file(&self.path);
         }
     }
+}
+
+/// Gives a new file the owner, the group and the ACL of the file that it replaces, as far as this process may, and then
+/// gives it `mode`. `old` is the metadata of `old_path`.
+///
+/// The same mode would admit other users under another group, or without the ACL, whose mask is in the group's bits. If
+/// one of the two cannot be kept, the mode is therefore reduced. Returns false in that case.
+pub fn copy_access(old_path: &Path, old: &Metadata, new: &File, mode: u32) -> io::Result<bool> {
+    let created = new.metadata()?;
+    let has_owner = old.uid() == created.uid() || fchown(new, Some(old.uid()), None).is_ok();
+    let has_group = old.gid() == created.gid() || fchown(new, None, Some(old.gid())).is_ok();
+    let has_acl = crate::system().copy_acl(old_path, new).is_ok();
+    // Without the same owner or group, the setuid and setgid bits are removed.
+    let wanted = if has_owner && has_group { mode } else { mode & 0o777 };
+    let allowed = match (has_acl, has_group) {
+        (true, true) => wanted,
+        (true, false) => {
+            // Users move between the group and the others, so both classes get only what both had.
+            let common = (wanted >> 3) & wanted & 0o007;
+            (wanted & 0o700) | (common << 3) | common
+        }
+        (false, _) => wanted & 0o700,
+    };
+    // A file system with one fixed mode may refuse the call.
+    if new.metadata()?.mode() & 0o7777 != allowed {
+        new.set_permissions(Permissions::from_mode(allowed))?;
+    }
+    Ok(has_acl && allowed == wanted)
 }
 
 /// Makes the names in a directory durable.

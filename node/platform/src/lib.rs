@@ -3,7 +3,7 @@
 //! [`system`] returns the implementation in use. macOS uses the fallback. So does Linux if `TENURE_PORTABLE` is `1`,
 //! which lets tests run it. `docs/operating/macos.md` lists what the fallback cannot do.
 //!
-//! [`files`] replaces a file atomically, and needs no fallback. On macOS, [`File::sync_all`] and [`File::sync_data`]
+//! [`files`] replaces a file atomically on either system. On macOS, [`File::sync_all`] and [`File::sync_data`]
 //! use `F_FULLFSYNC`, which also flushes the cache of the drive.
 //!
 //! A *session* in this crate is a Unix session, as `setsid` creates it. Its *inner* sessions are the ones that its
@@ -76,6 +76,11 @@ pub trait System: Sync {
 
     /// Frees the space of the first `len` bytes of a file. The file keeps its length.
     fn free_start(&self, file: &File, len: u64) -> io::Result<()>;
+
+    /// Gives `new` the POSIX access ACL of `old`, or none if `old` has none. The fallback does nothing.
+    fn copy_acl(&self, _old: &Path, _new: &File) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Returns the name of the file system that holds a path without links.
     fn file_system(&self, path: &Path) -> Option<String>;

@@ -32,7 +32,10 @@ use nix::sys::signalfd::SignalFd;
 use nix::sys::socket::{getsockopt, sockopt};
 use nix::time::{ClockId, clock_getcpuclockid};
 use nix::unistd::{AccessFlags, Pid, eaccess};
-use rustix::fs::{AtFlags, CWD, FallocateFlags, StatxFlags, fallocate, makedev, statx};
+use rustix::fs::{
+    AtFlags, CWD, FallocateFlags, StatxFlags, XattrFlags, fallocate, fgetxattr, fremovexattr, fsetxattr, getxattr,
+    makedev, statx,
+};
 use rustix::io::Errno;
 use rustix::process::{PidfdFlags, pidfd_open};
 use tokio::net::TcpStream;
@@ -79,6 +82,23 @@ impl System for Linux {
 
     fn free_start(&self, file: &File, len: u64) -> io::Result<()> {
         Ok(fallocate(file, FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE, 0, len)?)
+    }
+
+    fn copy_acl(&self, old: &Path, new: &File) -> io::Result<()> {
+        const NAME: &str = "system.posix_acl_access";
+        // The kernel limits the value of an extended attribute to this size.
+        let mut acl = vec![0_u8; 64 << 10];
+        match getxattr(old, NAME, &mut acl[..]) {
+            Ok(len) => fsetxattr(new, NAME, &acl[..len], XattrFlags::empty())?,
+            Err(Errno::NODATA | Errno::OPNOTSUPP) => {
+                // The new file may have inherited the default ACL of its directory.
+                if fgetxattr(new, NAME, &mut acl[..]).is_ok() {
+                    fremovexattr(new, NAME)?;
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
     }
 
     fn file_system(&self, path: &Path) -> Option<String> {

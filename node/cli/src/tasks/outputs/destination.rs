@@ -271,7 +271,8 @@ impl Destination {
             }
         }
         let files = Vec::from_iter(files.iter().map(|(file, _)| *file));
-        staging.commit(&files, |file| self.save_local_file(staging, file, &mut replaceable))?;
+        let restricted = staging.commit(&files, |file| self.save_local_file(staging, file, &mut replaceable))?;
+        restricted.iter().for_each(|name| self.report.restricted.add(name));
         for (names, listed) in [
             (links, &mut self.report.links),
             (followed, &mut self.report.followed_links),

@@ -22,6 +22,8 @@ pub(super) struct FetchReport {
     pub(super) replaced: ListedNames,
     /// The backups that were made of replaced files.
     pub(super) backups: ListedNames,
+    /// The replaced files that have got fewer permissions, because their group or ACL could not be kept.
+    pub(super) restricted: ListedNames,
     /// The sent files that were missing locally, and have come back.
     pub(super) restored: ListedNames,
     /// The symbolic links to directories through which files were written.
@@ -46,7 +48,7 @@ pub(super) struct FetchReport {
 }
 
 /// The file names that one message reports: the number of distinct names, and the first few of them.
-#[derive(Default)]
+#[derive(Debug, Default)]
 pub(super) struct ListedNames {
     pub(super) count: u64,
     first: Vec<String>,
@@ -69,6 +71,9 @@ impl FetchReport {
             output.warning(&format!(
                 "returned files have replaced {count} whose content may exist nowhere else; it is saved as {names}"
             ));
+        }
+        if let Some(warning) = self.restricted.access_warning() {
+            output.warning(&warning);
         }
         if let Some((count, names)) = self.restored.summary("sent file") {
             output.note(format!("the results include {count} that this directory did not have any more: {names}"));
@@ -129,6 +134,12 @@ impl ListedNames {
             self.count += 1;
             self.first.extend((self.first.len() < SHOWN_MAX).then(|| format!("`{}`", shown(name))));
         }
+    }
+
+    /// Returns the warning that these files have lost their group or ACL, unless there are none.
+    pub(super) fn access_warning(&self) -> Option<String> {
+        let (count, names) = self.summary("replaced file")?;
+        Some(format!("cannot keep the group or the ACL of {count}, so other users may have lost access: {names}"))
     }
 
     /// Returns the number of names in words, and the first ones. Returns `None` if there are none.

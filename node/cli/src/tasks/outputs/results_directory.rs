@@ -12,18 +12,20 @@
 //! * A file that already has the expected content is neither fetched nor written again.
 
 use std::cell::{Cell, RefCell};
-use std::fs::{self, File, Permissions};
+use std::fs::{self, File, Metadata, Permissions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
 
 use api::diagnostic::{Code, Diagnostic};
+use platform::files::{PRIVATE, USUAL, copy_access};
 use sdk::handler::outputs::OutputStream;
 use sha2::{Digest as _, Sha256};
 use tempfile::NamedTempFile;
 use tokio::task::coop::consume_budget;
 
 use super::earlier_files::{EarlierFiles, Ending, ResultFileName};
+use super::fetch_report::ListedNames;
 use super::{CommandOutput, LOAD_MAX, OutputError, OutputFetcher, Sink, results_index};
 
 /// A directory for outputs.
@@ -32,6 +34,8 @@ pub(crate) struct ResultsDirectory {
     pub(crate) path: PathBuf,
     /// The files that were here before this run. Those that this run does not account for cause warnings.
     earlier: RefCell<EarlierFiles>,
+    /// The replaced files that have got fewer permissions, because their group or ACL could not be kept.
+    restricted: RefCell<ListedNames>,
     /// True if this run has added to the index.
     has_indexed: Cell<bool>,
 }
@@ -54,7 +58,12 @@ impl ResultsDirectory {
     }
 
     fn new(path: &Path, earlier: EarlierFiles) -> Self {
-        Self { path: path.to_owned(), earlier: RefCell::new(earlier), has_indexed: Cell::new(false) }
+        Self {
+            path: path.to_owned(),
+            earlier: RefCell::new(earlier),
+            restricted: RefCell::default(),
+            has_indexed: Cell::new(false),
+        }
     }
 
     /// Returns true if `N.out` is the whole stdout of this command.
@@ -74,7 +83,7 @@ impl ResultsDirectory {
         let (names, mut drafts) = (names_of(line, is_done, command), Vec::new());
         for &name in &names {
             if !self.is_up_to_date(name, command).await.unwrap_or(false) {
-                drafts.push((name, self.fetch(outputs, command, name.stream()).await?));
+                drafts.push((name, self.fetch(outputs, command, name).await?));
             }
         }
         let saved = self.replace(line, &names, drafts).and_then(|()| results_index::add(&self.path, names[0], input));
@@ -122,7 +131,9 @@ impl ResultsDirectory {
 
     /// Returns warnings about the files of other runs, after a run that has saved all its lines from `first_line` on.
     pub(crate) fn warnings(&self, first_line: u64) -> Vec<String> {
-        self.earlier.borrow().warnings(&self.path, first_line)
+        let mut warnings = self.earlier.borrow().warnings(&self.path, first_line);
+        warnings.extend(self.restricted.borrow().access_warning());
+        warnings
     }
 
     /// Returns true if a file has exactly the command's stdout or stderr, according to its name. The task's result
@@ -140,15 +151,16 @@ impl ResultsDirectory {
         }
     }
 
-    /// Copies a stream into a temporary file (a draft).
+    /// Copies the content of a file into a temporary file (a draft).
     async fn fetch(
         &self,
         outputs: &OutputFetcher,
         command: &CommandOutput,
-        stream: OutputStream,
+        name: ResultFileName,
     ) -> Result<NamedTempFile, OutputError> {
         let failed = |error: io::Error| unwritable(&self.path, &error);
-        let mut draft = self.draft().map_err(failed).map_err(OutputError::Other)?;
+        let (path, stream) = (self.path_of(name), name.stream());
+        let mut draft = self.draft(&path).map_err(failed).map_err(OutputError::Other)?;
         let sink: Sink<'_> = &mut |bytes| draft.write_all(bytes).map_err(failed);
         match stream {
             OutputStream::Stdout | OutputStream::Returned => outputs.copy_to_draft(command, stream, sink).await?,
@@ -181,9 +193,18 @@ impl ResultsDirectory {
         Ok(())
     }
 
-    /// Creates a hidden file whose mode follows the umask, like one that a shell creates.
-    fn draft(&self) -> io::Result<NamedTempFile> {
-        tempfile::Builder::new().prefix(".tenure-").permissions(Permissions::from_mode(0o666)).tempfile_in(&self.path)
+    /// Creates a hidden file that will become `target`. As with a redirection in a shell, an existing file keeps its
+    /// permissions, and those of a new file follow the umask.
+    fn draft(&self, target: &Path) -> io::Result<NamedTempFile> {
+        let old = fs::symlink_metadata(target).ok().filter(Metadata::is_file);
+        let permissions = Permissions::from_mode(if old.is_some() { PRIVATE } else { USUAL });
+        let draft = tempfile::Builder::new().prefix(".tenure-").permissions(permissions).tempfile_in(&self.path)?;
+        if let Some(old) = old
+            && !copy_access(target, &old, draft.as_file(), old.permissions().mode() & 0o777)?
+        {
+            self.restricted.borrow_mut().add(target);
+        }
+        Ok(draft)
     }
 
     fn path_of(&self, name: ResultFileName) -> PathBuf {
@@ -195,7 +216,9 @@ impl Drop for ResultsDirectory {
     fn drop(&mut self) {
         if self.has_indexed.get() {
             // An index that is not sorted is still complete.
-            let _ = self.draft().and_then(|draft| results_index::sort(&self.path, draft));
+            let _ = self
+                .draft(&self.path.join(results_index::NAME))
+                .and_then(|draft| results_index::sort(&self.path, draft));
         }
     }
 }

@@ -9,10 +9,10 @@
 
 use std::fs::{self, OpenOptions};
 use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, fchown};
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
-use platform::files::{Draft, PRIVATE, USUAL, directory_of};
+use platform::files::{Draft, PRIVATE, USUAL, copy_access, directory_of};
 use protocol::Fence;
 
 use super::Error;
@@ -62,9 +62,9 @@ impl File {
 
     /// Replaces the content of the file durably. Readers see the old content or the new one, never a part.
     ///
-    /// The mode of the file stays the same. Its owner and group also stay the same if this process may set them. Other
-    /// attributes are not kept. After a crash, the new content may remain in a file of the same directory whose name
-    /// begins with `.tenure-new-`.
+    /// The mode of the file stays the same. Its owner, its group and, on Linux, its ACL also stay the same if this
+    /// process may set them. Other attributes are not kept. After a crash, the new content may remain in a file of the
+    /// same directory whose name begins with `.tenure-new-`.
     ///
     /// # Errors
     ///
@@ -167,25 +167,18 @@ impl File {
     }
 }
 
-/// Gives the new file the mode of the file that it replaces, and its owner and group if that is allowed.
-fn copy_permissions(new: &fs::File, old: &Path) -> io::Result<()> {
-    let old = match fs::metadata(old) {
+/// Gives the new file the mode of the file that it replaces, and its owner, group and ACL if that is allowed.
+fn copy_permissions(new: &fs::File, path: &Path) -> io::Result<()> {
+    let old = match fs::metadata(path) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         other => other?,
     };
-    let mine = new.metadata()?;
-    let has_owner = old.uid() == mine.uid() || fchown(new, Some(old.uid()), None).is_ok();
-    let has_group = old.gid() == mine.gid() || fchown(new, None, Some(old.gid())).is_ok();
-    // Without the same owner or group, the setuid and setgid bits are removed.
-    let mode = if has_owner && has_group { old.mode() } else { old.mode() & 0o777 };
-    // Another group gets only the permissions of all other users: their bits (0o007) replace the group's (0o070).
-    let mode = if has_group { mode } else { mode & !0o070 | (mode & 0o007) << 3 };
-    new.set_permissions(fs::Permissions::from_mode(mode & 0o7777))
+    copy_access(path, &old, new, old.mode() & 0o7777).map(drop)
 }
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::symlink;
+    use std::os::unix::fs::{PermissionsExt as _, symlink};
 
     use super::*;
 

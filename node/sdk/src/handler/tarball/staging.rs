@@ -22,7 +22,7 @@ use std::os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use platform::files::sync_directory;
+use platform::files::{copy_access, sync_directory};
 use serde::{Deserialize, Serialize};
 use tempfile::TempDir;
 
@@ -187,6 +187,8 @@ impl Staging {
     /// `before_rename` is called immediately before each attempt to give a file its name, so that the caller can save a
     /// local file that has just been edited.
     ///
+    /// Returns the names of the files that have got fewer permissions, because their group or ACL could not be kept.
+    ///
     /// # Errors
     ///
     /// If a name leads outside the directory, or cannot be written. No file is replaced then, unless the error comes
@@ -195,8 +197,8 @@ impl Staging {
         &self,
         files: &[&StagedFile],
         mut before_rename: impl FnMut(&StagedFile) -> io::Result<()>,
-    ) -> io::Result<()> {
-        let new_times = self.new_times();
+    ) -> io::Result<BTreeSet<PathBuf>> {
+        let (new_times, mut restricted) = (self.new_times(), BTreeSet::new());
         // Fetching some files again must not make a directory look newly built.
         let times = self.directory_times(&new_times, files.len() == self.files.len());
         let parents = files.iter().filter_map(|file| file.name.parent());
@@ -212,10 +214,11 @@ impl Staging {
                 // Some shared file systems refuse this. The content matters more.
                 let _ = set_modified(&file.draft, new_times.local_time(note).unwrap_or(note.modified_ns));
             }
-            file.adapt_to(&self.root.join(&file.name)).map_err(with_path(&file.name))?;
+            file.adapt_to(&self.root.join(&file.name), &mut restricted).map_err(with_path(&file.name))?;
         }
         for &file in files {
-            file.move_to(&self.root.join(&file.name), || before_rename(file)).map_err(with_path(&file.name))?;
+            file.move_to(&self.root.join(&file.name), &mut restricted, || before_rename(file))
+                .map_err(with_path(&file.name))?;
         }
         let root = self.root.canonicalize()?;
         for (path, time) in times {
@@ -224,7 +227,7 @@ impl Staging {
                 let _ = set_modified(&path, time);
             }
         }
-        Ok(())
+        Ok(restricted)
     }
 
     /// Makes the names of the files durable, on file systems that can sync a directory.
@@ -289,8 +292,8 @@ impl StagedFile {
         self.note.map_or(SentVersion::Unknown, |note| note.sent.map_or(SentVersion::NotSent, SentVersion::Content))
     }
 
-    /// Gives the draft the permissions of the file that it replaces, and the group that its directory hands down.
-    fn adapt_to(&self, destination: &Path) -> io::Result<()> {
+    /// Gives the draft the permissions of the file that it replaces, or else the group that its directory hands down.
+    fn adapt_to(&self, destination: &Path, restricted: &mut BTreeSet<PathBuf>) -> io::Result<()> {
         if let Some(Ok(parent)) = destination.parent().map(fs::metadata)
             && parent.mode() & SETGID != 0
         {
@@ -299,9 +302,23 @@ impl StagedFile {
         }
         match fs::symlink_metadata(destination) {
             Ok(old) if old.is_dir() => Err(ErrorKind::IsADirectory.into()),
-            Ok(old) if old.is_file() => fs::set_permissions(&self.draft, Permissions::from_mode(self.mode_after(&old))),
+            Ok(old) if old.is_file() => self.take_access(&File::open(&self.draft)?, destination, &old, restricted),
             _ => Ok(()),
         }
+    }
+
+    /// Gives `new` the permissions of the replaced file. Adds the name to `restricted` if they had to be reduced.
+    fn take_access(
+        &self,
+        new: &File,
+        destination: &Path,
+        old: &Metadata,
+        restricted: &mut BTreeSet<PathBuf>,
+    ) -> io::Result<()> {
+        if !copy_access(destination, old, new, self.mode_after(old))? {
+            restricted.insert(self.name.clone());
+        }
+        Ok(())
     }
 
     /// Returns the permissions of a replaced file, with the changes that the command has made to them.
@@ -313,7 +330,12 @@ impl StagedFile {
         (old | execute | OWNER_WRITE) & self.mode
     }
 
-    fn move_to(&self, destination: &Path, mut before_rename: impl FnMut() -> io::Result<()>) -> io::Result<()> {
+    fn move_to(
+        &self,
+        destination: &Path,
+        restricted: &mut BTreeSet<PathBuf>,
+        mut before_rename: impl FnMut() -> io::Result<()>,
+    ) -> io::Result<()> {
         before_rename()?;
         match (fs::rename(&self.draft, destination), destination.parent()) {
             (Err(error), Some(parent)) if error.kind() == ErrorKind::CrossesDevices => {
@@ -321,7 +343,10 @@ impl StagedFile {
                 let mut draft = File::open(&self.draft)?;
                 io::copy(&mut draft, copy.as_file_mut())?;
                 let found = draft.metadata()?;
-                copy.as_file().set_permissions(found.permissions())?;
+                match fs::symlink_metadata(destination) {
+                    Ok(old) if old.is_file() => self.take_access(copy.as_file(), destination, &old, restricted)?,
+                    _ => copy.as_file().set_permissions(found.permissions())?,
+                }
                 let _ = copy.as_file().set_modified(found.modified()?);
                 copy.as_file().sync_data()?;
                 before_rename()?;

@@ -42,7 +42,7 @@ fn unpack(archives: &[&[u8]], root: &Path) -> io::Result<Arc<Unpacked>> {
 /// Unpacks an archive as a client does.
 fn deliver(archive: impl Read, root: &Path) -> io::Result<()> {
     let staging = Staging::fill(archive, root)?;
-    staging.commit(&Vec::from_iter(staging.files()), |_| Ok(()))
+    staging.commit(&Vec::from_iter(staging.files()), |_| Ok(())).map(drop)
 }
 
 fn time_of(root: &Path, name: &str) -> u64 {
