@@ -71,10 +71,13 @@ impl State {
     }
 
     /// Returns the cluster version with which a successor begins. It may be higher than the present one, to keep out
-    /// older builds, which do not know the marks and would start the work that is in doubt.
+    /// older builds. They would accept the fencing token of an inherited grant in a transaction, or start the work that
+    /// is in doubt because they do not know the marks.
     #[must_use]
     pub fn successor_version(&self) -> Version {
-        if self.tasks.may_take_steps() {
+        if self.rights.has_grants() {
+            self.version.max(Version::V11)
+        } else if self.tasks.may_take_steps() {
             self.version.max(Version::V9)
         } else if self.in_doubt() == InDoubt::default() {
             self.version
@@ -114,7 +117,7 @@ impl State {
         self.next_expiry = self.upcoming();
     }
 
-    /// Raises the cluster version as far as the marks need, and marks the tasks and schedules that are in doubt.
+    /// Raises the cluster version to that of the successor, and marks the tasks and schedules that are in doubt.
     fn mark_work_in_doubt(&mut self) {
         let version = self.successor_version();
         if self.tasks.may_take_steps() {

@@ -145,6 +145,37 @@ fn a_later_token_needs_version_11_and_is_not_held_after_a_restoration() {
 }
 
 #[test]
+fn a_grant_from_an_older_version_is_not_held_after_a_restoration() {
+    let takes: [fn(&mut World) -> Fence; 2] = [
+        |world| {
+            world.join_set(&regions(), 1, 0);
+            look(world).grants().map(|(_, grant)| grant.fence).next().expect("the only member has the shard")
+        },
+        |world| {
+            let (right, session) = (regions().right(), world.register(Duration::from_secs(60)));
+            let claim = Claim { right, session, mode: Mode::Member, value: Bytes::new(), wait: false };
+            let claimed = Claimed::try_from(world.client(Operation::Right(RightOperation::Claim(claim)))).unwrap();
+            claimed.fence.expect("a group admits every member")
+        },
+    ];
+    for take in takes {
+        let mut world = World::new();
+        (2..=Version::V10.0).for_each(|next| drop(world.apply(Command::Raise { version: Version(next) })));
+        assert_eq!(world.state.successor_version(), Version::V10, "without a grant, older nodes can join");
+        let fence = take(&mut world);
+        assert!(is_held(&mut world, fence));
+        assert_eq!(world.state.successor_version(), Version::V11);
+
+        world.state.succeed(NodeId(1), |last| last + LEAP);
+        world.replace_client();
+        assert_eq!(world.state.version(), Version::V11);
+        assert!(world.state.is_held(&regions().right(), fence), "others wait until the holder has certainly stopped");
+        assert!(!is_held(&mut world, fence));
+        world.assert_restorable();
+    }
+}
+
+#[test]
 fn only_the_newest_code_holds_shards_while_it_runs() {
     let mut world = World::new();
     let [_, newer, _] = [1, 2, 1].map(|version| world.join_set(&regions(), 4, version));
