@@ -75,17 +75,37 @@ fn a_command_restarts_until_it_cannot_start() {
     let cluster = TestCluster::of_any_size();
     let runs = cluster.ledger("runs");
     let (record, path) = (runs.append("$TENURE_SHARD/$TENURE_SHARDS $TENURE_FENCE $(cat)"), runs.path().display());
-    let script = format!("{record}; case $(grep -c . '{path}') in 1) exit 0;; 2) exit 75;; esac; /no/such/program");
-    let ended = ask(&cluster, &["shards", NAME, "--count=1", "--", "sh", "-c", &script]);
-    for said in ["code 0; it starts again in 100ms", "code 75; it starts again in 200ms", "cannot start `sh`"] {
+    // The fifth run removes the program. The two runs before it end with the codes of a program that cannot start.
+    let program = cluster.processes.folder().join("sh");
+    std::os::unix::fs::symlink("/bin/sh", &program).expect("the folder is there");
+    let program = program.to_str().expect("the path is text");
+    let ends = format!("1) exit 0;; 2) exit 75;; 3) /no/such/program;; 4) exit 126;; 5) rm '{program}';;");
+    let script = format!("{record}; case $(grep -c . '{path}') in {ends} esac");
+    let ended = ask(&cluster, &["shards", NAME, "--count=1", "--", program, "-c", &script]);
+    let restarts = ["code 0; it starts again in 100ms", "code 75; it starts again in 200ms", "code 127; it starts"];
+    for said in restarts.into_iter().chain(["code 126; it starts", "cannot start `"]) {
         assert!(err(&ended).contains(said), "{}", err(&ended));
     }
     let runs = runs.lines();
-    assert!(runs[0].starts_with("0/1 ") && runs == [runs[0].as_str(); 3], "the grant stays: {runs:?}");
+    assert!(runs[0].starts_with("0/1 ") && runs == [runs[0].as_str(); 5], "the grant stays: {runs:?}");
     for args in [&["--count=2", "--", "/no/such/program"][..], &["--count=2"], &["--", "true"]] {
         assert_eq!(ask(&cluster, &[&["shards", NAME], args].concat()).status.code(), Some(2), "{args:?}");
     }
     assert_eq!(ask(&cluster, &["shards", NAME]).status.code(), Some(5), "no member is left");
+}
+
+#[test]
+fn sighup_ends_a_member_with_a_note() {
+    let cluster = TestCluster::of_any_size();
+    let (started, said) = (cluster.ledger("started"), cluster.ledger("said"));
+    let script = format!("{}; exec sleep 600", started.append("started"));
+    let file = File::create(said.path()).expect("the folder is there");
+    let mut command = shards(&cluster, &["--count=1", "--", "sh", "-c", &script]);
+    let mut member = Running(command.stderr(file).spawn().expect("it starts"));
+    cluster.until("the command runs", || !started.lines().is_empty());
+    member.signal(Signal::SIGHUP);
+    assert_eq!(member.code(), Some(0));
+    assert!(said.lines().iter().any(|line| line.contains("received SIGHUP")), "{:?}", said.lines());
 }
 
 /// A set whose commands lock a file for their shard. A child that ignores SIGTERM keeps the lock until it is killed.

@@ -38,7 +38,8 @@
 //! nothing kills the command if both processes are killed simultaneously.
 //!
 //! The guardian and its parent talk over a Unix socket. The parent sends each expiry as eight bytes. The guardian sends
-//! the process id of the command, and later the byte `STOPPED` if it stops the command.
+//! the process id of the command, and later the byte `STOPPED` if it stops the command. For the command of a shard, it
+//! sends the byte `NOT_STARTED` if the program could not be executed.
 
 use std::ffi::{OsStr, OsString};
 use std::fs::{File, Permissions};
@@ -193,8 +194,19 @@ impl GuardedCommand {
 
     /// Returns true, once, if the guardian has stopped the command because its lock was about to expire.
     pub(crate) fn was_stopped(&mut self) -> bool {
+        self.receive() == Some(STOPPED)
+    }
+
+    /// Returns true, once, if the command of a shard has ended because its program could not be executed. The exit code
+    /// cannot tell, because a script also ends with 126 or 127 if it fails to execute another program.
+    pub(crate) fn has_failed_to_start(&mut self) -> bool {
+        self.receive() == Some(NOT_STARTED)
+    }
+
+    /// Returns the next byte that the guardian has sent, without waiting for one.
+    fn receive(&mut self) -> Option<u8> {
         let mut message = [0];
-        self.link.as_mut().is_some_and(|link| link.read(&mut message).is_ok()) && message == [STOPPED]
+        (self.link.as_mut()?.read(&mut message).ok()? == 1).then_some(message[0])
     }
 
     /// Returns the process group of the command.
@@ -304,12 +316,17 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
         return Ok(Exit::LOST);
     }
     args.files.into_iter().for_each(platform::lower_open_files);
+    // The command of a shard has no stdin, which is therefore free for a pipe that reports a failed start.
+    let (failure, report) = args.keep_stdin.then(std::io::pipe).transpose().map_err(failed)?.unzip();
+    let mut to_parent = link.try_clone().map_err(failed)?;
     // The hidden verb of `parent` runs the command so that it is killed if the guardian dies.
     let started = Command::new(platform::system().own_program().map_err(failed)?)
         .arg0("tenure")
-        .args([parent::VERB, &getpid().to_string(), "--"])
+        .args([parent::VERB, &getpid().to_string()])
+        .args(args.keep_stdin.then_some("--report-failure"))
+        .arg("--")
         .args(&args.command)
-        .stdin(if args.keep_stdin { Stdio::null() } else { Stdio::inherit() })
+        .stdin(report.map_or_else(Stdio::inherit, Stdio::from))
         .process_group(0)
         .spawn()
         .map_err(failed)?;
@@ -324,6 +341,10 @@ pub fn run(args: &Args) -> Result<Exit, Diagnostic> {
         std::process::exit(Exit::LOST.0.into());
     });
     let code = wait_for_exit_code(command);
+    // This read does not block, because only the process that has just ended had the other end of the pipe.
+    if failure.is_some_and(|mut failure| failure.read_exact(&mut [0]).is_ok()) {
+        let _ = to_parent.write_all(&[NOT_STARTED]); // The parent may have ended.
+    }
     end_leftovers(descendants, code, args, has_terminal);
     Ok(if is_stopping.load(Ordering::SeqCst) { Exit::LOST } else { Exit(code) })
 }
@@ -443,6 +464,9 @@ const SHELLS: &[&str] = &["sh", "ash", "bash", "busybox", "csh", "dash", "fish",
 
 /// The byte with which a guardian tells its parent that it stops the command.
 const STOPPED: u8 = 1;
+
+/// The byte with which a guardian tells its parent that the program could not be executed.
+const NOT_STARTED: u8 = 2;
 
 /// Time limit for the start of a guardian.
 const START_TIMEOUT: Duration = Duration::from_secs(10);

@@ -12,8 +12,11 @@
 //! The kernel sends the signal when the *thread* that started the child ends. Start children from a thread that lives
 //! long. Other systems have no such signal. There, a separate process that watches the parent ends the child.
 
+use std::fs::File;
+use std::io::Write as _;
+use std::os::fd::AsFd as _;
 use std::os::unix::process::CommandExt as _;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use api::diagnostic::{Code, Diagnostic};
 use api::escaping;
@@ -34,6 +37,9 @@ pub struct Args {
     /// Run the command in a Unix session of its own
     #[arg(long)]
     detach: bool,
+    /// Write a byte to stdin, the writing end of a pipe, if the command cannot start. The command gets no stdin
+    #[arg(long)]
+    report_failure: bool,
     /// The command
     #[arg(last = true, required = true)]
     command: Vec<std::ffi::OsString>,
@@ -63,9 +69,21 @@ pub fn run(args: Args) -> Result<Exit, Diagnostic> {
     }
     args.files.into_iter().for_each(platform::lower_open_files);
     let (program, rest) = args.command.split_first().expect("clap asks for at least one word");
+    let mut command = Command::new(program);
+    let mut report = None;
+    if args.report_failure {
+        // A successful `exec` closes this copy, so the command cannot write to the pipe.
+        let pipe = std::io::stdin().as_fd().try_clone_to_owned();
+        let pipe = pipe.map_err(|error| Diagnostic::new(Code::Internal, format!("cannot copy a pipe: {error}")))?;
+        report = Some(File::from(pipe));
+        command.stdin(Stdio::null());
+    }
     // `exec` returns only if the command cannot be started. The request for the signal stays valid in the new
     // program.
-    let error = Command::new(program).args(rest).exec();
+    let error = command.args(rest).exec();
+    if let Some(mut report) = report {
+        let _ = report.write_all(&[1]); // The parent may have ended.
+    }
     eprintln!("{}: {error}", escaping::line(&program.to_string_lossy()));
     // These are the codes of a shell for a command that is not found, and for one that cannot be executed.
     Ok(Exit(if error.kind() == std::io::ErrorKind::NotFound { 127 } else { 126 }))

@@ -137,7 +137,10 @@ impl<'a> ShardHolder<'a> {
     fn on_signal(&mut self, signal: Signal) {
         match signal {
             Signal::SIGUSR1 | Signal::SIGUSR2 | Signal::SIGWINCH => self.runner.pass_on(signal),
-            _ if self.order == RunnerCommand::Run => self.order = RunnerCommand::Stop,
+            _ if self.order == RunnerCommand::Run => {
+                self.runner.output.note(format!("received {signal}; stopping the commands and leaving the set"));
+                self.order = RunnerCommand::Stop;
+            }
             // A terminal that closes may send SIGHUP twice, which is no request to kill.
             Signal::SIGHUP => {}
             _ => {

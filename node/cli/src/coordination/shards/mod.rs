@@ -74,5 +74,6 @@ Each command receives the environment variables TENURE_SHARD (counted from 0), T
 fencing token) and TENURE_SESSION. It has no stdin. A shard moves to another client only after its command has exited. \
 A command that exits on its own is restarted after a delay.
 
-Ctrl-C or SIGTERM stops the commands, releases their shards and exits with 0. A second signal kills the commands. \
-The exit code is 75 if the session is lost, and 2 if the command cannot start.";
+Ctrl-C, SIGTERM, SIGHUP or SIGQUIT stops the commands, releases their shards and exits with 0. A second signal, other \
+than SIGHUP, kills the commands. Only SIGUSR1, SIGUSR2 and SIGWINCH are forwarded to the commands. \
+The exit code is 75 if the session is lost, and 2 if the command's program does not exist or cannot be executed.";

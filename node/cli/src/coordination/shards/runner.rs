@@ -32,7 +32,7 @@ pub(super) struct ShardRunner<'a> {
     command: &'a [OsString],
     count: u32,
     grace: Duration,
-    output: &'a Output,
+    pub(super) output: &'a Output,
     /// The process that the local node watches in place of all guardians.
     sentinel: Sentinel,
     /// Limits the number of commands that start concurrently.
@@ -86,13 +86,13 @@ impl<'a> ShardRunner<'a> {
         let note = |text: &str| self.output.note(format!("shard {shard}: {text}"));
         note(&format!("granted with fencing token {fence}"));
         let (environment, mut pause) = (self.environment(shard, fence), Duration::ZERO);
-        while let Some(guarded) = self.start(&environment, &mut orders).await? {
+        while let Some(mut guarded) = self.start(&environment, &mut orders).await? {
             let began = Instant::now();
-            let code = self.supervise(guarded, &mut orders).await?;
+            let code = self.supervise(&mut guarded, &mut orders).await?;
             if *orders.borrow() != RunnerCommand::Run {
                 break;
             }
-            self.check_restart(code, began.elapsed())?;
+            self.check_restart(&mut guarded)?;
             pause = next_pause(pause, began.elapsed());
             note(&format!("the command ended with exit code {code}; it starts again in {pause:?}"));
             let _ = timeout(pause, wait_for_order(&mut orders, RunnerCommand::Stop)).await;
@@ -128,7 +128,7 @@ impl<'a> ShardRunner<'a> {
     }
 
     /// Passes renewals, signals and orders on to a command until it has ended. Returns its exit code.
-    async fn supervise(&self, mut guarded: GuardedCommand, orders: &mut RunnerCommands) -> Result<u8, Diagnostic> {
+    async fn supervise(&self, guarded: &mut GuardedCommand, orders: &mut RunnerCommands) -> Result<u8, Diagnostic> {
         // `until` is the time at which the session expires. The guardian needs each new value.
         let (mut until, mut signals) = (self.session.until(), self.signals.subscribe());
         // The session may have been renewed during the start.
@@ -157,12 +157,12 @@ impl<'a> ShardRunner<'a> {
     }
 
     /// Returns an error if a command that has ended without an order must not start again.
-    fn check_restart(&self, code: u8, lifetime: Duration) -> Result<(), Diagnostic> {
+    fn check_restart(&self, guarded: &mut GuardedCommand) -> Result<(), Diagnostic> {
         if self.session.ends_within(self.grace) {
             return Err(self.lost(self.session.end_reason()));
         }
-        if CANNOT_START.contains(&code) && lifetime < STABLE_AFTER {
-            let why = format!("cannot start `{}`: exit code {code}", self.command[0].display());
+        if guarded.has_failed_to_start() {
+            let why = format!("cannot start `{}`", self.command[0].display());
             return Err(Diagnostic::new(Code::Usage, why).hint("check that the program exists and is executable"));
         }
         Ok(())
@@ -178,9 +178,6 @@ async fn wait_for_order(orders: &mut RunnerCommands, least: RunnerCommand) {
 fn next_pause(last: Duration, lifetime: Duration) -> Duration {
     if lifetime >= STABLE_AFTER { BACKOFF.first } else { BACKOFF.after(last) }
 }
-
-/// The exit codes with which the guardian and shells report a program that is not executable or does not exist.
-const CANNOT_START: [u8; 2] = [126, 127];
 
 /// Time after which a command counts as running stably, so that its restart delay is reset.
 const STABLE_AFTER: Duration = Duration::from_secs(10);
