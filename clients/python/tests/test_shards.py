@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import multiprocessing
 import time
+from concurrent.futures import ThreadPoolExecutor
 from itertools import islice
 from unittest import mock
 
@@ -87,6 +89,54 @@ class Shards(RealCluster):
             assert any(sum(holder.value == "b" for holder in now.values()) == 2048 for now in large.watch(timeout=60))
         # The check value of CRC-32C.
         assert self.client.shards("a", 4093).shard_of("123456789") == 0xE3069283 % 4093
+
+    def test_an_exception_gives_up_a_forgotten_shard_and_waits_for_one_in_its_block(self) -> None:
+        shards = self.client.shards("forgotten", 2)
+        member = shards.join(ttl=60)
+        member.session._ttl = 0.01  # This shortens the wait, but not the session.
+        forgotten, saving = islice(member, 2)
+
+        def fail() -> None:
+            with member:
+                raise ZeroDivisionError
+
+        with ThreadPoolExecutor() as pool, self.assertLogs("tenure") as logs:
+            with saving:
+                failed = pool.submit(fail)
+                self.until(lambda: logs.output)
+                assert self.client.kv.txn(when=[tenure.txn.held(saving)]) and not failed.done()
+            assert isinstance(failed.exception(60), ZeroDivisionError)
+        assert "[0, 1]" in logs.output[0] and "ZeroDivisionError" in logs.output[0]
+        # Other code may still use the shard, so it moves only when the session has expired.
+        assert forgotten.wait_lost(0) and member.session.valid_for == 0 and forgotten.number in shards.holders()
+
+    def test_an_exception_ends_an_async_block_with_a_forgotten_shard(self) -> None:
+        member = self.client.shards("forgotten-async", 1).join(ttl=60)
+        member.session._ttl = 0.01
+
+        async def fail() -> None:
+            async with tenure.AsyncShardMembership(member) as wrapped:
+                async for _ in wrapped:
+                    raise ZeroDivisionError
+
+        with self.assertLogs("tenure"), self.assertRaises(ZeroDivisionError):
+            asyncio.run(asyncio.wait_for(fail(), 60))
+
+    def test_a_long_leave_warns_and_keeps_waiting(self) -> None:
+        member = self.client.shards("slow", 1).join(ttl=60)
+        member.session._ttl = 0.01
+        with ThreadPoolExecutor() as pool, self.assertLogs("tenure") as logs, member.next(60) as shard:
+            left = pool.submit(member.leave)
+            self.until(lambda: logs.output)
+            assert shard.valid_for > 0 and not left.done()
+        assert left.result()
+
+    def test_the_blocking_run_refuses_a_coroutine(self) -> None:
+        async def work(_: tenure.Shard) -> None:
+            pass
+
+        with self.client.shards("coroutine", 1).join(ttl=60) as member:
+            self.assertRaisesRegex(TypeError, "AsyncClient", member.run, work)
 
     def test_a_loss_is_final_and_a_child_neither_ends_nor_trusts_a_shard(self) -> None:
         shards = self.client.shards("regions", 2)

@@ -67,8 +67,9 @@ class Session:
         self.id: str = opened["session"]
         #: The end of the lease.
         self._until = reply.sent_at + opened["valid_for_ms"] / 1000
-        # The cluster may have shortened the time to live.
-        self._renewal_interval = min(millis(ttl), opened["valid_for_ms"]) / 1000 / 4
+        #: The time to live in seconds, which the cluster may have shortened.
+        self._ttl: float = min(millis(ttl), opened["valid_for_ms"]) / 1000
+        self._renewal_interval = self._ttl / 4
         # If a slow commit has used up much of the first lease, renew immediately. That is fast: it needs no disk.
         if now() - reply.sent_at > self._renewal_interval:
             with suppress(TenureError):

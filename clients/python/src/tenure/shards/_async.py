@@ -142,6 +142,7 @@ class AsyncShard:
         self._right, self._session = shard._right, shard._session
 
     async def __aenter__(self) -> Self:
+        self._shard.__enter__()
         return self
 
     async def __aexit__(self, *error: Any) -> None:

@@ -10,13 +10,16 @@ the first stage. ``session._is_own()`` is false in a forked child, which must no
 
 Invariants:
 
-* A shard that the application has taken is released only by the application. Until then the session is not closed.
+* A shard that the application has taken is released only by the application. Until then the session is not closed,
+  but after an exception it may be left to expire.
 * A shard that is revoked before the application has taken it is released immediately.
 * A loss is final, even if a late renewal has kept the session.
 """
 
 from __future__ import annotations
 
+import inspect
+import logging
 import math
 import threading
 import time
@@ -41,6 +44,9 @@ class ShardMembership:
     Leaving its ``with`` block calls :meth:`leave`, and raises :class:`Lost` if there was a loss that :meth:`next` has
     not reported. A membership belongs to the process that joined. A forked child process can neither end it nor rely on
     it.
+
+    If an exception ends the block, a shard may have reached no code that releases it. Shards that are not in their own
+    ``with`` block therefore have one TTL to be released. After that they are lost, and the exception propagates.
     """
 
     def __init__(
@@ -83,8 +89,11 @@ class ShardMembership:
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        if kind is not None:
+            self._leave_after(kind)
+            return
         self.leave()
-        if kind is None and not self._knows_of_loss and self.session._is_own():
+        if not self._knows_of_loss and self.session._is_own():
             self._check()
 
     def __iter__(self) -> Iterator[Shard]:
@@ -123,7 +132,9 @@ class ShardMembership:
 
         def hold(shard: Shard) -> None:
             try:
-                work(shard)
+                if inspect.iscoroutine(result := work(shard)):
+                    result.close()
+                    raise TypeError("`run` cannot await a coroutine; pass a plain function, or use `AsyncClient`")
             except BaseException as error:
                 errors.append(error)
                 self.leave(timeout=0)  # Revoke the other shards, without waiting for them.
@@ -153,10 +164,14 @@ class ShardMembership:
         """Revoke all shards, and wait until they are released or lost.
 
         Returns false if a shard is still held after ``timeout`` seconds. In that case, the member leaves the set when
-        it releases its last shard.
+        it releases its last shard. Without ``timeout``, a warning is logged if the wait exceeds the session's TTL.
         """
         if not self.session._is_own():
             return True
+        if timeout is None:
+            if self.leave(self.session._ttl):
+                return True
+            self._warn_of_unreleased("leaving the set waits for them")
         with self._changed:
             self._valid_for()  # The leave must not hide an earlier loss.
             self._is_leaving = True
@@ -168,6 +183,21 @@ class ShardMembership:
                 return False
         self._close()
         return True
+
+    def _leave_after(self, kind: type[BaseException]) -> None:
+        """Leave because of an exception. Only a shard in its ``with`` block is sure to be released, however late."""
+        if self.leave(self.session._ttl):
+            return
+        self._warn_of_unreleased(f"after {kind.__name__}, those that are not in a `with` block are left to expire")
+        with self._changed:
+            self._wait(lambda: not any(shard._is_in_block for shard in self._taken.values()))
+        self._close()
+
+    def _warn_of_unreleased(self, consequence: str) -> None:
+        with self._changed:
+            numbers = sorted(shard.number for shard in self._taken.values())
+        text = "the shards %s of %r are revoked, but have not been released; %s"
+        logging.getLogger("tenure").warning(text, numbers, self._right.removeprefix("group "), consequence)
 
     # ---- the state ----
 

@@ -35,11 +35,14 @@ class Shard:
         self._ended = Flag()
         #: True if the application has learned that the shard is lost, or has released it.
         self._knows_of_end = False
+        #: True if the application has entered the ``with`` block, whose end releases the shard.
+        self._is_in_block = False
 
     def __repr__(self) -> str:
         return f"Shard(number={self.number}, fence={self.fence})"
 
     def __enter__(self) -> Self:
+        self._is_in_block = True
         return self
 
     def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
