@@ -6,7 +6,10 @@ use std::process::Output;
 
 use api::client::{Cluster, Request};
 use api::types::{ErasedTasks, NewTask};
+use axum::http::{StatusCode, Uri};
+use axum::{Json, Router};
 use serde_json::json;
+use tokio::net::TcpListener;
 
 use crate::command_line::{ask, err, out};
 use crate::support::{BINARY, TIMEOUT, TestCluster, command, shell, tenure};
@@ -62,6 +65,32 @@ fn job_erase_spares_a_running_job_and_names_the_gaps() {
         assert!(!refused.status.success() && err(&refused).contains(reason), "{}", err(&refused));
     }
     assert_eq!(result(&ask(&cluster, &["job", "erase", "--force", "export"])), (Some(0), "erased tasks: 1".into()));
+    for verb in ["erase", "get", "cancel", "replay"] {
+        let unknown = ask(&cluster, &["task", verb, "order-17"]);
+        assert!(unknown.status.code() == Some(5) && err(&unknown).contains("has a gap"), "{verb}: {}", err(&unknown));
+    }
+}
+
+/// After a restore, only the archive has the key of a task whose default `keep` has ended. That takes an hour, so a
+/// mock responds as such a node does.
+#[test]
+fn a_key_is_erased_although_its_lookup_finds_nothing() {
+    let respond = async |uri: Uri, body: String| match uri.path() {
+        "/v1/tasks:find" | "/v1/tasks:history" => (StatusCode::OK, Json(json!({ "schema": "tenure/v1" }))),
+        "/v1/tasks:erase" => {
+            (StatusCode::OK, Json(json!({ "schema": "tenure/v1", "count": u8::from(body.contains("archived")) })))
+        }
+        _ => (StatusCode::NOT_FOUND, Json(json!({ "type": "about:blank#not-found", "code": "not-found" }))),
+    };
+    let (runtime, context) = (tokio::runtime::Runtime::new().unwrap(), tempfile::tempdir().unwrap());
+    let listener = runtime.block_on(TcpListener::bind("127.0.0.1:0")).unwrap();
+    let node = format!("--node={}", listener.local_addr().unwrap());
+    runtime.spawn(async move { axum::serve(listener, Router::new().fallback(respond)).await });
+
+    let erase = |keys: &[&str]| result(&tenure(&[&[node.as_str(), "task", "erase"], keys].concat(), context.path()));
+    assert_eq!(erase(&["archived"]), (Some(0), "erased tasks: 1".into()));
+    assert_eq!(erase(&["unknown", "archived"]), (Some(1), "erased tasks: 1".into()));
+    assert_eq!(erase(&["unknown"]), (Some(5), String::new()));
 }
 
 #[test]

@@ -33,23 +33,24 @@ use crate::tasks::task_name::TaskName;
 pub(crate) async fn tasks(names: &[TaskName], frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let mut erasure = EraseCommand::new(frame)?;
     // All keys are looked up first, because the erasure of one task also erases its related tasks.
-    let mut found = Vec::new();
+    let (mut ids, mut keys) = (BTreeSet::new(), Vec::new());
     for name in names {
-        match name.id(&erasure.cluster).await {
-            Err(error) if error.code == Code::NotFound => erasure.unknown_keys.push(error),
-            newest => found.push((name, newest?)),
+        match name {
+            TaskName::Id(id) => _ = ids.insert(*id),
+            TaskName::Key(key) => match name.id(&erasure.cluster).await {
+                Err(error) if error.code != Code::NotFound => return Err(error),
+                newest => keys.push((key, newest)),
+            },
         }
+    }
+    for (key, newest) in keys {
+        // The lookup does not search the archive, but the erasure does. So a key is unknown only if both find nothing.
+        let has_runs = erasure.erase_key(key, newest.as_ref().ok().copied()).await?;
+        erasure.unknown_keys.extend(newest.err().filter(|_| !has_runs));
     }
     // If every name is an unknown key, the exit code says "not found" instead of reporting a partial erasure.
-    if found.is_empty() && !erasure.unknown_keys.is_empty() {
+    if !names.is_empty() && erasure.unknown_keys.len() == names.len() {
         return Err(erasure.unknown_keys.remove(0));
-    }
-    let mut ids = BTreeSet::new();
-    for (name, id) in found {
-        match name {
-            TaskName::Key(key) => erasure.erase_key(key, id).await?,
-            TaskName::Id(_) => _ = ids.insert(id),
-        }
     }
     let kept = erasure.erase(&ids).await?;
     erasure.kept.extend(kept);
@@ -166,21 +167,26 @@ impl<'a> EraseCommand<'a> {
         Ok(kept)
     }
 
-    /// Erases all runs of a key. A node of an earlier release knows no keys, and erases only the newest run.
-    async fn erase_key(&mut self, key: &str, newest: TaskId) -> Result<(), Diagnostic> {
+    /// Erases all runs of a key, and returns true if it has any. A node of an earlier release knows no keys, and erases
+    /// only the newest run.
+    async fn erase_key(&mut self, key: &str, newest: Option<TaskId>) -> Result<bool, Diagnostic> {
         let mut request = EraseTasks::default();
         request.key = Some(key.to_owned());
-        let kept = match self.send(&request).await {
+        match self.send(&request).await {
             Err(error) if error.code == Code::Usage => {
+                let Some(newest) = newest else { return Ok(false) };
                 let kept = self.erase(&BTreeSet::from([newest])).await?;
+                self.kept.extend(kept);
                 let why = format!("earlier runs of {} may remain, because the node is not upgraded", quoted(key));
                 self.output.warning(&why);
-                kept
+                Ok(true)
             }
-            response => ids(&response?.kept).collect(),
-        };
-        self.kept.extend(kept);
-        Ok(())
+            response => {
+                let response = response?;
+                self.kept.extend(ids(&response.kept));
+                Ok(response.count > 0 || !response.kept.is_empty())
+            }
+        }
     }
 
     /// Sends a request, and adds its results, except for the named tasks that are kept.

@@ -10,13 +10,14 @@ use std::str::FromStr;
 use api::client::Cluster;
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
-use api::tasks::history::{self, WorkQuery};
+use api::tasks::history::{self, GapCause, HistoryGap, TaskHistoryQuery, WorkQuery};
 use api::tasks::{jobs, schedules};
 use api::text::quoted;
 use api::types::TaskState;
 use protocol::TaskId;
 
 use crate::compat;
+use crate::tasks::past_tasks::gap_in_words;
 
 /// The argument of a command that takes a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,10 +105,23 @@ async fn unknown(key: &str, cluster: &Cluster) -> Diagnostic {
             "that is a schedule: try `tenure schedule get {name}` or `tenure schedule logs {name}`; \
              `tenure cancel --schedule {name}` stops its runs, and `tenure schedule pause {name}` prevents new ones"
         )
+    } else if let Some(gap) = gap_for(key, cluster).await {
+        format!(
+            "name a task by its id, such as t42; the key of an older task may not be found, because the history has {}",
+            gap_in_words(&gap)
+        )
     } else {
         "name a task by its id, such as t42, or by the key with which it was submitted".to_owned()
     };
     Diagnostic::new(Code::NotFound, format!("no task has the idempotency key `{key}`")).hint(hint)
+}
+
+/// Returns a gap in the history that may hide a task with this key. The oldest files of every history are removed
+/// sooner or later, so that gap is left out.
+async fn gap_for(key: &str, cluster: &Cluster) -> Option<HistoryGap> {
+    let query = TaskHistoryQuery { key: Some(key.to_owned()), limit: Some(1), ..TaskHistoryQuery::default() };
+    let page = cluster.call(history::LIST, (), &query).await.ok()?;
+    page.gaps.into_iter().find(|gap| gap.cause != GapCause::Removed)
 }
 
 /// The prefix that makes any text a key.
