@@ -7,6 +7,7 @@ use std::os::unix::fs::symlink;
 use std::path::PathBuf;
 use std::process::Stdio;
 
+use api::diagnostic::Diagnostic;
 use api::types::{ArchiveStatus, NewTask, ProblemCode, TaskState};
 use serde_json::Value;
 use tenure::{Client, Error, TaskId, TaskSpec};
@@ -220,6 +221,7 @@ fn one_bad_byte_costs_one_result_in_reads_erasures_and_backups() {
     let mut tasks = archive_earlier_tasks(&cluster);
     let backup = cluster.processes.folder().join("backup").display().to_string();
     succeeded(&cluster, &["backup", "save", &backup]);
+    assert_eq!(download_plain_backup(&cluster), Ok(()));
     let (lost, text) = tasks.remove(0);
     let file = files(&cluster, 0).remove(0);
     let mut content = fs::read(&file).expect("it exists");
@@ -239,6 +241,7 @@ fn one_bad_byte_costs_one_result_in_reads_erasures_and_backups() {
         cluster.problems(&ProblemCode::LostResults).iter().any(|it| it.contains("1 result,") && it.contains(&name))
     });
 
+    assert!(download_plain_backup(&cluster).is_err(), "an earlier release would take this backup for complete");
     let incomplete = format!("{backup}.incomplete");
     for words in [["backup", "save", &backup], ["backup", "verify", &incomplete]] {
         let answer = ask(&cluster, &words);
@@ -379,6 +382,15 @@ fn disks_that_take_no_files_are_a_named_problem_and_cause_no_election() {
     assert_eq!(cluster.problems(&ProblemCode::ArchiveStalled), Vec::<String>::new());
     assert_results(&cluster, &tasks);
     assert_eq!(cluster.answer(0).epoch, epoch);
+}
+
+/// Reads a backup to its end without `allow_incomplete`, as the command line of release 0.10.0 does.
+fn download_plain_backup(cluster: &TestCluster) -> Result<(), Diagnostic> {
+    cluster.wait(async {
+        let mut download = cluster.http().open("/v1/backup").await?;
+        while download.next().await?.is_some() {}
+        Ok(())
+    })
 }
 
 fn with_small_quota(cluster: TestCluster) -> TestCluster {

@@ -19,7 +19,8 @@ use std::path::{Path, PathBuf};
 
 use actors::store::backup::{Backup, BackupError, Decoder, Description, Piece};
 use actors::store::{Restoration, RestoreError, StoreError};
-use api::cluster::status;
+use api::client::{Cluster, Download};
+use api::cluster::status::{self, BackupQuery};
 use api::diagnostic::{Code, Diagnostic};
 use api::parse;
 use api::text::counted;
@@ -108,7 +109,7 @@ pub(crate) async fn run(verb: Verb, frame: &CommandFrame) -> Result<Exit, Diagno
 async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
     let output = &frame.output;
     let mut target = BackupDestination::new(file, output)?;
-    let mut download = frame.cluster()?.open(&status::BACKUP.path(())).await?;
+    let mut download = open_backup(&frame.cluster()?).await?;
     let (mut decoder, mut description, mut actors) = (Decoder::for_copy(), None, 0);
     let mut archive_check = BackupCheck::default();
     while let Some(bytes) = download.next().await? {
@@ -142,6 +143,15 @@ async fn save(file: &Path, frame: &CommandFrame) -> Result<Exit, Diagnostic> {
         BackupDestination::Stdout => output.note(report.in_words()),
     }
     require_complete(lost, file)
+}
+
+/// Requests a backup, even an incomplete one. A node of an earlier release does not know that parameter.
+async fn open_backup(cluster: &Cluster) -> Result<Download, Diagnostic> {
+    let request = status::BACKUP.request((), &BackupQuery { allow_incomplete: true });
+    match cluster.open(request.target()).await {
+        Err(error) if api::compat::is_unknown_parameter(&error) => cluster.open(&status::BACKUP.path(())).await,
+        download => download,
+    }
 }
 
 /// Returns an error if a backup lacks archived results of which the cluster could supply no copy.

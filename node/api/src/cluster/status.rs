@@ -54,9 +54,18 @@ endpoints! {
     CLEAR_PREFIX_QUOTA: Endpoint<Name, (), Quota> = DELETE "/v1/quota/{prefix}", "clearPrefixQuota", repeatable;
 
     /// Download a backup: a consistent copy of all data as of one log entry.
-    BACKUP: Endpoint<(), (), RawResponse> = GET "/v1/backup", "saveBackup" {
+    BACKUP: Endpoint<(), BackupQuery, RawResponse> = GET "/v1/backup", "saveBackup" {
         .other(200, "application/octet-stream", "A file for `tenure backup verify` and `tenure backup restore`.")
     };
+}
+
+query! {
+    /// The query of [`BACKUP`].
+    BackupQuery {
+        /// Accepts a backup that lacks archived results, which `tenure backup verify` then reports. Without this
+        /// parameter, the node breaks the connection instead of finishing such a backup.
+        allow_incomplete: bool,
+    }
 }
 
 query! {

@@ -11,19 +11,21 @@
 //!
 //! * The backup contains every write that was acknowledged before the request.
 //! * If the file cannot be completed, the connection breaks. The part that was sent is not a valid backup either.
-//! * This node holds a few chunks at a time.
+//! * A backup that lacks archived results is completed only for a client that has asked for that. Other clients, such
+//!   as the command line of release 0.10.0, would replace a complete backup with it.
+//! * This node holds a few chunks at a time, and at most one file of the archive.
 
 use std::io;
 use std::time::Duration;
 
 use actors::store::backup::{Description, Encoder};
-use api::cluster::status;
+use api::cluster::status::{self, BackupQuery};
 use axum::body::Body;
 use axum::http::{HeaderMap, header};
 use axum::response::IntoResponse as _;
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream};
-use protocol::archive::{ArchiveStats, BackupCursor};
+use protocol::archive::{ArchiveStats, BackupCheck, BackupCursor, FilePart};
 use protocol::replica::FROZEN_STATE_TIMEOUT;
 use protocol::state::{FrozenId, FrozenState, Query};
 use sdk::client::{Client, ClientInternals as _};
@@ -42,7 +44,7 @@ pub(crate) fn routes(routes: &mut Routes) {
     routes.add(status::BACKUP, save);
 }
 
-async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerResult {
+async fn save(state: HttpState, headers: HeaderMap, (): (), query: BackupQuery) -> HandlerResult {
     let permit = state.streams.take()?;
     let client = state.client(&headers);
     let FrozenState { id, meta, version, contents } = state.answer(freeze(&client)).await?;
@@ -60,8 +62,19 @@ async fn save(state: HttpState, headers: HeaderMap, (): (), (): ()) -> HandlerRe
     let (encoder, first) = Encoder::begin(version, description);
     let stopping = state.stopping.clone();
     let (next_chunk, files, pause, last_sent) = (Some(0), BackupCursor::new(bundles), Duration::ZERO, Instant::now());
-    let sending =
-        BackupStream { client, stopping, frozen: id, next_chunk, files, pause, last_sent, encoder, _permit: permit };
+    let check = (!query.allow_incomplete).then(BackupCheck::default);
+    let sending = BackupStream {
+        client,
+        stopping,
+        frozen: id,
+        next_chunk,
+        files,
+        check,
+        pause,
+        last_sent,
+        encoder,
+        _permit: permit,
+    };
     let rest = stream::try_unfold(Some(sending), |sending: Option<BackupStream>| async move {
         match sending {
             Some(sending) => sending.next_part().await,
@@ -93,6 +106,8 @@ struct BackupStream {
     next_chunk: Option<u32>,
     /// The position in the files of the archive, which follow the frozen state.
     files: BackupCursor,
+    /// Counts the results that these files lack. `None` if the client accepts an incomplete backup.
+    check: Option<BackupCheck>,
     /// The time to wait before the next chunk is requested.
     pause: Duration,
     last_sent: Instant,
@@ -107,7 +122,7 @@ impl BackupStream {
         let (stopping, has_client_stalled) = (self.stopping.clone(), self.last_sent.elapsed() >= FROZEN_STATE_TIMEOUT);
         let piece = tokio::select! {
             () = stopping.cancelled() => Err(String::from("this node is stopping")),
-            piece = self.piece() => piece.map_err(|error| error.to_string()),
+            piece = self.piece() => piece,
         };
         // The replica drops a frozen state that is not read for too long. If that explains the error, say so.
         let piece = piece
@@ -124,10 +139,10 @@ impl BackupStream {
     }
 
     /// Returns the next piece, or `None` if only the end is left.
-    async fn piece(&mut self) -> Result<Option<Bytes>, Error> {
+    async fn piece(&mut self) -> Result<Option<Bytes>, String> {
         loop {
             let piece = match (self.next_chunk, self.files.query()) {
-                (Some(place), _) => self.chunk(place).await?,
+                (Some(place), _) => self.chunk(place).await.map_err(|error| error.to_string())?,
                 (None, Some(query)) => self.archive_part(query).await?,
                 (None, None) => return Ok(None),
             };
@@ -147,10 +162,21 @@ impl BackupStream {
         Ok(chunk.map(|chunk| self.encoder.chunk(chunk)))
     }
 
-    async fn archive_part(&mut self, query: Query) -> Result<Option<Bytes>, Error> {
-        let answer = self.client.read(query).await?.try_into()?;
-        Ok(self.files.advance(answer).map(|part| self.encoder.archive(part)))
+    async fn archive_part(&mut self, query: Query) -> Result<Option<Bytes>, String> {
+        let answer = read_part(&self.client, query).await.map_err(|error| error.to_string())?;
+        let Some(part) = self.files.advance(answer) else { return Ok(None) };
+        if let Some(check) = &mut self.check {
+            check.add(&part)?;
+            if check.lost() > 0 {
+                return Err(INCOMPLETE.into());
+            }
+        }
+        Ok(Some(self.encoder.archive(part)))
     }
+}
+
+async fn read_part(client: &Client, query: Query) -> Result<Option<FilePart>, Error> {
+    Ok(client.read(query).await?.try_into()?)
 }
 
 /// The longest pause between two chunks. The replica encodes them on the thread that also sends heartbeats. So this
@@ -158,3 +184,6 @@ impl BackupStream {
 const PAUSE_MAX: Duration = Duration::from_millis(100);
 
 const CLIENT_STALLED: &str = "its client has read nothing for a minute, so the cluster has dropped the frozen state";
+
+const INCOMPLETE: &str = "it would lack archived results; `tenure backup save` of release 0.11.0 or later saves the \
+                          rest, and so does the parameter `allow_incomplete`";
