@@ -136,3 +136,43 @@ fn a_command_waits_for_sent_files_in_the_store_and_fails_only_if_they_are_lost()
     let told = out(&ask(&cluster, &["task", "get", &lost, "-o", "json"]));
     assert!(told.contains("all their copies are lost"), "{told}");
 }
+
+#[test]
+fn files_that_are_sent_after_a_restore_do_not_need_the_old_directory() {
+    let store = tempfile::tempdir().unwrap();
+    let laptop = Laptop::with(&[("cached", "one"), ("uncached", "two"), ("copied", "three")]);
+    let mut cluster = TestCluster::with(|settings| {
+        settings.nodes = 1;
+        settings.flags.push(format!("--store={}", store.path().display()));
+    });
+    let entries = |path: &Path| Vec::from_iter(fs::read_dir(path).unwrap().map(|entry| entry.unwrap().path()));
+    let uploads = |directory: &Path| {
+        Vec::from_iter(entries(directory).into_iter().filter(|path| path.to_string_lossy().contains(".upload.")))
+    };
+    let run_schedule = |cluster: &TestCluster, name: &str| {
+        laptop.ok(cluster, "task wait", &[&laptop.ok(cluster, "schedule run", &[name])])
+    };
+    for name in ["cached", "uncached", "copied"] {
+        laptop.ok(&cluster, "schedule add --retries 0", &[name, "--cron=0 2 1 1 *", "--send", name, "--", "cat", name]);
+    }
+    let old = entries(store.path()).remove(0);
+    assert_eq!(uploads(&old).len(), 3);
+    laptop.ok(&cluster, "backup save backup", &[]);
+    cluster.processes.wipe(0).expect("its data is there");
+    let data = format!("--data={}", cluster.processes.data_directory(0).display());
+    laptop.ok(&cluster, "backup restore backup", &[&data]);
+    cluster.processes.restart(0).expect("it starts");
+    cluster.ready();
+    assert_eq!(run_schedule(&cluster, "cached"), "one");
+
+    laptop.ok(&cluster, "run --send cached --send uncached -- true", &[]);
+    let new = entries(store.path()).into_iter().find(|directory| *directory != old).expect("it has a directory");
+    assert_eq!(uploads(&new).len(), 2);
+
+    // The manual says to copy all other files before the old directory is deleted.
+    for upload in uploads(&old) {
+        fs::copy(&upload, new.join(upload.file_name().unwrap())).unwrap();
+    }
+    fs::remove_dir_all(&old).unwrap();
+    assert_eq!(["uncached", "copied"].map(|name| run_schedule(&cluster, name)), ["two", "three"]);
+}

@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use protocol::client::Consistency;
 use protocol::erasure::{Erasures, TaskSet};
-use protocol::files::{DiskFile, FileId, FileRef, OutputDir, Request, Response};
+use protocol::files::{DiskFile, FileId, FileKind, FileRef, OutputDir, Request, Response};
 use protocol::state::Query;
 use protocol::{Attempt, ClusterTime, TaskId};
 use sdk::client::{Client, ClientInternals as _};
@@ -187,9 +187,11 @@ impl Files {
 
     /// Looks for files in the output store. A lookup that has not succeeded within [`STORE_TIMEOUT`] proves nothing.
     /// With `in_any_cluster`, the directories of other clusters count, too, such as the one from before a restore.
+    /// They never count for an upload, or new work would depend on a directory that the operator may delete.
     async fn find_in_store(&self, store: &Store, files: Vec<FileRef>, in_any_cluster: bool) -> Response {
         let (cluster, deadline) = (self.cluster(), Instant::now() + STORE_TIMEOUT);
-        let look_up = |file| async move {
+        let look_up = |file: FileRef| async move {
+            let in_any_cluster = in_any_cluster && file.id.kind != FileKind::Upload;
             let found = async {
                 if in_any_cluster { store.has(cluster, file).await } else { store.has_own_copy(cluster, file).await }
             };

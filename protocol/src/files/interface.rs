@@ -194,6 +194,7 @@ pub enum Request {
         /// The files.
         files: Vec<FileRef>,
         /// True if the objects of other clusters count, too. They can be read, but their cluster may delete them.
+        /// Their uploads never count, because a client can send an upload again.
         in_any_cluster: bool,
     },
     /// Returns the next page of this cluster's objects in the store: `Objects`.

@@ -85,6 +85,8 @@ impl Procedure for FileConfirmation {
         match response {
             Response::Files(mut found) => {
                 found.retain(|local| self.files.iter().any(|file| file.id == local.id && file.bytes == local.bytes));
+                // A cached upload may be evicted, so it must not spare a client from sending the file.
+                found.retain(|local| self.intent != Intent::Look || !is_cached_upload(local, cx));
                 self.on_disk = found;
                 // The store is searched only for files that are not on this disk. A file stays on the disk until
                 // another voter has seen it in the store, so this node never confirms an object that it has put there
@@ -165,6 +167,11 @@ impl FileConfirmation {
             cx.ledger.schedule(file.id, cx.now, Duration::ZERO);
         }
     }
+}
+
+/// Returns true for an upload that this node keeps only for its own commands.
+fn is_cached_upload(local: &DiskFile, cx: &StepContext<'_>) -> bool {
+    local.id.kind == FileKind::Upload && local.dir == OutputDir::Spare && cx.ledger.file(local.id).is_none()
 }
 
 const LEAVING: &str = "it is shutting down";
