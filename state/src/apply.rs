@@ -433,7 +433,7 @@ impl State {
         self.clients.require(operation.session)?;
         let room = match operation.set.purpose {
             SetPurpose::Application => {
-                self.room_for_name(&operation.set.name, Growth::Request, self.room_beside_tasks())
+                self.room_for_name(&operation.set.name, Growth::Request, self.room_for_consumers())
             }
             SetPurpose::Singleton | SetPurpose::Actors => self.room_for_hosts(&operation.set),
         };

@@ -557,8 +557,9 @@ impl State {
         self.quota.left(self.charged_bytes())
     }
 
-    /// Returns the bytes that claims on queues may add. They may exceed the quota by a sixteenth, because a queue that
-    /// has filled the quota shrinks only if its items can be claimed.
+    /// Returns the bytes that claims on queues and members of shard sets may add. They may exceed the quota by a
+    /// sixteenth. A queue that has filled the quota shrinks only if its items can be claimed, and a member that
+    /// restarts, such as a host of sharded actors, must be able to join again.
     fn room_for_consumers(&self) -> u64 {
         let reserve = if self.version >= Version::V11 { self.quota.0 / 16 } else { 0 };
         self.quota.left(self.charged_bytes().saturating_sub(reserve))

@@ -147,6 +147,18 @@ impl Small {
         self.state.task_stage(task).is_some()
     }
 
+    /// Changes the session's membership in the set `k`.
+    fn change_set(&mut self, purpose: SetPurpose, action: ShardAction) -> Answer {
+        self.ask(Operation::Shards(ShardOperation { set: SetId::new(purpose, "k"), session: self.session, action }))
+    }
+
+    /// Writes keys until not even an empty one fits.
+    fn fill(&mut self) {
+        for size in [MAX_VALUE, 1_000, 0] {
+            while let Answer::Written(_) = self.ask(Operation::Put(Put::new(self.seq.0.to_string(), vec![0; size]))) {}
+        }
+    }
+
     fn put_large(&mut self) -> Answer {
         self.ask(Operation::Put(Put::new("k", vec![0; MAX_VALUE])))
     }
@@ -274,6 +286,25 @@ fn a_queue_that_has_filled_the_quota_can_be_consumed() {
     };
     assert!(consume(11));
     assert!(!consume(10), "replicas of the previous release must reach the same decision");
+}
+
+#[test]
+fn a_member_of_a_shard_set_can_restart_while_the_cluster_is_full() {
+    let restart = |version| {
+        let mut small = Small::in_version(version);
+        assert_eq!(small.change_set(SetPurpose::Application, join(256)), Answer::Ok);
+        small.fill();
+        assert_eq!(small.change_set(SetPurpose::Application, ShardAction::Leave), Answer::Ok);
+        // Other writers take the space that the member has freed.
+        small.fill();
+        small.change_set(SetPurpose::Application, join(256))
+    };
+    assert_eq!(restart(11), Answer::Ok);
+    assert!(why(restart(10)).contains("full"), "replicas of the previous release must reach the same decision");
+}
+
+fn join(count: u32) -> ShardAction {
+    ShardAction::Join { count, value: "n".into(), version: 0 }
 }
 
 #[test]
