@@ -22,7 +22,8 @@
 //! * The leader reports the present voters only after it has heard from them again. So a voter that died a moment ago
 //!   is missing.
 //! * A node whose disk does not respond is not ready, even if there is nothing to write.
-//! * A node is not ready before it hosts its actor types. Otherwise a message through it could reach older code.
+//! * A node is not ready before it hosts its actor types. Otherwise a message through it could reach older code, and
+//!   a deployment at a full quota could remove all hosts.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -82,13 +83,9 @@ pub(crate) async fn checks(node: &dyn NodeAccess, timeout: Duration) -> Vec<Read
             checks.extend(
                 node.identity().is_observer.then(|| ReadinessCheck::new("zookeeper", zookeeper_failure(node, &status))),
             );
-            // `joining` ends when the node has joined the hosts of each of its actor types, or was refused.
             if let Some(joining) = &node.readiness().actors {
-                checks.push(ReadinessCheck::require(
-                    "actors",
-                    joining.has_ended(),
-                    "this node does not host its actors yet",
-                ));
+                let failure = joining.obstacle().map(|why| Diagnostic::new(Code::NoQuorum, why));
+                checks.push(ReadinessCheck::new("actors", failure));
             }
         }
     }

@@ -167,7 +167,7 @@ impl Node {
     ///
     /// The node then also hosts its actor types, so no new message reaches code with a lower version. If the cluster
     /// rejects an actor type, for example because the cluster is too old for actors, the node logs that and keeps
-    /// trying.
+    /// trying. If a quota is the reason, [`Node::seated`] waits until the node hosts the type.
     ///
     /// The node may not be a voter yet, and may not hold the data yet. [`Node::seated`] waits for that, too.
     pub async fn ready(&self) {

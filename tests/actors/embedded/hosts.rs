@@ -1,7 +1,7 @@
 //! Hosts whose requests the test answers or delays.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use actors::KeptSession;
@@ -15,7 +15,7 @@ use sdk::client::{Backend, ClientInternals as _};
 use tenure::{Client, Error, Profile};
 
 use super::crowds::Counter;
-use super::{LONG, with_cluster};
+use super::{LONG, until, with_cluster};
 
 #[test]
 fn a_node_takes_no_shards_while_its_state_is_behind() {
@@ -32,6 +32,37 @@ fn a_node_takes_no_shards_while_its_state_is_behind() {
                 }
                 _ => None,
             });
+            assert_eq!(client.to::<Counter>("c").next(String::new()).await, Ok(1));
+        },
+    );
+}
+
+#[test]
+fn a_node_is_not_ready_while_a_quota_keeps_it_from_hosting() {
+    with_cluster(
+        |nodes| nodes.nodes(1),
+        async |cluster| {
+            let full = Error::Quota("the cluster is full".into());
+            let refusal = Arc::new(Mutex::new(Some(full.clone())));
+            let (client, injected) = (cluster.client(0).timeout(LONG), refusal.clone());
+            let hosts = host(&client, sdk::actors::durable(Counter), move |work| match work {
+                CallWork::Write(Operation::Shards(_)) => {
+                    injected.lock().unwrap().clone().map(|why| future::err(why).boxed())
+                }
+                _ => None,
+            });
+            let joining = hosts.joining().unwrap();
+            hosts.joined().await;
+            assert!(joining.obstacle().unwrap().contains("the cluster is full"));
+
+            // A refusal that ends only with the deployment must not hold the deployment up.
+            *refusal.lock().unwrap() = Some(Error::Invalid("another number of shards".into()));
+            until(async || joining.obstacle().is_none()).await;
+            *refusal.lock().unwrap() = Some(full);
+            until(async || joining.obstacle().is_some()).await;
+
+            *refusal.lock().unwrap() = None;
+            until(async || joining.obstacle().is_none()).await;
             assert_eq!(client.to::<Counter>("c").next(String::new()).await, Ok(1));
         },
     );

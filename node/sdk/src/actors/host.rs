@@ -119,7 +119,7 @@ pub struct ActorHosts {
 
 /// The progress of a node in joining the hosts of its kinds.
 #[derive(Debug)]
-pub struct Joining(Vec<CancellationToken>);
+pub struct Joining(Vec<Arc<HostLifecycle>>);
 
 /// The steps in the life of the host of one kind. Each token is cancelled at its step.
 #[derive(Debug, Default)]
@@ -128,6 +128,8 @@ pub(super) struct HostLifecycle {
     is_durable: bool,
     /// The node has joined the hosts, or the cluster has refused that.
     joined: CancellationToken,
+    /// The reason why the node has never hosted the kind, while that reason is a quota.
+    quota_refusal: Mutex<Option<String>>,
     /// Set when the node is about to leave. The host of sharded actors holds a receiver until it has *quiesced*, which
     /// means that the work of its actors has come to an end.
     pub(super) quiescing: watch::Sender<bool>,
@@ -174,10 +176,10 @@ impl ActorHosts {
         future::join_all(self.kinds.iter().map(|kind| kind.joined.cancelled())).await;
     }
 
-    /// Returns a way to check for [`joined`](Self::joined) without waiting. `None` if the node has no kinds.
+    /// Returns a way to check the progress of joining without waiting. `None` if the node has no kinds.
     #[must_use]
     pub fn joining(&self) -> Option<Joining> {
-        (!self.kinds.is_empty()).then(|| Joining(self.kinds.iter().map(|kind| kind.joined.clone()).collect()))
+        (!self.kinds.is_empty()).then(|| Joining(self.kinds.clone()))
     }
 
     /// Lets the work of the sharded actors come to an end while all of them still run, because their handlers may need
@@ -255,9 +257,16 @@ impl HostLifecycle {
 }
 
 impl Joining {
-    /// Returns true if the node has joined the hosts of each kind, or was refused.
-    pub fn has_ended(&self) -> bool {
-        self.0.iter().all(CancellationToken::is_cancelled)
+    /// Returns the reason why a deployment must not continue with the next node: this node has not joined the hosts of
+    /// a kind yet, or a quota keeps it out.
+    ///
+    /// Other refusals do not count, because they may end only when the deployment continues. For example, a node with a
+    /// new number of shards can join only after all other hosts have left.
+    pub fn obstacle(&self) -> Option<String> {
+        if !self.0.iter().all(|kind| kind.joined.is_cancelled()) {
+            return Some("this node does not host its actors yet".into());
+        }
+        self.0.iter().find_map(|kind| kind.quota_refusal.lock().clone())
     }
 }
 
@@ -299,24 +308,31 @@ impl Hosted {
 
     /// Hosts the kind until the node leaves, with one session after the other.
     async fn host_until_leaving(self, client: Client, node: Arc<str>, signals: Arc<HostLifecycle>) {
-        let HostLifecycle { joined, leaving, left, ended, .. } = &*signals;
+        let HostLifecycle { joined, quota_refusal, leaving, left, ended, .. } = &*signals;
         let _ended = ended.clone().drop_guard();
         // Dropping this guard signals `left`. Singletons and sharded actors have no turns to hand over, so for them it
         // is dropped immediately.
         let _left = is_durable_kind(&self.kind).then_some(left.clone().drop_guard());
         let (mut pause, mut endings) = (BACKOFF.first, JoinSet::new());
+        let mut has_hosted = false;
         loop {
             while endings.try_join_next().is_some() {}
             let began = Instant::now();
             let why = match leaving.run_until_cancelled(self.join(&client, &node, &signals, &mut endings)).await {
                 Some(Ok((member, inputs))) => {
+                    has_hosted = true;
+                    *quota_refusal.lock() = None;
                     joined.cancel();
                     self.serve(member, inputs).await
                 }
                 Some(Err(why)) => why,
                 None => return,
             };
-            if !why.is_retryable() {
+            // Only the first join decides about readiness. Otherwise, an outage in a full cluster could take all nodes
+            // out of their load balancer.
+            if !has_hosted && !why.is_retryable() {
+                *quota_refusal.lock() =
+                    matches!(why, Error::Quota(_)).then(|| format!("this node cannot host {}: {why}", self.kind));
                 joined.cancel();
             }
             // `NotFound` is the normal end after a drain.
