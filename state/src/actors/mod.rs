@@ -58,7 +58,7 @@ use self::records::{Letter, LetterContent, Reply, weight};
 pub use self::retry::ActorRetry;
 pub use self::stuck::{FAILED_START_KEEP, StuckActor, StuckCause};
 use super::bounds::{MAX_KEEP, check_key, check_size, full};
-use super::{Answer, Capacity, ClusterChange, Refused, Resource, SetId, SetPurpose, State, Step};
+use super::{Answer, Capacity, ClusterChange, Quota, Refused, Resource, SetId, SetPurpose, State, Step};
 use crate::mutants::{Bug, is_on};
 use crate::prefix_quotas::{Growth, NameRoom};
 use crate::types::MessageId;
@@ -95,7 +95,12 @@ impl State {
             ActorAction::SendEach { messages, received } => {
                 check_count(messages.len(), MAX_BATCH_MESSAGES, "messages in one request")?;
                 received.iter().for_each(|id| self.actors.forget_reply(kind, *id));
-                let sent = messages.iter().map(|(key, it)| self.send(&actor(key), std::slice::from_ref(it), changes));
+                // These refusals are a part of a successful answer, so `State::refusal` does not complete them. The
+                // answer is stored, and names the default quota before version 11.
+                let quota = if self.version >= Version::V11 { self.quota } else { Quota::default() };
+                let sent = messages.iter().map(|(key, it)| {
+                    self.send(&actor(key), std::slice::from_ref(it), changes).map_err(|why| quota.named_in(why))
+                });
                 Ok(Answer::Actors(ActorAnswer::SentEach(sent.collect())))
             }
             ActorAction::NoteStart { failure } => self.note_start(kind, failure.as_deref()).map(|()| Answer::Ok),

@@ -19,10 +19,11 @@ use super::bounds::{MAX_ACTOR_VALUE, MAX_BATCH_MESSAGES, MAX_TAKEOVERS};
 use super::holdovers::Holdover;
 use super::records::{Actors, LetterContent, Mailbox, MailboxPhase, Reply};
 use super::turns::{HostCode, check_room, done, value_of};
-use super::{ActorFailure, ActorId, HostReport, HostWork, TurnResult};
+use super::{ActorFailure, ActorId, HostReport, HostWork};
 use crate::bounds::check_size;
 use crate::mutants::{Bug, is_on};
 use crate::types::{Fence, MessageId, SessionId};
+use crate::version::Version;
 use crate::{ClusterChange, SetId, SetPurpose, State, Step};
 
 impl State {
@@ -39,7 +40,7 @@ impl State {
             |mailbox: &Mailbox| mailbox.phase == MailboxPhase::Ready(report.stamp) || is_on(Bug::IgnoresStamps);
         // `None` if the mailbox has changed since the host read it. Only releases and replies count then.
         let mailbox = self.actors.mailboxes.get(actor).copied().filter(is_current);
-        let room = self.room_for_hosts(kind).bytes;
+        let (room, quota, names_quota) = (self.room_for_hosts(kind), self.quota, self.version >= Version::V11);
         let step = &mut Step { time: self.time, revision: &mut self.revision, changes };
         match (kind.purpose, &report.work, mailbox) {
             (SetPurpose::Actors, HostWork::Release(running), _) => {
@@ -59,7 +60,17 @@ impl State {
                 true
             }
             (SetPurpose::Singleton, HostWork::Reply(id, result), _) => {
-                self.actors.store_singleton_reply(*id, fence, result, room, step)
+                let len = value_of(result).map_or(0, Bytes::len);
+                let fits = check_size(len, MAX_ACTOR_VALUE).and_then(|()| check_room(len as u64, room.bytes));
+                let content = match fits {
+                    Ok(()) => done(result),
+                    Err(why) => {
+                        // The failure is stored, and names the default quota before version 11.
+                        let why = if names_quota { quota.named_in(room.explain_in_words(why)) } else { why };
+                        done(&Err(ActorFailure::Refused(why.to_string())))
+                    }
+                };
+                self.actors.store_singleton_reply(*id, fence, content, step)
             }
             _ => false,
         }
@@ -118,24 +129,18 @@ impl Actors {
         true
     }
 
-    /// Stores the reply of a singleton, or a failure if the reply is too large or exceeds the `room` free bytes.
-    /// Returns false unless the instance with this fencing token has taken the call and has not replied yet.
+    /// Stores the reply of a singleton. Returns false unless the instance with this fencing token has taken the call
+    /// and has not replied yet.
     fn store_singleton_reply(
         &mut self,
         id: MessageId,
         fence: Fence,
-        result: &TurnResult,
-        room: u64,
+        content: LetterContent,
         step: &mut Step<'_>,
     ) -> bool {
         if self.replies.get(&id).is_none_or(|reply| reply.content != LetterContent::Owed(fence)) {
             return false;
         }
-        let len = value_of(result).map_or(0, Bytes::len);
-        let content = match check_size(len, MAX_ACTOR_VALUE).and_then(|()| check_room(len as u64, room)) {
-            Ok(()) => done(result),
-            Err(why) => done(&Err(ActorFailure::Refused(why.to_string()))),
-        };
         let owed = self.take_reply(id).expect("found above");
         self.add_reply(id, Reply { content, ..owed });
         step.changes.push(ClusterChange::Replied(id));

@@ -1,6 +1,7 @@
 //! Tests of the shares of the quota: data that is stored only for a time leaves space for other data.
 
 use super::*;
+use protocol::hosting::{ActorHost, HostOrder};
 use state::bounds::{MAX_KEY, PLAN_BYTES, QUOTAS};
 use state::types::UnixTime;
 use state::version::Build;
@@ -322,6 +323,41 @@ fn a_refused_effect_names_the_present_quota() {
     small.apply(&Command::Master(MasterCommand::Finish { task, fence, outcome }));
     let Some(TaskState::Failed { message, .. }) = small.state.task_state(task) else { panic!("not refused") };
     assert!(message.ends_with("may take 64 MiB together"), "{message}");
+}
+
+#[test]
+fn a_refused_call_or_reply_of_an_actor_names_the_present_quota_since_version_11() {
+    for (version, mib) in [(10, 512), (11, 64)] {
+        let (mut small, kind) = (Small::in_version(version), SetId::new(SetPurpose::Singleton, "k"));
+        let full = Refused::Quota(format!("the cluster is full: all that is kept may take {mib} MiB together"));
+        let act =
+            |small: &mut Small, action| small.ask(Operation::Actors(ActorOperation { kind: kind.clone(), action }));
+        let call = |small: &mut Small| -> Result<Sent, Refused> {
+            let message = NewMessage { body: "m".into(), is_call: true, once: None, keep: MARK_KEEP };
+            let action = ActorAction::SendEach { messages: vec![("".into(), message)], received: Vec::new() };
+            Vec::<Result<Sent, Refused>>::try_from(act(small, action)).unwrap().remove(0)
+        };
+        assert_eq!(small.change_set(SetPurpose::Singleton, join(1)), Answer::Ok);
+        let Ok(Sent::Accepted(ids)) = call(&mut small) else { panic!("not accepted") };
+
+        // The keys also take the reserve of the hosts.
+        assert_eq!(small.ask(Operation::SetQuota(Quota(80 << 20))), Answer::Ok);
+        small.fill();
+        assert_eq!(small.ask(Operation::SetQuota(Quota(*QUOTAS.start()))), Answer::Ok);
+        assert_eq!(call(&mut small), Err(full.clone()));
+
+        let mut host = ActorHost::new(kind.clone(), small.session, 0);
+        let Some(HostOrder::Fetch(fetch)) = host.take_orders().next() else { panic!("no fetch") };
+        let mail: Option<Mail> = small.state.query(&Query::Actors(ActorQuery::Mail(fetch))).try_into().unwrap();
+        let MessageBatch { key, fence, stamp, .. } = mail.unwrap().batches.remove(0);
+        let works = [HostWork::Take(ids[0]), HostWork::Reply(ids[0], Ok("r".into()))];
+        let reports = works.map(|work| HostReport { key: key.clone(), fence, stamp, work }).to_vec();
+        let report = ActorAction::Report { session: small.session, reports };
+        assert_eq!(act(&mut small, report).try_into(), Ok(vec![true, true]));
+        let query = Query::Actors(ActorQuery::Reply(ActorId { kind: kind.clone(), key }, ids[0]));
+        let reply: ReplyState = small.state.query(&query).try_into().unwrap();
+        assert_eq!(reply, ReplyState::Done(Err(ActorFailure::Refused(full.to_string()))));
+    }
 }
 
 #[test]
