@@ -31,13 +31,27 @@ impl Task {
         let repeated = Vec::from_iter(self.path.iter().skip_while(|name| !is_first(name)).filter(is_repeated).cloned());
         replay.sent.clone_from(&self.sent);
         repeated.iter().for_each(|name| replay.return_signal_of(&self.steps[name]));
+        let is_handled = |name: &String| {
+            (self.steps[name].is_taken_over || self.is_followed(name, records)) && !self.blamed.contains(name)
+        };
         let keeps_outcome = |name: &&String| {
-            let is_built_on = self.steps[*name].is_taken_over || self.is_followed(name, records);
             let is_continued = kept.contains(*name) && self.steps[*name].can_continue();
-            self.steps[*name].is_kept(is_built_on && !self.blamed.contains(*name) && !is_continued)
+            self.steps[*name].is_kept(is_handled(name) && !is_continued)
         };
         let staying = self.path.iter().filter(|name| !repeated.contains(name));
-        let ended = Vec::from_iter(staying.filter(keeps_outcome).cloned());
+        let staying = Vec::from_iter(staying.filter(keeps_outcome).cloned());
+        let has_won_kept_wait = |name: &String| {
+            let is_step = staying.contains(name) && self.steps[name].kind != StepKind::Signal;
+            is_step && staying.iter().any(|wait| self.steps[wait].winner.as_ref() == Some(name))
+        };
+        let has_lost_outcome = |name: &String| {
+            let is_joined =
+                self.steps.get(name).is_some_and(|it| matches!(it.outcome, Some(StepOutcome::Joined { .. })));
+            is_joined && !staying.contains(name) && !is_handled(name)
+        };
+        let is_decided_again =
+            |wait: &Step| wait.winner.as_ref().is_some_and(has_lost_outcome) && !wait.of.iter().any(has_won_kept_wait);
+        let ended = Vec::from_iter(staying.iter().filter(|name| !is_decided_again(&self.steps[*name])).cloned());
         let timers = self.beaten_timers(|name| !ended.iter().any(|it| it == name));
         for name in self.path.clone().into_iter().filter(|name| !repeated.contains(name) && !timers.contains(name)) {
             let step = self.steps.get_mut(&name).expect("the path names steps");

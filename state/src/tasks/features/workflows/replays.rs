@@ -16,6 +16,7 @@
 //! step that only records which version of the code the task runs.
 //!
 //! A race whose winner is repeated is decided again, so the timers that have lost it start again: see [`super::wins`].
+//! This includes a wait that a failed child has won, if the task has ended with that failure.
 //!
 //! If some children of a step have no result, the replay *continues* that step with these *former children*: see
 //! [`super::former_children`]. It inherits such a step, and a step whose code was interrupted, without an outcome and
@@ -248,8 +249,8 @@ impl Tasks {
     ///
     /// This first drops the step that matches `is_first_repeated` and the later ones, except for those that are
     /// `also_kept`. Of the remaining steps, it keeps the values and the failures that decided a branch, and reopens the
-    /// interrupted steps and those whose children can be continued. Finally, it drops the timers that have lost to a
-    /// repeated step, and the signals whose waits were dropped.
+    /// interrupted steps and those whose children can be continued. Finally, it drops the waits that repeated children
+    /// have won, the timers that have lost to a repeated step, and the signals whose waits were dropped.
     fn kept_steps(
         &self,
         dead: &Record,
@@ -302,15 +303,49 @@ impl Tasks {
             is_kept || is_reopened
         });
         let ended = steps.iter().map(|stored| &stored.record).filter(|step| step.outcome.is_some());
-        let ended = BTreeSet::from_iter(ended.map(|step| step.name.clone()));
+        let mut ended = BTreeSet::from_iter(ended.map(|step| step.name.clone()));
+        let undecided = self.waits_to_decide_again(dead.id(), &ended, is_decision);
+        ended.retain(|name| !undecided.contains(name));
         let restarted = self.timers_to_restart(dead.id(), |step| !ended.contains(&step.name));
-        steps.retain(|stored| !restarted.contains(&stored.record.name));
+        steps.retain(|stored| !undecided.contains(&stored.record.name) && !restarted.contains(&stored.record.name));
         // A signal may have won the race of a wait (`taken_by`). It is dropped with that wait, unless an attempt has
         // reached the signal itself.
         let kept = BTreeSet::from_iter(steps.iter().map(|stored| stored.record.name.clone()));
         let lacks_its_wait = |step: &StepRecord| step.taken_by.as_ref().is_some_and(|wait| !kept.contains(wait));
         steps.retain(|stored| stored.record.began.is_some() || !lacks_its_wait(&stored.record));
         steps
+    }
+
+    /// Returns the names of the waits that a replay drops, because it repeats the children that have won them. Such a
+    /// wait would otherwise ignore its other sources. `ended` has the steps whose outcomes the replay would inherit.
+    ///
+    /// A wait keeps its winner if the task has built on that decision: it has handled the failure of the children, or
+    /// another inherited wait was won by one of the losers, which would now win this wait immediately.
+    fn waits_to_decide_again(
+        &self,
+        dead: TaskId,
+        ended: &BTreeSet<String>,
+        is_handled: impl Fn(&StepRecord) -> bool,
+    ) -> BTreeSet<String> {
+        if self.version < Version::V11 {
+            return BTreeSet::new();
+        }
+        let find = |name: &String| self.workflows.step(dead, name).map(|stored| &stored.record);
+        // The inherited waits that a sleep or a step with children has won, each with that step.
+        let won: Vec<(&StepRecord, &StepRecord)> = ended
+            .iter()
+            .filter_map(find)
+            .filter_map(|wait| Some((wait, find(wait.winner.as_ref()?)?)))
+            .filter(|(wait, winner)| wait.queued_as.is_none() && winner.is_ended_source())
+            .collect();
+        let kept_winners: BTreeSet<&String> =
+            won.iter().map(|(_, winner)| &winner.name).filter(|name| ended.contains(*name)).collect();
+        let is_repeated = |step: &StepRecord| step.kind == StepKind::Children && !ended.contains(&step.name);
+        won.iter()
+            .filter(|(_, winner)| is_repeated(winner) && !is_handled(winner))
+            .filter(|(wait, _)| !wait.of.iter().any(|source| kept_winners.contains(source)))
+            .map(|(wait, _)| wait.name.clone())
+            .collect()
     }
 
     /// Returns the numbers of the steps after whose end the task may have continued with another step. `steps` is

@@ -170,3 +170,61 @@ fn a_deadline_that_a_repeated_wait_has_beaten_starts_again_unless_it_has_won_a_k
         assert_eq!(ended(&world, replay), kept);
     }
 }
+
+/// Starts a task whose child `pack` fails, and so wins the wait `answer` against the sleep `end`, which then elapses.
+fn with_failed_winner(world: &mut World) -> Live {
+    let live @ (id, fence) = world.start();
+    let child = world.spawn(live, 1)[0];
+    world.step(id, "end", StepAction::Sleep { fence, until: When::In(SECOND) });
+    world.step(id, "answer", racing(fence, &["pack", "end", "item"]));
+    let (_, child_fence) = world.grant_next(child);
+    world.finish(child, child_fence, failed("no", false));
+    world.try_step(id, "end", StepAction::Skip);
+    live
+}
+
+#[test]
+fn a_wait_is_decided_again_if_the_failure_of_its_winner_has_ended_the_task() {
+    for later_steps in [&[][..], &["alert"][..]] {
+        let mut world = limited();
+        let live @ (id, fence) = with_failed_winner(&mut world);
+        later_steps.iter().for_each(|name| world.store(live, name));
+        world.step(id, "pack", StepAction::Blame { fence });
+        world.finish(id, fence, failed("no", false));
+        let replay = world.replay(id);
+        assert_eq!(ended(&world, replay), later_steps);
+
+        let live @ (_, fence) = world.grant_next(replay);
+        world.spawn(live, 1);
+        world.step(replay, "end", StepAction::Sleep { fence, until: When::In(SECOND) });
+        world.queue_item(replay, "withdraw");
+        assert_eq!(world.step(replay, "answer", racing(fence, &["pack", "end", "item"])).winner.unwrap(), "item");
+    }
+}
+
+#[test]
+fn a_wait_keeps_a_winner_whose_failure_the_task_has_handled() {
+    for (named, kept) in
+        [(&[][..], &["pack", "end", "answer", "alert"][..]), (&["pack"][..], &["end", "answer", "alert"][..])]
+    {
+        let mut world = limited();
+        let live @ (id, fence) = with_failed_winner(&mut world);
+        world.store(live, "alert");
+        world.finish(id, fence, failed("no", false));
+        let mut request = state::Replay::new(vec![id], [task().kind].into(), state::ReplayChoice::Named);
+        request.kept_steps.extend(named.iter().map(|name| (*name).to_owned()));
+        world.client(Operation::Replay(Box::new(request)));
+        assert_eq!(ended(&world, world.submitted()[0]), kept);
+    }
+}
+
+#[test]
+fn a_wait_keeps_its_winner_if_a_loser_has_won_a_later_wait() {
+    let mut world = limited();
+    let (id, fence) = with_failed_winner(&mut world);
+    world.step(id, "second answer", racing(fence, &["item", "end"]));
+    world.step(id, "pack", StepAction::Blame { fence });
+    world.finish(id, fence, failed("no", false));
+    let replay = world.replay(id);
+    assert_eq!(ended(&world, replay), ["end", "answer", "second answer"]);
+}
