@@ -48,6 +48,9 @@ pub enum StepRefusal {
     UnfitRemedy,
     /// The request would change the input of a child task or of a task that belongs to a job.
     MemberInput,
+    /// The children of a replay leave out a child of the replayed task that has finished work. The field is the number
+    /// of that child, counted from 1.
+    FormerChild(u64),
 }
 
 impl StepRefusal {
@@ -67,6 +70,7 @@ impl StepRefusal {
             RefusalCode::NOT_PAUSED => Self::NotPaused,
             RefusalCode::UNFIT_REMEDY => Self::UnfitRemedy,
             RefusalCode::MEMBER_INPUT => Self::MemberInput,
+            RefusalCode::FORMER_CHILD => Self::FormerChild(refusal.number),
             _ => return None,
         })
     }
@@ -79,7 +83,9 @@ impl StepRefusal {
 
     pub(crate) fn code(self) -> Code {
         match self {
-            Self::OtherKind | Self::SignalDiffers | Self::SignalLate | Self::NotPaused => Code::Conflict,
+            Self::OtherKind | Self::SignalDiffers | Self::SignalLate | Self::NotPaused | Self::FormerChild(_) => {
+                Code::Conflict
+            }
             Self::Sources | Self::UnfitRemedy | Self::MemberInput => Code::Invalid,
             Self::ManySteps
             | Self::LargeValue(_)
@@ -142,6 +148,12 @@ impl fmt::Display for StepRefusal {
                  step without running children"
             ),
             Self::MemberInput => write!(f, "a child or a member of a job must keep its input"),
+            Self::FormerChild(number) => write!(
+                f,
+                "child {number} of the replayed task has finished work, and the replay does not give the same child at \
+                 that position; deploy code that gives the same children, or run all children again, with their \
+                 finished work, by `tenure task resume TASK --step NAME --rerun`"
+            ),
         }
     }
 }
@@ -172,6 +184,7 @@ mod tests {
             (RefusalCode::NOT_PAUSED, Code::Conflict, "not paused"),
             (RefusalCode::UNFIT_REMEDY, Code::Invalid, "does not fit"),
             (RefusalCode::MEMBER_INPUT, Code::Invalid, "keep its input"),
+            (RefusalCode::FORMER_CHILD, Code::Conflict, "has finished work"),
             (RefusalCode::STEP_NAME, Code::Invalid, "1 to 128 bytes"),
             (RefusalCode::STEP_AFTER_UNDO, Code::Invalid, "undo task"),
             (RefusalCode::LONG_WAIT, Code::Invalid, "366 days"),

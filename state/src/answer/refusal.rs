@@ -171,6 +171,8 @@ impl RefusalCode {
     pub const UNSTARTABLE: Self = Self(247);
     /// The task with this [`Refusal::number`] has the key of a signal-with-start, but another kind.
     pub const KEY_OF_OTHER_KIND: Self = Self(248);
+    /// A replay would not continue the former child with this [`Refusal::number`], which has finished work.
+    pub const FORMER_CHILD: Self = Self(249);
     /// A schedule has changed since the client has read it.
     pub const SCHEDULE_CHANGED: Self = Self(255);
     /// The request adds this [`Refusal::number`] of bytes, so the [`Refusal::prefix`] needs this [`Refusal::quota`].

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure::prelude::*;
 use tenure::testing::Builder;
 
-use super::{note, notes, with_one_slot};
+use super::{note, notes, until_paused, with_one_slot};
 
 /// Continues after its card is refused, and apologizes if it cannot ship.
 #[task]
@@ -96,4 +96,54 @@ fn an_interrupted_step_keeps_retries_and_replays_in_the_old_branch() {
             assert_eq!(notes(case), ["old"; 3]);
         }
     });
+}
+
+/// Debits a month. The second month then fails once.
+#[task]
+async fn instalment(cx: &TaskCx, due: Due) -> Result<(), TaskError> {
+    let Due { case, month, .. } = &due;
+    cx.step("debit", |_| async { Ok(note(case, format!("debit {month}"))) }).await?;
+    if *month == 2 && note(case, "post") == 1 { Err(TaskError::fatal("no")) } else { Ok(()) }
+}
+
+#[derive(serde::Serialize, serde::Deserialize)]
+struct Due {
+    case: String,
+    month: u8,
+    #[serde(default)]
+    remark: String,
+}
+
+/// Collects two months. Its replay gives the `later` months, and its type `Due` has gained a field.
+#[task]
+async fn repayment(cx: &TaskCx, case: String, later: Vec<u8>) -> Result<(), TaskError> {
+    if notes(&case).iter().any(|it| it == "deployed") {
+        let dues = later.into_iter().map(|month| Due { case: case.clone(), month, remark: String::new() });
+        cx.map::<instalment>("months", dues).await?.into_iter().collect::<Result<Vec<()>, _>>()?;
+    } else {
+        let dues = [1, 2].map(|month| format!(r#"{{"case":"{case}","month":{month}}}"#));
+        cx.map_raw("months", "instalment", dues).await?.into_iter().collect::<Result<Vec<_>, _>>()?;
+    }
+    Ok(())
+}
+
+#[test]
+fn a_replay_continues_children_with_equal_inputs_and_pauses_for_others() {
+    with_one_slot(
+        |node| node.task::<repayment>().task::<instalment>(),
+        async |client| {
+            for (case, later) in [("equal dues", vec![2, 1]), ("other dues", vec![3, 2])] {
+                let task = client.submit::<repayment>((case.into(), later)).await.unwrap().id();
+                client.task(task).result().await.unwrap_err();
+                note(case, "deployed");
+                let replay = client.replay_tasks(&[task]).await.unwrap()[0].task;
+                if case == "equal dues" {
+                    client.task(replay).result().await.unwrap();
+                } else {
+                    assert!(until_paused(client, replay).await.why.contains("child 1 of the replayed task"));
+                }
+                assert_eq!(notes(case).iter().filter(|it| it.starts_with("debit")).count(), 2);
+            }
+        },
+    );
 }

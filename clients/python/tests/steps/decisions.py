@@ -357,3 +357,32 @@ def look_up(case: str) -> bool:
         run.step("notify", SEEN[case].append, "notify")
         raise
     return run.patched("screening")
+
+
+def fail_once(case: str) -> None:
+    SEEN[f"{case}-tries"].append(None)
+    if len(SEEN[f"{case}-tries"]) == 1:
+        raise tenure.Fatal("declined")
+
+
+@tenure.task(retries=0)
+def instalment(case: str, month: int, verbose: bool = False) -> int:
+    run = tenure.current()
+    run.step("debit", SEEN[case].append, month)
+    if month == 2:
+        run.step("post", fail_once, case)
+    return month
+
+
+@tenure.task(retries=0)
+def repay(case: str, later: list[int]) -> list[int]:
+    """Collect three months. After a deployment, collect the ``later`` ones, with a child that has a new parameter."""
+    if SEEN[f"{case}-code"]:
+        calls = [instalment.with_args(case, month) for month in later]
+    else:
+        calls = [tenure.Call(instalment.kind, [case, month]) for month in (1, 2, 3)]
+    results = tenure.current().map("months", calls)
+    for result in results:
+        if isinstance(result, tenure.ChildFailed):
+            raise result
+    return results

@@ -244,3 +244,21 @@ class Decisions(cases.Base):
         self.until(lambda: (status := task.status())["is_final"] and not status.get("is_closing"))
         with self.assertWarnsRegex(RuntimeWarning, "`seller/payout`"):
             task.replay()
+
+    def replay_of_repayment(self, case: str, later: list[int]) -> tenure.Task:
+        task = self.client.submit(decisions.repay, case, later)
+        self.until(lambda: task.status()["is_final"])
+        SEEN[f"{case}-code"].append("deployed")
+        return task.replay()
+
+    def test_a_replay_continues_children_whose_inputs_have_other_bytes_and_positions(self) -> None:
+        assert self.replay_of_repayment("equal months", [4, 3, 1, 2]).result(60) == [4, 3, 1, 2]
+        assert sorted(SEEN["equal months"]) == [1, 2, 3, 4]
+
+    def test_a_replay_pauses_if_it_leaves_out_a_child_with_finished_work(self) -> None:
+        for case, later in (("other months", [1, 4, 3]), ("fewer months", [3, 2])):
+            replay = self.replay_of_repayment(case, later)
+            assert "of the replayed task has finished work" in self.settled(replay)["pause"]["why"]
+            assert sorted(SEEN[case]) == [1, 2, 3]
+            replay.resume(step="months", rerun=True)
+            assert replay.result(60) == later

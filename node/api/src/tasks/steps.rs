@@ -171,6 +171,9 @@ pub struct Step {
     /// The child tasks of the step.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub children: Option<StepChildren>,
+    /// In a replay, until the step has submitted all its children: the children of the replayed task that it continues.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub former_children: Option<FormerChildren>,
     /// If the step waits for the first of several events: the names of these signals, sleeps and steps with children.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub of: Vec<String>,
@@ -295,6 +298,21 @@ pub struct StepChildren {
     /// 64 KiB. Included only if the request had `since`.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub tasks: Vec<Task>,
+}
+
+/// The children of a replayed task that a step of the replay continues. A new child continues the former child with
+/// its number if both have the same task type and input, byte for byte.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(test, derive(schemars::JsonSchema))]
+#[serde(default)]
+#[non_exhaustive]
+pub struct FormerChildren {
+    /// The name of their job, from which you can read their inputs. In a path, its slashes are written as `%2F`.
+    pub job: String,
+    /// The id of the job.
+    pub job_id: u64,
+    /// The number of these children.
+    pub total: u64,
 }
 
 /// The problem that has paused a workflow. A pause does not use a retry, and does not undo any step.
@@ -537,6 +555,11 @@ impl Step {
             undone_by: record.undone_by.map(|task| task.to_string()),
             has_failed_undo: record.has_failed_undo,
             children: StepChildren::of(record),
+            former_children: record.former_job.as_ref().map(|former| FormerChildren {
+                job: former.name.clone(),
+                job_id: former.job.0,
+                total: former.total,
+            }),
             of: record.of.clone(),
             winner: record.winner.clone(),
             taken_by: record.taken_by.clone(),

@@ -30,8 +30,8 @@ use protocol::backoff::Backoff;
 use protocol::client::CallWork;
 use protocol::state::bounds::{MAX_STEP_NAME, MAX_TASK_STEPS};
 use protocol::state::{
-    Answer, Operation, Query, Refusal, RefusalCode, Refused, StepAction, StepKind, StepQuery, StepRecord, Suspension,
-    TaskDefinition, TaskSpec,
+    Answer, Operation, Query, Refusal, RefusalCode, Refused, StepAction, StepChildren, StepKind, StepQuery, StepRecord,
+    Suspension, TaskDefinition, TaskSpec,
 };
 use protocol::text::abridged;
 use serde::Serialize;
@@ -66,6 +66,8 @@ pub(super) struct ActiveStep<'a> {
     may_take_signal: OnceLock<()>,
     /// Set if a withdrawal, an operator or a replay has reset its stored record, so that the step happens again.
     reopened: OnceLock<Reopening>,
+    /// In a replay: the job with the children of the replayed task that this step continues.
+    pub(super) former_job: OnceLock<Box<StepChildren>>,
     /// Set when the step has ended with an error, a timeout or failed children.
     setback: OnceLock<Setback>,
 }
@@ -115,7 +117,8 @@ impl<'a> ActiveStep<'a> {
         open.note_checkpoint(cx.has_checkpoint());
         let ticket = open.enter(&name, is_start);
         let (began_code, may_take_signal, setback) = (OnceLock::new(), OnceLock::new(), OnceLock::new());
-        Ok(Self { cx, name, kind, ticket, is_start, began_code, may_take_signal, reopened: OnceLock::new(), setback })
+        let (reopened, former_job) = (OnceLock::new(), OnceLock::new());
+        Ok(Self { cx, name, kind, ticket, is_start, began_code, may_take_signal, reopened, former_job, setback })
     }
 
     /// Does the work of the step, and returns when it is the step's turn. After a halt, work that has begun is
@@ -202,6 +205,9 @@ impl<'a> ActiveStep<'a> {
         }
         if let Some(reopening) = stored.as_ref().and_then(Reopening::of) {
             self.reopened.get_or_init(|| reopening);
+        }
+        if let Some(job) = stored.as_ref().and_then(|record| record.former_job.clone()) {
+            self.former_job.get_or_init(|| job);
         }
         // A signal or skip that a client has sent early is ignored here, because the cluster decides whether it
         // applies.
@@ -374,6 +380,7 @@ impl<'a> ActiveStep<'a> {
             Error::Job(JobRefusal::OtherTotal(_) | JobRefusal::OtherTask(_)) => {
                 pause("an earlier attempt has submitted other children; deploy its code again".to_owned())
             }
+            Error::Step(refusal @ StepRefusal::FormerChild(_)) => pause(refusal.to_string()),
             Error::Quota(_) => pause(format!("{error}; free some space, or raise the limit with `tenure quota SIZE`")),
             Error::Step(_) | Error::Job(_) | Error::Invalid(_) | Error::TooLarge { .. } | Error::Codec(_) => {
                 let why = format!("the step {} cannot be stored: {error}", quoted(&self.name));

@@ -328,6 +328,7 @@ fn answer_in_words(answer: &Answer) -> Option<String> {
             RefusalCode::REPLAYED_CHILD => "it is a child".into(),
             RefusalCode::REPLAYED_STEP => "it has not come to that step".into(),
             RefusalCode::REPLAYED_UNKEPT => "it cannot keep that step".into(),
+            RefusalCode::FORMER_CHILD => "it leaves out a child with finished work".into(),
             RefusalCode::REPLAYED_RIVAL => "another task has its key".into(),
             other => format!("code {other}"),
         },

@@ -359,6 +359,9 @@ impl Laws {
             return Ok(());
         }
         let id = self.receiver(id, name, action, state);
+        if self.leaves_out_finished_child((id, name), action) {
+            return require(matches!(answer, Answer::Refused(_)), || format!("W9 {id} leaves out a child of {name}"));
+        }
         let task = self.tasks.get_mut(&id).filter(|_| state.task_stage(id).is_some());
         let effects = task.and_then(|task| task.execute(name, action, state.time()));
         self.effects += effects.unwrap_or(0);
@@ -372,6 +375,15 @@ impl Laws {
         };
         let is_right = effects.is_some() == matches!(answer, Answer::Step(_) | Answer::Ok);
         require(is_right, || format!("{rule} {action:?} for {name} of {id} got {answer:?}"))
+    }
+
+    /// Returns true if a step has too few children to continue a former child with a result or a finished round (W9).
+    /// No simulated handler changes its children in another way.
+    fn leaves_out_finished_child(&self, (id, name): (TaskId, &str), action: &StepAction) -> bool {
+        let StepAction::Children { part, .. } = action else { return false };
+        let former = self.tasks.get(&id).and_then(|task| task.steps.get(name)?.former.as_ref());
+        let mut left_out = former.into_iter().flatten().skip(part.total as usize).map(|child| &self.tasks[child]);
+        left_out.any(|child| child.end == Some(TaskStage::Done) || child.restarts > 0)
     }
 
     /// Checks that the state accepts a remedy exactly if the model does (W22).

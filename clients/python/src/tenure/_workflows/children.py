@@ -4,6 +4,9 @@ Suppose that a function maps ``pack`` over 1,000 items, and its attempt ends aft
 next attempt makes the same call. ``Children`` matches the stored children with the inputs (see ``inputs.py``), and
 submits only the other 400. If a stored child fits no input, the task pauses.
 
+In a replay, a step may continue the *former children*, which are those of the replayed task. They are matched in the
+same way. The cluster refuses the step if that leaves out a former child with finished work, and the task then pauses.
+
 A *call* is a task function with its arguments, and its *place* is its position in the list of this attempt's calls.
 
 A *record* is the stored step, as a node describes it, and the ``Store`` reads and changes the steps of the task.
@@ -17,6 +20,7 @@ import logging
 import warnings
 from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
+from itertools import islice
 from typing import Any
 
 from .._base.text import printable
@@ -29,7 +33,7 @@ from ..errors import TaskFailed
 from ..steps.errors import ChildFailed, Suspended
 from ..tasks import Call
 from .inputs import in_fixed_order, places_of
-from .records import ANNOTATION, Record, Store, as_type, checked, has_ended, reading
+from .records import ANNOTATION, NewChild, Record, Store, as_type, checked, has_ended, reading
 
 #: The status of a child, as a node describes it.
 Child = Mapping[str, Any]
@@ -47,8 +51,17 @@ class Children:
         self._calls = _calls_of(kind, inputs)
         self._is_set = isinstance(kind if inputs is None else inputs, (set, frozenset))
 
-    def submit(self, record: Record | None, undo: Call[Any] | None, options: Mapping[str, Any]) -> Record:
-        """Submit the children that the record of earlier attempts lacks, and return the new record."""
+    def submit(
+        self,
+        record: Record | None,
+        former: Mapping[str, Any] | None,
+        undo: Call[Any] | None,
+        options: Mapping[str, Any],
+    ) -> Record:
+        """Submit the children that the record of earlier attempts lacks, and return the new record.
+
+        ``former`` names the job with the former children, if the step continues any.
+        """
         check_options(options, TaskOptions)
         if options.get("keep") is not None:
             warnings.warn("`keep` has no effect: a child stays as long as its parent", RuntimeWarning, stacklevel=2)
@@ -61,7 +74,18 @@ class Children:
         submitted_places = set(self._places(list(self._store.children(record)), calls) if record else ())
         missing = [call for place, call in enumerate(calls) if place not in submitted_places]
         undo = None if undo is None else checked(undo, "`undo`")
-        return self._store.add_children(self._name, missing, len(submitted_places), undo, given(options))
+        new = self._continuing(missing, former, len(submitted_places)) if former else [*map(NewChild, missing)]
+        return self._store.add_children(self._name, new, len(submitted_places), undo, given(options))
+
+    def _continuing(self, calls: Sequence[Call[Any]], former: Mapping[str, Any], submitted: int) -> list[NewChild]:
+        """Give each call that matches a former child the position of that child. The other calls fill the gaps."""
+        former_step = {"name": self._name, "is_reached": False, "children": former}
+        children = list(islice(self._store.children(former_step), submitted, submitted + len(calls)))
+        places = places_of(children, calls)
+        taken = set(places)
+        others = (NewChild(call) for place, call in enumerate(calls) if place not in taken)
+        new = [next(others) if place is None else NewChild(calls[place], it) for place, it in zip(places, children)]
+        return [*new, *others]
 
     def outcomes(self, record: Record) -> list[Any]:
         """Return for each input the outcome of its own child."""

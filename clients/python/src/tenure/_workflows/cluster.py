@@ -29,6 +29,7 @@ from typing import Any
 from .._attempt.state import state_of
 from .._compat import is_out_of_steps, is_unknown_field, is_unknown_parameter, needs_upgrade
 from .._forms.fields import decoded
+from .._forms.header import HEADER, own_headers
 from .._http import Transport, escape, is_transient, with_query
 from .._submission.undo import describe_undo
 from ..attempts import Attempt
@@ -40,7 +41,7 @@ from ..steps.errors import Suspended
 from ..tasks import Call
 from .cache import Snapshot, StepCache
 from .commands import with_whole_outputs
-from .records import Record, blamed, check_kind, has_ended, key_hash
+from .records import NewChild, Record, blamed, check_kind, has_ended, key_hash
 from .task_requests import TaskRequests
 
 
@@ -156,10 +157,10 @@ class ClusterStore(TaskRequests):
         return any(step["kind"] in ("sleep", "children") for step in listed)
 
     def add_children(
-        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
+        self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
         # `submitted` children exist already. The others are sent in parts, each of which is one request.
-        total, parts = submitted + len(calls), parts_of(describe_member(call, (), options) for call in calls)
+        total, parts = submitted + len(new), parts_of(_describe_child(child, options) for child in new)
         # A step without children needs a request, too.
         first_part = next(parts, [])
         for part in chain([first_part], parts):
@@ -294,6 +295,16 @@ class ClusterStore(TaskRequests):
                 raise Stopped
 
 
+def _describe_child(child: NewChild, options: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the description of a child. It gets the input of its former child, because the cluster compares bytes."""
+    new = describe_member(child.call, (), options)
+    if child.former is None or (text := decoded(child.former, "input").decode()) == new["payload_text"]:
+        return new
+    # This header describes the bytes of the input, so it must come from the same child.
+    header = {name: value for name, value in child.former.get("headers", {}).items() if name == HEADER}
+    return {**new, "payload_text": text, "headers": {**own_headers(new.get("headers", {})), **header}}
+
+
 def _with_short_input(child: Mapping[str, Any]) -> Mapping[str, Any]:
     """Add the input to a child whose summary contains all of it. A truncated summary is not valid JSON."""
     try:
@@ -312,6 +323,8 @@ def _error_for_failed_change(name: str, kind: str, error: TenureError) -> BaseEx
     """Return the error that ends an attempt whose change has failed. Only a refusal of the step itself is a mistake."""
     if isinstance(error, (Lost, Stopped)) or is_transient(error) or error.code in ("quota", "unauthorized", "config"):
         return _pause_or_stop(blamed(name, kind), f"the step `{name}` cannot be stored", error)
+    if kind == "children" and isinstance(error, Conflict):
+        return Suspended(name, f"the step `{name}` was refused: {error}")  # It has had other children before.
     mistake = Mistake(f"the step `{name}` was refused: {error}")
     mistake.is_out_of_steps = is_out_of_steps(error)
     return mistake

@@ -27,7 +27,7 @@ from collections import deque
 from collections.abc import Collection, Container, Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from itertools import takewhile
-from typing import Any, Protocol
+from typing import Any, NamedTuple, Protocol
 
 from .._attempt.state import state_of
 from .._forms.annotations import fitted
@@ -38,6 +38,14 @@ from ..tasks import Call
 
 #: A step, as a node describes it.
 Record = Mapping[str, Any]
+
+
+class NewChild(NamedTuple):
+    """A child that a step submits."""
+
+    call: Call[Any]
+    #: In a replay: the child of the replayed task that it continues, with its input and headers.
+    former: Mapping[str, Any] | None = None
 
 
 class Store(Protocol):
@@ -65,9 +73,9 @@ class Store(Protocol):
         """Begin a ``sleep`` or the wait for a ``signal``. ``end["of"]`` replaces the sources of an open wait."""
 
     def add_children(
-        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
+        self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
-        """Submit the calls that a step with ``submitted`` children lacks."""
+        """Submit the children that a step with ``submitted`` children lacks."""
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
         """Return the status of each child, with its input and headers. After the step's end, outputs are whole."""
@@ -115,6 +123,8 @@ class Records:
         self.reopened: Collection[str] = ()
         #: The waits for signals that a remedy has opened again.
         self.discarded_waits: Collection[str] = ()
+        #: In a replay: the children of the replayed task that its steps continue, by the names of these steps.
+        self.former_children: Mapping[str, Mapping[str, Any]] = {}
         #: The steps that mark deployments.
         self.markers: tuple[Record, ...] = ()
         #: True once the steps of earlier attempts are loaded, or if the task has none.
@@ -149,6 +159,7 @@ class Records:
                 # A withdrawn wait keeps its timeout (`until`), so a wait without one counts as opened by a remedy.
                 waits = (it for it in listed if it["name"] in self.reopened and it["kind"] == "signal")
                 self.discarded_waits = {it["name"] for it in waits if not it.get("until")}
+                self.former_children = {it["name"]: it["former_children"] for it in listed if "former_children" in it}
                 self.is_read = True
 
     def refresh(self, names: Container[str]) -> None:

@@ -341,7 +341,8 @@ class Workflow:
         known = await self._stored_record(operation, "children")
         if not (known and _is_submitted(known)):
             await self._begin_work(operation)
-        await operation.change(children.submit, known, undo, options)
+        former = self._records.former_children.get(operation.name)
+        await operation.change(children.submit, known, former, undo, options)
 
     async def _result(self, operation: Operation, started: Started[T]) -> T:
         return await operation.request(started._read, await self._wait_until_ready(operation, started.name))

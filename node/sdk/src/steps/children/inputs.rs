@@ -13,7 +13,7 @@ use std::fmt;
 use std::hash::Hash;
 
 use bytes::Bytes;
-use protocol::state::TaskSpec;
+use protocol::state::{TaskDefinition, TaskSpec};
 use protocol::text::abridged;
 
 use super::fingerprint::Fingerprint;
@@ -44,24 +44,49 @@ impl ChildInputs {
 
     /// Returns the position of the input of each stored child, or the first child that has none.
     pub(super) fn places_of<'a>(&'a self, stored: &'a [Input]) -> Result<Vec<usize>, &'a Input> {
+        self.matches(stored).into_iter().zip(stored).map(|(place, child)| place.ok_or(child)).collect()
+    }
+
+    /// Returns the tasks in the order in which a replay submits them. A task that matches one of the `former` children
+    /// gets the position and the stored input of that child, so that the cluster continues it. The other tasks fill the
+    /// gaps.
+    pub(super) fn continuing(&self, tasks: Vec<TaskDefinition>, former: &[Input]) -> Vec<TaskDefinition> {
+        let mut inputs = Self::new(self.fingerprint);
+        for task in &tasks {
+            inputs.push(&task.spec);
+        }
+        let places = inputs.matches(&former[..former.len().min(tasks.len())]);
+        let mut tasks: Vec<Option<TaskDefinition>> = tasks.into_iter().map(Some).collect();
+        let mut arranged = Vec::new();
+        for (place, child) in places.into_iter().zip(former) {
+            let mut task = place.and_then(|place| tasks[place].take());
+            if let Some(task) = &mut task {
+                task.spec.payload = child.payload.clone();
+            }
+            arranged.push(task);
+        }
+        arranged.resize(tasks.len(), None);
+        let mut others = tasks.into_iter().flatten();
+        arranged.into_iter().filter_map(|task| task.or_else(|| others.next())).collect()
+    }
+
+    /// Returns for each stored child the position of its input, if it has one.
+    fn matches<'a>(&'a self, stored: &'a [Input]) -> Vec<Option<usize>> {
         // An input is compared by its fingerprint, or by its bytes if it cannot be decoded.
         let value = |input: &'a Input| (&input.kind, (self.fingerprint)(&input.payload).ok_or(&input.payload));
         // Most inputs have the same bytes in each attempt, and need no decoding.
-        self.places_by(stored, |input| input).or_else(|_| self.places_by(stored, value))
+        let places = self.places_by(stored, |input| input);
+        if places.contains(&None) { self.places_by(stored, value) } else { places }
     }
 
-    /// Like `places_of`, but two inputs count as equal if they have the same `key`.
-    fn places_by<'a, K: Hash + Eq>(
-        &'a self,
-        stored: &'a [Input],
-        key: impl Fn(&'a Input) -> K,
-    ) -> Result<Vec<usize>, &'a Input> {
+    /// Like `matches`, but two inputs count as equal if they have the same `key`.
+    fn places_by<'a, K: Hash + Eq>(&'a self, stored: &'a [Input], key: impl Fn(&'a Input) -> K) -> Vec<Option<usize>> {
         let mut unmatched_positions: HashMap<K, Vec<usize>> = HashMap::new();
         // In reverse, so that `pop` returns the positions of equal inputs in ascending order.
         for (place, input) in self.given.iter().enumerate().rev() {
             unmatched_positions.entry(key(input)).or_default().push(place);
         }
-        stored.iter().map(|child| unmatched_positions.get_mut(&key(child)).and_then(Vec::pop).ok_or(child)).collect()
+        stored.iter().map(|child| unmatched_positions.get_mut(&key(child)).and_then(Vec::pop)).collect()
     }
 }
 

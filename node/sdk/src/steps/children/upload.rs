@@ -81,10 +81,19 @@ impl<'a, T> ChildUpload<'a, T> {
 
     /// Sends the remaining children in parts, and returns the step's record. The cluster already has `sent` children.
     async fn send(&mut self, active: &ActiveStep<'_>, mut sent: u64) -> StepRecord {
-        if self.needs_sorting {
+        let former_job = active.former_job.get();
+        if self.needs_sorting || former_job.is_some() {
             let rest = active.value_or_halt(self.encode_rest()).await;
             self.unsent.extend(rest);
+        }
+        if self.needs_sorting {
             self.unsent.make_contiguous().sort_by(|one, other| one.spec.payload.cmp(&other.spec.payload));
+        }
+        if let Some(job) = former_job {
+            let members = active.value_or_halt(stored::read(active.cx.client(), job, job.total).await).await;
+            let former = StoredChildren::of(members).inputs;
+            let unsent = Vec::from(std::mem::take(&mut self.unsent));
+            self.unsent = self.inputs.continuing(unsent, former.get(sent as usize..).unwrap_or_default()).into();
         }
         loop {
             let part = self.next_part(sent + 1, active.cx.span());

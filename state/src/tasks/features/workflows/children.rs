@@ -48,7 +48,8 @@ impl Tasks {
         // In a replay, the new children may take over results and steps from the children of the original task (see
         // `former_children`), and these must fit into the quota.
         let former = stored.record.former_children;
-        if former.is_some() {
+        if let Some((job, _)) = former {
+            self.check_continuation(job, part)?;
             target.check_room(self.bytes_of_former(&stored.record, part))?;
         }
         let job = if let Some(children) = &stored.record.children {

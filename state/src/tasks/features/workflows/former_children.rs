@@ -9,22 +9,28 @@
 //! input of a former child inherits that child's result. If there is no result, it inherits everything that the replay
 //! of a root task would inherit, such as the stored steps. A *root* is a task without a parent.
 //!
+//! The cluster compares inputs byte by byte, but the same value can have other bytes after a deployment. So a worker
+//! reads the former children, and submits their stored inputs at their numbers for the values that it finds equal.
+//!
 //! A `step` of the type `StepRecord` is a step of the workflow. A `step` of the type `Step` is the context of the
 //! command that is being applied. `Tasks::record` creates a task, and `records[…].record()` reads the record of a task.
 //!
 //! # Invariants
 //!
+//! * A step never gets all its children unless it continues each former child that has finished work. Otherwise that
+//!   work could run again with new keys.
 //! * A borrowed job belongs to the replay, so it outlasts the record of the original.
 //! * The job is returned to the original task when the step has all its children or is removed. From then on, it is
 //!   removed together with the original task.
 
 use bytes::Bytes;
 
-use super::{NewChildren, StepKind, StepRecord};
+use super::{NewChildren, StepChildren, StepKind, StepRecord};
+use crate::answer::require;
 use crate::tasks::Tasks;
 use crate::types::{JobId, TaskId};
 use crate::version::Version;
-use crate::{Options, Step, TaskDefinition, TaskSpec, TaskStage, TaskState};
+use crate::{Options, RefusalCode, Refused, Step, TaskDefinition, TaskSpec, TaskStage, TaskState};
 
 /// The job with the former children of a step, and the task that has submitted them.
 type Former = (JobId, TaskId);
@@ -37,6 +43,40 @@ impl Tasks {
         let former =
             step.former_children.or_else(own_children).filter(|_| self.version >= Version::V11 && !step.has_undo);
         former.filter(|(job, _)| step.kind == StepKind::Children && self.jobs.owner(*job) == Some(dead))
+    }
+
+    /// Returns the job with the former children that a step of this task borrows.
+    pub(super) fn view_of_former(&self, task: TaskId, step: &StepRecord) -> Option<StepChildren> {
+        let (job, _) = step.former_children.filter(|(job, _)| self.jobs.owner(*job) == Some(task))?;
+        let total = self.jobs.counts(job)?.total();
+        Some(StepChildren { job, name: self.jobs.name(job).to_owned(), total })
+    }
+
+    /// Refuses new children that leave out a former child with finished work: its number has another task type or
+    /// input, or exceeds the new total.
+    pub(super) fn check_continuation(&self, job: JobId, part: &NewChildren) -> Result<(), Refused> {
+        let may_drop = |number: u64| self.jobs.task_of((job, number)).is_none_or(|it| !self.has_finished_work(it));
+        for (number, task) in (part.first..=u64::MAX).zip(&part.tasks) {
+            let is_continued = self.former_child(job, number, &task.definition.spec).is_some();
+            require(is_continued || may_drop(number), RefusalCode::FORMER_CHILD, number)?;
+        }
+        let former_total = self.jobs.counts(job).map_or(0, |counts| counts.total());
+        for number in part.total.saturating_add(1)..=former_total {
+            require(number - part.total <= DROPPED_MAX && may_drop(number), RefusalCode::FORMER_CHILD, number)?;
+        }
+        Ok(())
+    }
+
+    /// Returns true if a child has a result, a finished round, a step whose work was not undone, or children with
+    /// progress.
+    fn has_finished_work(&self, child: TaskId) -> bool {
+        let has_work = |step: &StepRecord| {
+            self.workflows.has_lasting_work(child, step)
+                || self.children_to_continue(child, step).is_some_and(|(job, _)| self.has_progress(job))
+        };
+        self.stage(child) == Some(TaskStage::Done)
+            || self.has_restarted(child)
+            || self.workflows.steps_after(child, "").any(|stored| has_work(&stored.record))
     }
 
     /// Returns the size of the results and the steps that the new children in `part` take over, in bytes. A step
@@ -174,6 +214,10 @@ pub(super) const PREVIEW_BUDGET: usize = 20_000;
 /// The greatest number of children of one step that are searched for progress. A step with more children is assumed to
 /// have made progress.
 const VISITED_MAX: usize = 64;
+
+/// The greatest number of former children beyond the new total that are searched for finished work. Any further one is
+/// assumed to have some.
+const DROPPED_MAX: u64 = 1_000;
 
 /// The number of paths in [`StepRecord::repeated_in_children`], and in [`StepRecord::kept_in_children`].
 const PATHS_MAX: usize = 16;

@@ -106,6 +106,7 @@ impl Tasks {
         let mut record = StepRecord {
             until: stored.until.and_then(|until| self.plans.cluster_time(until)),
             counts: stored.record.counts.or_else(|| self.jobs.counts(stored.record.children.as_ref()?.job)),
+            former_job: self.view_of_former(task, &stored.record).map(Box::new),
             is_resting: stored.is_resting(),
             can_withdraw: self.is_withdrawable(task, &stored.record),
             ..stored.record.clone()

@@ -146,6 +146,9 @@ numbered! {
         /// True if it has ended with an error, a timeout or failed children, and a replay discards that outcome even if
         /// it names no step. Only in the response to a query about a task that has ended.
         44, V11 => pub is_discarded_failure: bool,
+        /// The job of [`Self::former_children`], from which a worker can read their inputs. Its `total` counts the
+        /// children that were submitted. Only in responses.
+        45, V11 => pub former_job: Option<Box<StepChildren>>,
     }
 }
 
@@ -285,7 +288,8 @@ impl StepRecord {
         let undos: usize = self.failed_undos_in_children.iter().map(|(step, _)| 25 + step.name.len()).sum();
         let losers: usize = self.losers.iter().map(|name| LOSER_BYTES + name.len()).sum();
         let failure = self.after_failure_of.as_ref().map_or(0, |name| 5 + name.len());
-        let lists = paths + undos + losers + failure;
+        let former = self.former_job.as_ref().map_or(0, |job| 25 + job.name.len());
+        let lists = paths + undos + losers + failure + former;
         STEP_BYTES + 2 * self.name.len() + job + self.outcome_bytes() + sources + code + child + lists
     }
 

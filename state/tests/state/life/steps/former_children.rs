@@ -37,15 +37,15 @@ impl World {
 }
 
 #[test]
-fn a_child_continues_only_with_the_same_input_and_also_in_a_later_part() {
+fn a_child_continues_also_in_a_later_part() {
     let mut world = limited();
     let dead = world.half_packed();
     let replay = world.replay(dead);
     let live = world.grant_next(replay);
-    let mut children = world.pack(live, (4, 1), &["coffee"]);
+    let mut children = world.pack(live, (4, 1), &["tea"]);
     world.reload();
-    children.extend(world.pack(live, (4, 1), &["coffee", "pot", "cups", "tea"]));
-    assert_eq!(world.stages(&children), [TaskStage::Pending, TaskStage::Pending, TaskStage::Done, TaskStage::Pending]);
+    children.extend(world.pack(live, (4, 1), &["tea", "pot", "cups", "coffee"]));
+    assert_eq!(world.stages(&children), [TaskStage::Done, TaskStage::Pending, TaskStage::Done, TaskStage::Pending]);
     assert!(matches!(world.view(children[2]).state, TaskState::Done { output, .. } if output == "packed"));
     let pot = world.details(children[1]);
     assert_eq!((pot.steps, pot.definition.options.restarts), (1, 1));
@@ -173,6 +173,46 @@ fn failed_children_that_the_task_has_handled_continue_only_if_the_replay_names_t
     world.reload();
     assert_eq!(world.steps(third)[1].after_failure_of.as_deref(), Some("pack"));
     let live = world.grant_next(third);
+    let children = world.pack(live, (2, 1), &["tea", "pot"]);
+    assert_eq!(world.stages(&children), [TaskStage::Done, TaskStage::Pending]);
+}
+
+#[test]
+fn a_replay_cannot_leave_out_finished_work_until_an_operator_reruns_the_step() {
+    let mut world = limited();
+    let dead = world.half_packed();
+    let former = world.steps(dead).remove(0).children;
+    let replay = world.replay(dead);
+    assert_eq!(world.steps(replay)[0].former_job.as_deref(), former.as_ref());
+    let (_, fence) = world.grant_next(replay);
+    for inputs in [&["coffee", "pot", "cups"][..], &["tea", "pan", "cups"], &["cups", "pot", "tea"], &["tea", "pot"]] {
+        let tasks = inputs.iter().map(|input| JobTask::new(TaskSpec::new("a", *input).into(), "")).collect();
+        let action = children(fence, NewChildren::new(inputs.len() as u64, 1, tasks));
+        assert_eq!(code_of(world.try_step(replay, "pack", action)), RefusalCode::FORMER_CHILD);
+        assert!(world.submitted().is_empty());
+    }
+
+    world.finish(replay, fence, Outcome::Suspended(Suspension::pause("pack", "other children")));
+    let rerun = Operation::Remedy { task: replay, remedy: Remedy::Rerun { step: "pack".into() } };
+    assert_eq!(world.client(rerun), Answer::Ok);
+    let live = world.grant_next(replay);
+    let children = world.pack(live, (2, 1), &["tea", "pot"]);
+    assert_eq!(world.stages(&children), [TaskStage::Pending; 2]);
+}
+
+#[test]
+fn a_replay_may_replace_or_leave_out_a_child_without_finished_work() {
+    let mut world = limited();
+    let live @ (dead, fence) = world.start();
+    let former = world.pack(live, (3, 1), &["tea", "pott", "cups"]);
+    world.end(former[0], done("packed"));
+    let (pot, pot_fence) = world.grant_next(former[1]);
+    world.step(pot, "wrap", StepAction::Fail { fence: pot_fence, message: "no".into(), took: Duration::ZERO });
+    world.finish(pot, pot_fence, failed("no", false));
+    world.end(former[2], failed("no", false));
+    world.finish(dead, fence, failed("no", false));
+    let replay = world.replay(dead);
+    let live = world.grant_next(replay);
     let children = world.pack(live, (2, 1), &["tea", "pot"]);
     assert_eq!(world.stages(&children), [TaskStage::Done, TaskStage::Pending]);
 }

@@ -33,7 +33,18 @@ from ..._submission.undo import describe_undo
 from ...batch.uploads import describe_member
 from ...errors import Mistake
 from ...tasks import Call
-from ..records import CHILDREN_MAX, LEVELS_MAX, LOSERS_MAX, STEPS_MAX, UNDOS_MAX, VALUES_MAX, WAIT_MAX, Record, is_ready
+from ..records import (
+    CHILDREN_MAX,
+    LEVELS_MAX,
+    LOSERS_MAX,
+    STEPS_MAX,
+    UNDOS_MAX,
+    VALUES_MAX,
+    WAIT_MAX,
+    NewChild,
+    Record,
+    is_ready,
+)
 from .inbox import Inbox
 
 #: A call with the description of its task.
@@ -127,15 +138,15 @@ class LocalStore:
             return dict(self.round.steps[name])
 
     def add_children(
-        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
+        self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
-        check_limit(len(calls), CHILDREN_MAX, f"children of the step `{name}`")
+        check_limit(len(new), CHILDREN_MAX, f"children of the step `{name}`")
         check_limit(self._level + 1, LEVELS_MAX, "levels of tasks")
-        children: list[Described] = [(call, describe_member(call, (), options)) for call in calls]
+        children: list[Described] = [(call, describe_member(call, (), options)) for call, _ in new]
         with self._lock:
             if undo is not None:
                 self._note_undo(name, undo)
-            self._open(name, "children")["children"] = {"total": len(calls), "submitted": len(calls)}
+            self._open(name, "children")["children"] = {"total": len(new), "submitted": len(new)}
             self.round.unstarted[name] = children
             return dict(self.round.steps[name])
 
@@ -337,12 +348,12 @@ class EagerStore:
         return self._end(name, kind, "elapsed", of=sources)
 
     def add_children(
-        self, name: str, calls: Sequence[Call[Any]], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
+        self, name: str, new: Sequence[NewChild], submitted: int, undo: Call[Any] | None, options: Mapping[str, Any]
     ) -> Record:
         if undo is not None:
             self.add_undo(name, undo)
         self._durations[name] = 0.0
-        ends = [self._run_child(call, describe_member(call, (), options)) for call in calls]
+        ends = [self._run_child(call, describe_member(call, (), options)) for call, _ in new]
         return self._end(name, "children", "done", children={"total": len(ends), "submitted": len(ends)}, ends=ends)
 
     def children(self, record: Record) -> Iterable[Mapping[str, Any]]:
