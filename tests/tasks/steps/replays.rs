@@ -5,7 +5,7 @@ use std::time::Duration;
 use tenure::prelude::*;
 use tenure::testing::Builder;
 
-use super::{note, notes, until_paused, with_one_slot};
+use super::{DAY, note, notes, until_noted, until_paused, with_one_slot};
 
 /// Continues after its card is refused, and apologizes if it cannot ship.
 #[task]
@@ -146,4 +146,39 @@ fn a_replay_continues_children_with_equal_inputs_and_pauses_for_others() {
             }
         },
     );
+}
+
+/// Races a check, which fails only the first time, against a limit. Before it fails, it lets the limit elapse.
+#[task]
+async fn checked(cx: &TaskCx, case: String) -> Result<String, TaskError> {
+    let case = &case;
+    // The limit is stored before the check, and a timer that has elapsed could win only in the replay.
+    let limit = cx.timer("limit", DAY).await?;
+    let check = cx.step("check", move |_| async move {
+        if note(case, "check") == 1 { Err(TaskError::fatal("no")) } else { Ok(()) }
+    });
+    let winner = tokio::select! {
+        biased;
+        outcome = check.into_future() => outcome.map(|()| "check"),
+        slept = limit.result() => slept.map(|()| "limit"),
+    };
+    if winner.is_err() {
+        note(case, "failing");
+        until_noted(case, "elapsed").await?;
+    }
+    Ok(winner?.into())
+}
+
+#[test]
+fn a_replay_restarts_the_limit_that_has_lost_to_the_last_failure() {
+    with_one_slot(Builder::task::<checked>, async |client| {
+        let task = client.submit::<checked>("checked".into()).await.unwrap().id();
+        until_noted("checked", "failing").await.unwrap();
+        client.skip_wait(task, "limit").await.unwrap();
+        note("checked", "elapsed");
+        client.task(task).result().await.unwrap_err();
+        let replay = client.replay_tasks(&[task]).await.unwrap()[0].task;
+        client.task(replay).result().await.unwrap();
+        assert_eq!(notes("checked"), ["check", "failing", "elapsed", "check"]);
+    });
 }

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from contextlib import suppress
 from typing import Any
 
@@ -359,7 +360,7 @@ def look_up(case: str) -> bool:
     return run.patched("screening")
 
 
-def fail_once(case: str) -> None:
+def decline_once(case: str) -> None:
     SEEN[f"{case}-tries"].append(None)
     if len(SEEN[f"{case}-tries"]) == 1:
         raise tenure.Fatal("declined")
@@ -370,7 +371,7 @@ def instalment(case: str, month: int, verbose: bool = False) -> int:
     run = tenure.current()
     run.step("debit", SEEN[case].append, month)
     if month == 2:
-        run.step("post", fail_once, case)
+        run.step("post", decline_once, case)
     return month
 
 
@@ -386,3 +387,34 @@ def repay(case: str, later: list[int]) -> list[int]:
         if isinstance(result, tenure.ChildFailed):
             raise result
     return results
+
+
+@tenure.task(retries=0)
+async def apply(case: str, cancels: bool) -> str:
+    """Race a check, which fails only the first time, against a limit. The limit elapses before the task fails."""
+    run = tenure.current()
+    timer = await run.timer_async("limit", DAY)
+    check = asyncio.ensure_future(run.step_async("check", decline_once, case))
+    limit = asyncio.ensure_future(timer.result_async())
+    done, _ = await asyncio.wait([check, limit], return_when=asyncio.FIRST_COMPLETED)
+    if cancels:
+        limit.cancel()
+    if check in done and check.exception():
+        SEEN[case].append("failing")
+        while "elapsed" not in SEEN[case]:
+            time.sleep(0.01)  # The branches must not run meanwhile.
+        check.result()
+    return "approved" if check in done else "expired"
+
+
+@tenure.task(retries=0)
+async def fail_beside_sleep(case: str) -> None:
+    """Fail after a step while a sleep is open, until a deployment removes the error."""
+    run = tenure.current()
+
+    async def work() -> None:
+        await note(case, "work")
+        if not SEEN[f"{case}-code"]:
+            raise tenure.Fatal("bug")
+
+    await asyncio.gather(run.sleep_async("rest", DAY), work())

@@ -262,3 +262,20 @@ class Decisions(cases.Base):
             assert sorted(SEEN[case]) == [1, 2, 3]
             replay.resume(step="months", rerun=True)
             assert replay.result(60) == later
+
+    def test_a_replay_restarts_the_limit_that_has_lost_to_the_last_failure(self) -> None:
+        for cancels in (True, False):
+            task = self.client.submit(decisions.apply, case := f"apply-{cancels}", cancels)
+            self.until(lambda: SEEN[case])
+            task.skip("limit")
+            SEEN[case].append("elapsed")
+            self.assertRaisesRegex(tenure.TaskFailed, "declined", task.result, 60)
+            assert task.replay().result(60) == "approved"
+
+    def test_the_steps_beside_an_error_of_the_function_have_lost_no_race(self) -> None:
+        task = self.client.submit(decisions.fail_beside_sleep, "beside")
+        self.assertRaisesRegex(tenure.TaskFailed, "bug", task.result, 60)
+        SEEN["beside-code"].append("deployed")
+        self.await_wait(replay := task.replay(), "rest")
+        replay.skip("rest")
+        assert self.settled(replay)["state"] == "done"

@@ -11,6 +11,7 @@
 use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction};
 
+use super::wins::store_last_wins;
 use crate::client::{ClientInternals as _, until_answered};
 use crate::handler::task_cx::TaskCx;
 use crate::handler::task_error::TaskError;
@@ -21,6 +22,7 @@ pub(super) async fn blame_for(cx: &TaskCx, error: &TaskError) {
     let Some(journal) = cx.begun_journal() else { return };
     let mut steps = error.step().map(|step| journal.failed_with(step)).unwrap_or_default();
     steps.extend(journal.last_setbacks());
+    store_last_wins(cx, error, &steps).await;
     for failed in steps {
         blame(cx, &failed).await;
     }

@@ -225,7 +225,7 @@ async fn ends_round(cx: &TaskCx, error: &TaskError) -> bool {
 }
 
 /// Returns true if the cluster confirms that another attempt can follow a failure.
-async fn has_retry(cx: &TaskCx) -> bool {
+pub(super) async fn has_retry(cx: &TaskCx) -> bool {
     let explanation = Box::pin(cx.client().explain_task(cx.task())).await;
     explanation.ok().and_then(|it| it.budget).is_some_and(|budget| budget.failures < budget.retries)
 }

@@ -9,13 +9,16 @@
 //!
 //! * A race is stored before any work that begins after its decision.
 //! * Races are stored in their order, and none after a refusal. A later attempt would take a missing race in front of a
-//!   stored race for a change of the code.
+//!   stored race for a change of the code. Only a task that fails permanently leaves some out.
+
+use std::collections::BTreeSet;
 
 use futures_util::FutureExt as _;
 use protocol::client::CallWork;
 use protocol::state::{Operation, StepAction, StepRecord, Suspension};
 
 use super::active_step::quoted;
+use super::dropped_signals::has_retry;
 use crate::client::until_answered;
 use crate::compat;
 use crate::error::Error;
@@ -48,6 +51,25 @@ pub(super) async fn store_wins(cx: &TaskCx) -> Result<(), Error> {
     match storing {
         Some(storing) => storing.await.map(|_| ()),
         None => Ok(()),
+    }
+}
+
+/// Stores the races that the `blamed` steps have won, if this error fails the task permanently. A replay repeats these
+/// steps, and must restart the timers that have lost to them.
+///
+/// Other races are left out. An error drops all open steps, even those of a `try_join!`, so they only look like losers,
+/// and a later attempt that awaits them would pause.
+pub(super) async fn store_last_wins(cx: &TaskCx, error: &TaskError, blamed: &BTreeSet<String>) {
+    let mut wins = {
+        let mut open = cx.journal().open();
+        // The attempt reports its error even if this race contradicts an earlier one.
+        let _ = open.races.decide();
+        open.races.take_unstored()
+    };
+    wins.retain(|win| blamed.contains(&win.winner));
+    if !wins.is_empty() && (!error.is_retryable() || !has_retry(cx).await) {
+        let earlier = cx.journal().storing_wins.lock().take();
+        let _ = send(cx, earlier, wins).await;
     }
 }
 

@@ -234,7 +234,7 @@ class Operations:
     async def close(self, error: BaseException | None) -> None:
         """End the parked operations that an ``async`` function has left behind, and wait for the active ones."""
         self.is_closed, self.has_failed = True, error is not None
-        if error is None or isinstance(error, Fatal):
+        if error is None or isinstance(error, Fatal) or (isinstance(error, Exception) and self.attempt.is_final(error)):
             self.decide_race([*self.active, *self.parked])
         try:
             if self.parked:

@@ -3,7 +3,7 @@
 Suppose that the step ``quote`` beats the sleep ``limit``, and the function cancels that sleep. It elapses in the
 cluster all the same. If a deployment then adds a step in front of ``quote``, the stored outcome of ``limit`` is
 available first, and the race would get another winner. So the attempt stores the names of the *losers* in the step of
-the winner, before it begins any further work.
+the winner, before it begins any further work, or fails the task with the winner's error.
 
 An operation loses to an outcome if the function reacts by cancelling it, or if that outcome ends another branch of the
 same ``asyncio.wait`` or ``as_completed``. A race is *open* if a loser may still return to the function afterwards.
@@ -127,6 +127,19 @@ class Races:
                     is_open = any(losers.values())
                     self._is_refused = not self._store.win(winner, [*losers][:LOSERS_MAX], is_open=is_open)
                 del self.unstored[winner]
+
+    def store_last(self, blamed: Collection[str]) -> None:
+        """Store the races that the ``blamed`` steps have won, before the task fails permanently. This blocks.
+
+        A replay repeats these steps, and must restart the timers that have lost to them. Other races are left out. An
+        error ends all open operations, even those of a ``gather``, so they only look like losers, and a replay that
+        awaits them would pause.
+        """
+        for winner in self.unstored.copy():
+            # The error of `first` belongs to the child that has won that wait.
+            if winner not in blamed and (self._records.get(winner) or {}).get("winner") not in blamed:
+                del self.unstored[winner]
+        self.store()
 
     def _race_with_same_losers(self, reaction: Reaction) -> Record | None:
         """Return the first pending race whose losers have all lost in this reaction."""

@@ -433,7 +433,11 @@ class Workflow:
 
     def blame_for(self, error: BaseException) -> None:
         """Tell the store which steps a replay must repeat after this error. See ``setbacks.py``."""
-        for name in self._steps_to_blame(error):
+        blamed = self._steps_to_blame(error)
+        if blamed and isinstance(error, Exception) and self._attempt.is_final(error):
+            with suppress(Stopped, Suspended):  # The attempt reports its own error.
+                self.operations.races.store_last(blamed)
+        for name in blamed:
             self._store.blame(name)
 
     async def blame_for_async(self, error: BaseException) -> None:
