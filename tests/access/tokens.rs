@@ -3,6 +3,12 @@
 use std::fs::{self, File};
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
+use std::time::Duration;
+
+use api::client::{Cluster, Reply, Request};
+use api::diagnostic::{Code, Diagnostic};
+use axum::Router;
+use tokio::net::TcpListener;
 
 use crate::command_line::{err, out};
 use crate::support::{TestCluster, command, tenure};
@@ -82,4 +88,48 @@ fn a_client_needs_the_authority_of_the_secret() {
     assert_eq!(refused.status.code(), Some(3));
     let error = err(&refused);
     assert!(error.contains("--context NAME, or --ca") && !error.contains("tenure dev"), "{error}");
+}
+
+/// Starts a mock of a node that accepts every request, or refuses every request with this code.
+async fn mock_node(refusal: Option<Code>) -> String {
+    let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+    let address = listener.local_addr().expect("it is bound").to_string();
+    let respond = move || {
+        let refused = |code| Err(Diagnostic::new(code, "the mock refuses"));
+        std::future::ready(refusal.map_or(Ok(r#"{"schema":"tenure/v1"}"#), refused))
+    };
+    let router = Router::new().route("/livez", axum::routing::get(async || "ok\n")).fallback(respond);
+    tokio::spawn(async move { axum::serve(listener, router).await });
+    address
+}
+
+#[tokio::test]
+async fn a_refusal_of_the_token_ends_no_request_that_another_node_accepts() {
+    let (stray, well) = (mock_node(Some(Code::Unauthorized)).await, mock_node(None).await);
+    let cluster = || Cluster::new([stray.clone(), well.clone()]).timeout(Duration::from_secs(60));
+    for request in [Request::get("/v1/status"), Request::post("/v1/tasks"), Request::post("/v1/txn").with_random_key()]
+    {
+        let reply: Reply = cluster().send(request).await.expect("the second node accepts it");
+        assert_eq!(reply.node, well);
+    }
+    let renewal = cluster().send_hedged(Request::get("/v1/status")).await;
+    assert_eq!(renewal.expect("the second node accepts it").node, well);
+}
+
+#[tokio::test]
+async fn a_token_that_no_node_accepts_is_refused_before_the_timeout() {
+    let (one, two) = (mock_node(Some(Code::Unauthorized)).await, mock_node(Some(Code::Unauthorized)).await);
+    let cut_off = mock_node(Some(Code::NoQuorum)).await;
+    let cluster = |nodes: Vec<String>| Cluster::new(nodes).timeout(Duration::from_secs(3_600)).patient();
+    let (majority, minority) = (cluster(vec![one.clone(), cut_off.clone(), two]), cluster(vec![one, cut_off]));
+    let requests = async {
+        [
+            majority.send(Request::get("/v1/status")).await,
+            majority.send_hedged(Request::get("/v1/status")).await,
+            minority.send(Request::get("/v1/status")).await,
+        ]
+    };
+    for outcome in tokio::time::timeout(Duration::from_secs(60), requests).await.expect("no request waits") {
+        assert_eq!(outcome.expect_err("no node accepts it").code, Code::Unauthorized);
+    }
 }

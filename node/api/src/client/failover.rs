@@ -14,7 +14,12 @@
 //! A try fails with a `NodeFailure`: `Final` if a retry is useless or unsafe, `Later` if a retry may succeed, and
 //! `Unreached` if the node did not respond. In the last case, `sent` says that the request may have arrived, `is_late`
 //! that the time ran out, and `remedy` holds advice if only the user can help, for example with a certificate.
+//!
+//! A refusal of the token is the exception among the `Final` failures. A node that was started with an empty disk and
+//! without `--join` forms a cluster of its own, which knows no tokens. So the request goes on to the other nodes, and
+//! the refusal is final when a majority of the addresses has refused, or when a node refuses again in the next round.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -71,6 +76,8 @@ impl Cluster {
         let mut begin = Instant::now();
         let mut last_node_error: Option<Diagnostic> = None;
         let mut failing_since = None;
+        // The indexes of the nodes that have refused the token, and the last refusal.
+        let (mut refusers, mut refusal) = (BTreeSet::new(), None);
         // A write that is safe to repeat, and does not ask the node to wait for anything.
         let is_repeatable_write = request.is_repeatable && !request.method.is_safe() && request.wait.is_zero();
         // True once a node has said that a try was not committed in time.
@@ -100,6 +107,14 @@ impl Cluster {
                         self.is_preferred_up.store(true, Ordering::Relaxed);
                         self.silence.iter().for_each(Silence::end);
                         return Ok(reply);
+                    }
+                    Err(NodeFailure::Final(mut why)) if refuses_token(&why) => {
+                        if !refusers.insert(index) || refusers.len() > self.nodes.len() / 2 {
+                            why.maybe_applied = *maybe_applied && !request.method.is_safe();
+                            return Err(why);
+                        }
+                        refusal = Some(why);
+                        continue;
                     }
                     Err(NodeFailure::Final(diagnostic)) => return Err(diagnostic),
                     // Another node may be on the side of a network partition that has a quorum.
@@ -156,6 +171,12 @@ impl Cluster {
             }
             // A last round without enough time would give a less useful error than this round.
             if is_last_round || begin.elapsed() + ROUND_MIN >= self.timeout {
+                // A refusal says more than a missing response. But a request that waits may have had too little time
+                // left for a node that accepts the token.
+                if let Some(mut why) = refusal.filter(|_| request.wait.is_zero()) {
+                    why.maybe_applied = *maybe_applied && !request.method.is_safe();
+                    return Err(why);
+                }
                 let Some(mut why) = last_node_error else { return Err(self.unreachable(&unreached)) };
                 // The last error may be from the read with which `ask_patiently` checks a node. That error does not say
                 // that an earlier try of the write may have been executed.
@@ -247,6 +268,11 @@ impl Cluster {
         let remedy = unreached.iter().find_map(|(_, why)| why.remedy);
         with_causes(remedy.into_iter().fold(diagnostic, Diagnostic::hint), unreached)
     }
+}
+
+/// Returns true if a node has refused the token before it began to execute the request.
+pub(super) fn refuses_token(error: &Diagnostic) -> bool {
+    error.code == Code::Unauthorized && !error.maybe_applied
 }
 
 fn is_long_poll(request: &Request) -> bool {

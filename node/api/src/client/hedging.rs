@@ -5,12 +5,14 @@
 //! link to the master, it needs more than a second to find a way through another voter. So a hedged request keeps its
 //! slow tries running, and adds further ones.
 
+use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use futures_util::StreamExt as _;
 use futures_util::stream::FuturesUnordered;
 
+use super::failover::refuses_token;
 use super::{Cluster, Reply, Request};
 use crate::diagnostic::Diagnostic;
 
@@ -38,18 +40,33 @@ impl Cluster {
             let client = Self { timeout, is_hedged: true, ..self.only(&self.nodes[index]) };
             requests.push(async move {
                 tokio::time::sleep(delay).await;
-                (index, client.send(request.clone()).await)
+                (step, client.send(request.clone()).await)
             });
         }
         let mut errors = Vec::new();
-        while let Some((index, result)) = requests.next().await {
+        // The indexes of the nodes that have refused the token.
+        let mut refusers = BTreeSet::new();
+        while let Some((step, result)) = requests.next().await {
+            let index = (first + step) % count;
             match result {
                 Ok(reply) => {
                     self.preferred.store(index, Ordering::Relaxed);
                     self.is_preferred_up.store(true, Ordering::Relaxed);
                     return Ok(reply);
                 }
-                Err(error) if index == first && !error.code.is_retryable() => return Err(error),
+                // The preferred node may belong to another cluster, too. Its refusal of the token is final only if a
+                // majority agrees, or if no other node has responded by the last pass.
+                Err(error) if refuses_token(&error) => {
+                    refusers.insert(index);
+                    let is_last_pass = step / count == PASSES - 1;
+                    if refusers.contains(&first) && (refusers.len() > count / 2 || is_last_pass) {
+                        return Err(error);
+                    }
+                    errors.push(error);
+                }
+                Err(error) if (index == first || refusers.contains(&first)) && !error.code.is_retryable() => {
+                    return Err(error);
+                }
                 // A refusal from another address does not end the request, because the preferred node may only be slow,
                 // and that address may belong to another cluster.
                 Err(error) => errors.push(error),

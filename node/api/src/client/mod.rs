@@ -12,6 +12,8 @@
 //! * If every node refuses the connection, the request fails immediately (but see [`Cluster::patient`]). The error
 //!   names every address that was tried, with the reason.
 //! * A request that is safe to repeat leaves a frozen node after seconds, and continues at another one.
+//! * One node's refusal of the token ends a request only after the other nodes were asked, because that node may belong
+//!   to another cluster (see `failover`).
 //! * A response has a maximum size.
 
 mod calls;

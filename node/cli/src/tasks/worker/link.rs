@@ -311,6 +311,7 @@ impl WorkerLink {
         let random = RandomState::new();
         others.order_by_key(|node| random.hash_one(node));
         let mut last = vec![&present];
+        let mut refusals = 0;
         while !last.is_empty() {
             let nodes = if others.is_empty() { &mut last } else { &mut others };
             let found = timeout_at(search_end, self.take_node_with_master(nodes)).await;
@@ -332,7 +333,14 @@ impl WorkerLink {
                     }
                     return Ok(sent_at);
                 }
-                Err(error) if matches!(error.code, Code::NotFound | Code::Unauthorized) => return Err(error.code),
+                // Another node may refuse the token only because it belongs to another cluster.
+                Err(error) if error.code == Code::Unauthorized => {
+                    refusals += 1;
+                    if *node == present || refusals > self.cluster.nodes().len() / 2 {
+                        return Err(error.code);
+                    }
+                }
+                Err(error) if error.code == Code::NotFound => return Err(error.code),
                 Err(_) => {}
             }
         }
