@@ -48,6 +48,9 @@ class Call(BaseHTTPRequestHandler):
     def as_node(self, **fields: Any) -> None:
         self.answer(200, b"ok\n" if self.path == "/livez" else json.dumps({**DOCUMENT, **fields}).encode())
 
+    def refuse(self, status: int = 401, code: str = "unauthorized") -> None:
+        self.answer(status, json.dumps({"type": f"about:blank#{code}", "code": code, "detail": code}).encode())
+
     def log_message(self, format: str, *args: Any) -> None:
         pass
 
@@ -166,6 +169,42 @@ class Networks(unittest.TestCase):
         http = transport.Transport(Place(nodes))
         self.addCleanup(http.close)
         assert http.send_hedged("PUT", "/v1/sessions/s1", headers={}, timeout=60).node == nodes[0]
+
+    def connect(self, *nodes: str) -> transport.Transport:
+        http = transport.Transport(Place(nodes), timeout=3600)
+        self.addCleanup(http.close)
+        return http
+
+    def test_a_refusal_of_the_token_ends_no_request_that_another_node_accepts(self) -> None:
+        stray, well = self.serve(Call.refuse), self.serve(Call.as_node)
+        for method, path, wait in (("GET", "/v1/watch", 2), ("POST", "/v1/tasks", 0), ("PUT", "/v1/kv/a", 0)):
+            assert self.connect(stray, well).send(method, path, wait=wait).node == well
+        assert self.connect(stray, well).send_hedged("PUT", "/v1/sessions/s1", headers={}, timeout=60).node == well
+
+    def test_a_token_that_no_node_accepts_is_refused_before_the_timeout(self) -> None:
+        one, two = self.serve(Call.refuse), self.serve(Call.refuse)
+        cut_off = self.serve(lambda call: call.refuse(503, "no-quorum"))
+        for nodes in ((one,), (one, two), (one, cut_off), (one, cut_off, two)):
+            http = self.connect(*nodes)
+            renew = partial(http.send_hedged, "PUT", "/v1/sessions/s1", headers={}, timeout=3600)
+            for call in (renew, partial(http.send, "GET", "/v1/watch", wait=2), partial(http.send, "PUT", "/v1/kv/a")):
+                with self.subTest(nodes=nodes), self.assertRaisesRegex(tenure.TenureError, "unauthorized") as raised:
+                    call()
+                assert not raised.exception.maybe_applied
+
+    def test_a_moving_worker_passes_one_node_that_refuses_its_token_but_not_a_majority(self) -> None:
+        def respond(call: Call) -> None:
+            (call.refuse if is_revoked else call.as_node)()
+
+        is_revoked, (present, other) = False, (self.serve(respond), self.serve(respond))
+        stray = self.serve(Call.refuse)
+        link = Link(self.connect(present, stray, other), {})
+        link.node = present
+        with mock.patch.object(link, "_nodes_with_master", return_value=[stray, other]):
+            assert link.move(dict, clock.now() + 3600, clock.now() + 3600) and link.node == other
+        is_revoked = True
+        with mock.patch.object(link, "_nodes_with_master", return_value=[stray, present]):
+            self.assertRaisesRegex(tenure.TenureError, "unauthorized", link.move, dict, 0, clock.now() + 3600)
 
     def test_a_worker_finds_the_last_node_while_the_others_are_silent(self) -> None:
         nodes = self.silent_nodes_and_a_last_one()

@@ -12,6 +12,9 @@ which the whole request times out, and ``try_limit`` is the time limit of one tr
 * ``Unreached`` means that the node did not respond, and ``Unavailable`` is a node's response that it cannot serve the
   request at the moment. In both cases the next node is tried, unless the request may have been executed and is not safe
   to repeat.
+* A node that refuses the token may belong to another cluster, for example because it was started with an empty disk and
+  without ``--join``. So the next node is tried. The refusal is final when a majority of the addresses has refused, or
+  when a node refuses again in the next round.
 * Any other response, whether a success or an error, ends the request.
 
 Two kinds of writes need a preliminary read. ``_ask_with_idempotency_key`` sends a write with a ``WriteIdentity``, the
@@ -281,6 +284,8 @@ class Transport:
             start -= queued_for
         end = start + (self.timeout if timeout is None else timeout) + wait
         failure: TenureError | None = None
+        # The nodes that have refused the token, each with its error.
+        refusals: dict[str, TenureError] = {}
         # The refusal of a later try must not hide that an earlier one may have worked.
         is_write, maybe_applied = method != "GET", bool(identity and identity.is_in_doubt)
         if is_write and path.startswith(WORK_PATHS):
@@ -342,9 +347,17 @@ class Transport:
                     error.maybe_applied |= identity.is_in_doubt if identity else maybe_applied
                     maybe_applied = is_write and error.maybe_applied
                     may_repeat = identity.may_repeat if identity else repeatable
-                    if not isinstance(error, Unavailable) or (error.maybe_applied and not may_repeat):
+                    if error.maybe_applied and not may_repeat:
                         raise
-                    was_received, failure = True, error
+                    if isinstance(error, Unavailable):
+                        failure = error
+                    elif error.code == "unauthorized" and nodes[index] not in refusals:
+                        refusals[nodes[index]] = error
+                        if len(refusals) > len(nodes) // 2:
+                            raise
+                    else:
+                        raise
+                    was_received = True
                 else:
                     if not node:
                         self._first_index, self._last_responder = index, nodes[index]
@@ -354,6 +367,10 @@ class Transport:
             # Without a reason to keep trying, the pause doubles without a cap, and ends the request when it exceeds a
             # second.
             if once or time.monotonic() + pause >= end or (not keeps_trying and pause > 1.0):
+                # A refusal says more than a missing response. But a request that waits may have had too little time
+                # left for a node that accepts the token.
+                if refusals and not wait:
+                    failure = refusals.popitem()[1]
                 failure = failure or _unreachable(nodes, Unreached("no answer in time", sent=False))
                 if identity and identity.is_in_doubt and failure.code == "unreachable":
                     failure = Unavailable(failure.message, code="deadline", hint=CHECK_HINT)
@@ -391,14 +408,23 @@ class Transport:
                         raise
 
         errors: list[Exception] = []
+        refusers: set[str] = set()
         try:
             for node, outcome in hedged(ask, nodes[first:] + nodes[:first], min(timeout / 4, HEDGE_SPREAD_MAX)):
                 if isinstance(outcome, Reply):
                     self._first_index, self._last_responder = nodes.index(node), node
                     return outcome
+                if isinstance(outcome, TenureError) and outcome.code == "unauthorized":
+                    refusers.add(node)
+                    # The first node may belong to another cluster. Unless a majority agrees with it, each other node
+                    # gets to finish one try.
+                    if nodes[first] in refusers:
+                        if len(refusers) > len(nodes) // 2:
+                            raise outcome
+                        has_ended.set()
                 # A refusal from another address does not end the request, because the first node may only be slow, and
                 # that address may belong to another cluster.
-                if node == nodes[first] and not is_transient(outcome):
+                elif (node == nodes[first] or nodes[first] in refusers) and not is_transient(outcome):
                     raise outcome
                 errors.append(outcome)
         finally:

@@ -196,6 +196,7 @@ class Link:
         attempts. Returns the time at which the successful request was sent, or ``None`` if no try has succeeded.
         Raises an error if the registration has ended.
         """
+        refusals = 0
         for node in self._nodes_with_master(search_end):
             sent_at = now()
             body = {**self._description, "resume": {"worker": self._worker, **begin()}}
@@ -206,8 +207,13 @@ class Link:
                 # No retry, because it would repeat the same number of moves.
                 registered = self._register(body, node=node, timeout=timeout, headers=headers, once=True).json()
             except TenureError as error:
-                if isinstance(error, NotFound) or error.code == "unauthorized":
+                if isinstance(error, NotFound):
                     raise
+                # Another node may refuse the token only because it belongs to another cluster.
+                if error.code == "unauthorized":
+                    refusals += 1
+                    if node == self.node or refusals > len(self.http.place.nodes) // 2:
+                        raise
                 continue
             self.node, self.registered = node, registered
             self.is_settled.set()
