@@ -191,8 +191,13 @@ class Task(Generic[R_co]):
         if value is not _ABSENT:
             body["value"] = json_text(to_json(value, is_exact=True))
         if input is not _ABSENT:
-            is_call = isinstance(input, Call)
-            body["input"] = resolve(input, (), "task")[0]["payload_text"] if is_call else encode([input], {})
+            if not isinstance(input, Call):
+                body["input"] = encode([input], {})
+            elif isinstance(input.kind, str):
+                # The task keeps its headers, so only the marks of `encode` can tell a list from several arguments.
+                body["input"] = encode(input.args, input.kwargs)
+            else:
+                body["input"] = resolve(input, (), "task")[0]["payload_text"]
         if result is not _ABSENT:
             body["result"] = dumps(result)
         path = f"/v1/tasks/{escape(self.id)}/resume"

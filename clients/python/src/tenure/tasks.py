@@ -295,6 +295,18 @@ class Call(Generic[R_co]):
         return await DefaultClient.submit_async(self, options)
 
 
+class Shorthand(Call[Any]):
+    """A call that the package has built from a task type and values, as in ``client.submit("add", [1, 2])``.
+
+    Its only argument may stand for the list of all arguments. In a :class:`Call` of the application, it never does.
+    """
+
+    @staticmethod
+    def of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any] | None = None) -> Call[Any]:
+        """Return the call of a function or a task type. The arguments of a function are never ambiguous."""
+        return (Shorthand if isinstance(kind, str) else Call)(kind, args, kwargs or {})
+
+
 class DefaultClient:
     """The functions of :mod:`tenure.defaults`. The package sets them, because that module imports this one."""
 

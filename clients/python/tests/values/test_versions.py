@@ -21,15 +21,16 @@ from unittest import mock
 import pydantic
 from django.utils.functional import lazystr
 from pydantic import AfterValidator, AliasChoices, AwareDatetime, BaseModel, Field, HttpUrl, create_model
+from waiting import LONG
 
-import tenure
+import tenure.testing
 from tenure._calls.results import read_result
 from tenure._forms import remarks
 from tenure._forms.arguments import Parameters, is_from_code
 from tenure._forms.decoding import from_json
 from tenure._forms.header import HEADER, header_in
 from tenure._forms.values import dumps
-from tenure._submission.describe import describe, resolve
+from tenure._submission.describe import call_of, describe, resolve
 from values.test_annotations import Case, called, taking
 from values.versions import Version, draw, has_type, meaning, must_arrive
 
@@ -224,6 +225,67 @@ class Examples(Case):
 
 Priority, Urgency = enum.IntEnum("Priority", "LOW HIGH"), enum.IntEnum("Urgency", "LOW NORMAL HIGH")
 LatLon, LonLat = namedtuple("LatLon", "lat lon"), namedtuple("LonLat", "lon lat")
+
+
+class ListsByName(Case):
+    def arguments(self, function: Any, call: tenure.Call[Any], way: Any = "task") -> list[Any]:
+        new = describe(call, way=way)
+        return Parameters(function).decode(new["payload_text"].encode(), header_in(new.get("headers", {}), "f"))[0]
+
+    def submitted(self, function: Any, *args: Any) -> list[Any]:
+        return self.arguments(function, call_of("f", args, {}))
+
+    def with_first(self, annotation: Any) -> Any:
+        def function(first, second=None): ...
+
+        function.__annotations__ = {"first": annotation}
+        return function
+
+    def test_a_list_of_any_length_reaches_a_parameter_that_asks_for_it(self) -> None:
+        for annotation, item in ((list[int], 1), (list, {"to": "ann"}), (list[date], date.min), (list[list[int]], [1])):
+            for items in ([item] * length for length in range(4)):
+                assert self.submitted(self.with_first(annotation), items) == [items]
+        assert not remarks._LOGGED
+
+    def test_a_list_still_stands_for_several_arguments(self) -> None:
+        assert self.submitted(lambda a, b: 0, [1, 2]) == self.submitted(self.with_first(int), [1, 2]) == [1, 2]
+        assert self.submitted(self.with_first(list[int]), [1, 2], 3) == [[1, 2], 3]
+        assert not remarks._LOGGED
+
+    def test_a_doubtful_split_gets_a_warning(self) -> None:
+        for annotation, items in ((Any, [1, 2]), (list, [[1], [2]]), (Union[list, None], [None, 2]), (list, [None, 2])):
+            remarks._LOGGED.clear()
+            with self.assertLogs("tenure") as logs:
+                assert self.submitted(self.with_first(annotation), items) == items
+            assert "could mean 1 or 2 arguments" in logs.output[0]
+
+    def test_the_list_in_a_call_is_never_split_and_keeps_its_released_bytes(self) -> None:
+        call = tenure.Call("f", [[3, 4]])
+        for way in ("task", "job", "schedule", "undo", "on_failure"):
+            assert describe(call, way=way)["payload_text"] == "[3, 4]"
+            assert self.arguments(lambda a, b=0: 0, call, way) == [[3, 4]]
+            self.assertRaises(ValueError, self.arguments, lambda a, b: 0, call, way)
+
+    def test_a_call_by_name_claims_nothing_about_its_types(self) -> None:
+        with self.assertLogs("tenure"):
+            assert self.arguments(taking(list[str]), tenure.Call("f", [[3, 4]])) == [[3, 4]]
+
+    def test_each_way_to_submit_keeps_a_call_and_a_plain_list_apart(self) -> None:
+        add = tenure.task(name="lists.add")(lambda a, b: a + b)
+        pair = tenure.task(name="lists.pair")(lambda a, b=0: [a, b])
+
+        @tenure.task(name="lists.parent")
+        def parent() -> Any:
+            run = tenure.current()
+            return [run.map("plain", "lists.add", [[1, 2]]), run.call("call", call)]
+
+        call = tenure.Call("lists.pair", [[1, 2]])
+        with tenure.testing.cluster(add, pair, parent) as client, tenure.Executor(client=client) as executor:
+            assert client.submit("lists.add", [1, 2]).result(LONG) == 3
+            assert executor.submit("lists.add", [1, 2]).result(LONG) == 3
+            assert [*executor.map("lists.add", [[1, 2]])] == [*client.map("lists.add", [[1, 2]])] == [3]
+            assert client.submit(call).result(LONG) == [[1, 2], 0]
+            assert client.submit(parent).result(LONG) == [[3], [[1, 2], 0]]
 
 
 class Positions(Case):

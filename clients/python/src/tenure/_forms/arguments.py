@@ -379,12 +379,25 @@ class Parameters:
         count = len(self._positional)
         if value is None:
             return [] if count != 1 and self._accepts_count(0) else [None]
-        # A list is either one argument, or the list of all arguments. It is refused if both readings are plausible.
+        # A list is either one argument, or the list of all arguments.
         if len(value) < 2 or not self._accepts_count(len(value)):
             return [value]
-        if len(value) == count or not self._accepts_count(1):
-            return value
-        raise ValueError(f'the list could mean 1 or {len(value)} arguments; send {{"{TAG}": "call", "args": […]}}')
+        return self._ambiguous_list(value) if self._accepts_count(1) else value
+
+    def _ambiguous_list(self, value: list[Any]) -> list[Any]:
+        """Return the arguments for a list, if the function accepts both one argument and as many as it has items."""
+        may_be_one = self.expected.may_be_first(value)
+        # Many annotations omit `None`, so it is no evidence against several arguments.
+        if may_be_one and value[0] is not None and not self.expected.may_be_first(value[0]):
+            return [value]
+        doubt = f"could mean 1 or {len(value)} arguments"
+        remedy = f'annotate the first parameter, or send {{"{TAG}": "call", "args": […]}}'
+        if len(value) != len(self._positional):
+            raise ValueError(f'the list {doubt}; send {{"{TAG}": "call", "args": […]}}')
+        # A value for each parameter is what release 0.3.0 sends, and what `submit("add", [1, 2])` means.
+        if may_be_one:
+            log([f"a list for `{self._name}` {doubt}, and is taken as {len(value)}; {remedy}"])
+        return value
 
     def _accepts_count(self, count: int) -> bool:
         """Return true if the function accepts this number of positional arguments."""

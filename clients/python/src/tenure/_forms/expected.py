@@ -23,11 +23,12 @@ from contextlib import suppress
 from typing import Any
 
 from .claims import Claims, Unchecked, has_matched, text_of
+from .decoding import from_json
 from .hints import Scope
 from .losses import loss_in
 from .remarks import Remarks, log
 from .shapes import ANY, Notes, Reader, Shape
-from .values import Exact
+from .values import TAG, Exact
 
 
 class Placeholder(dict[str, Any]):
@@ -139,8 +140,18 @@ class ExpectedArguments:
         self._has_scalar = any(shape.is_scalar for shape in shapes)
         #: True if a decorator may supply the first arguments, so that others would get the wrong annotations.
         self._may_shift = self.is_annotated and not is_certain
+        self._first = (*self._by_position, self._more_positional)[0]
         #: The shape of the first positional parameter.
-        self.first = (*self._by_position, self._more_positional)[0].shape
+        self.first = self._first.shape
+
+    def may_be_first(self, data: Any) -> bool:
+        """Return false if the annotation of the first positional parameter rules out this JSON data."""
+        if self.first is ANY or self._may_shift:
+            return True
+        try:
+            return not self._first.is_misfit(from_json(data, TAG.encode(), self.first, is_input=True))
+        except ValueError:
+            return False
 
     def are_unchanged(self, args: Sequence[Any], kwargs: Mapping[str, Any]) -> bool:
         """Return true if the classes of the arguments alone show that they need no conversion."""

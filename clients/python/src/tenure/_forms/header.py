@@ -40,18 +40,23 @@ class Header(NamedTuple):
     def contents(self, payload: bytes) -> tuple[Names | None, Claims | None]:
         """Return the names and the claims, or neither if the seal belongs to an input that has been replaced.
 
-        The claims are ``None`` if the header has no seal, and empty if the seal has only the checksum.
+        The claims are ``None`` if there is no seal, or if the caller did not know the function. They are empty if the
+        seal has only the checksum.
         """
         if not self.seal:
             return self.names, None
         if self.seal == seal_for(payload, {}):
             return self.names, {}
         claims = json.loads(self.seal)
-        return (self.names, claims) if claims.pop("input", None) == checksum(payload) else (None, None)
+        if claims.pop("input", None) != checksum(payload):
+            return None, None
+        return self.names, None if "by_name" in claims else claims
 
 
-def seal_for(payload: bytes, claims: Claims) -> str:
-    """Return the seal for an input."""
+def seal_for(payload: bytes, claims: Claims | None) -> str:
+    """Return the seal for an input. A caller that knows only the name of the task type has no claims."""
+    if claims is None:
+        return f'{{"by_name":true,"input":"{checksum(payload)}"}}'
     if not claims:
         return f'{{"input":"{checksum(payload)}"}}'  # `json.dumps` would slow down the submission of a large job.
     seal = json.dumps({"input": checksum(payload), **claims}, separators=(",", ":"), sort_keys=True)

@@ -20,10 +20,10 @@ from typing import Any
 from .._calls.options import fields_of, given, merged
 from .._forms import arguments
 from .._forms.expected import Placeholder
-from .._forms.header import headers_for, with_header
+from .._forms.header import headers_for, seal_for, with_header
 from .._forms.marks import Input
 from .._forms.values import TAG, with_sorted_sets
-from ..tasks import Call, as_task, flattened, task_of
+from ..tasks import Call, Shorthand, as_task, flattened, task_of
 from .foreign import adapt
 from .hooks import SUBMIT_HOOKS, SUBMITTED_HOOKS, Followed, Submission, Way
 from .on_failure import Hook, NewHook
@@ -97,18 +97,27 @@ def resolve(
     in every release.
     """
     if isinstance(call.kind, str):
-        # The task is named by a string, so its worker may be in any language. `encode` appends white space that tells
-        # `f([1, 2])` from `f(1, 2)`. `rstrip` removes it, so that the worker may take a single list as the list of its
-        # arguments.
-        text = arguments.encode(call.args, call.kwargs)
-        text = with_sorted_sets(text) if way in _COMPARED_WAYS else text
-        return {"kind": call.kind, "payload_text": text.rstrip() if call.args else text}, {}
+        return _fields_by_name(call.kind, call, way), {}
     if adapted := adapt(call.kind):
         return _input_fields(adapted.function.kind, adapted.write(call), way), adapted.options
     function = as_task(call.kind)
     # Raises an error if the workers could confuse this function with another one of the same task type.
     function._claim_kind(nodes)
     return _input_fields(function.kind, function._parameters.write(call.args, call.kwargs), way), function._options()
+
+
+def _fields_by_name(kind: str, call: Call[Any], way: Way | None) -> dict[str, Any]:
+    """Return the fields for a call that names its task type, whose worker may be in any language."""
+    text = arguments.encode(call.args, call.kwargs)
+    text = with_sorted_sets(text) if way in _COMPARED_WAYS else text
+    # `encode` appends white space that tells `f([1, 2])` from `f(1, 2)`. Without it, the worker may take a single list
+    # as the list of its arguments.
+    text = text.rstrip() if call.args else text
+    new = {"kind": kind, "payload_text": text}
+    if way is None or isinstance(call, Shorthand) or len(call.args) != 1 or not text.startswith("["):
+        return new
+    # A worker never splits an input that has the header. The white space would change the bytes that identify a task.
+    return {**new, "headers": headers_for(kind, {}, seal_for(text.encode(), None), seal_place=1)}
 
 
 def _input_fields(kind: str, input: Input, way: Way | None) -> dict[str, Any]:
@@ -131,7 +140,7 @@ def call_of(kind: Any, args: Sequence[Any], kwargs: Mapping[str, Any]) -> Call[A
         return kind
     if isinstance(kind, str) and kwargs:
         raise TypeError(f"`{next(iter(kwargs))}` is not an option; use tenure.Call to give `{kind}` named arguments")
-    return Call(kind, args, kwargs)
+    return Shorthand.of(kind, args, kwargs)
 
 
 def pop_first(name: str, args: tuple[Any, ...], named: dict[str, Any]) -> tuple[Any, tuple[Any, ...]]:

@@ -31,7 +31,7 @@ from .._forms.fields import check_options, decoded, result_of
 from .._submission.functions import function_of
 from ..errors import TaskFailed
 from ..steps.errors import ChildFailed, Suspended
-from ..tasks import Call
+from ..tasks import Call, Shorthand
 from .inputs import in_fixed_order, places_of
 from .records import ANNOTATION, NewChild, Record, Store, as_type, checked, has_ended, reading
 
@@ -137,7 +137,7 @@ def _calls_of(kind: Any, inputs: Any) -> list[Call[Any]]:
         raise TypeError(
             f"`map` takes a function and a list of inputs, or a list of calls, not `{type(items).__name__}`"
         )
-    return [checked(item, "a child") if inputs is None else Call(kind, [item]) for item in items]
+    return [checked(item, "a child") if inputs is None else Shorthand.of(kind, [item]) for item in items]
 
 
 def _child_outcome(name: str, view: Child, kind: object) -> Any:

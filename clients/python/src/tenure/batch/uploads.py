@@ -24,7 +24,7 @@ from .._forms.fields import millis
 from .._forms.released import as_released
 from .._forms.values import with_sorted_sets
 from .._submission.describe import describe, describe_hook, sent_fields
-from ..tasks import Call
+from ..tasks import Call, Shorthand
 from .hooks import OnFailure
 
 #: The description of a new task.
@@ -101,7 +101,7 @@ def calls_of(kind: Any, inputs: Iterable[Any] | None) -> Iterator[Call[Any]]:
     for item in items:
         if inputs is None and not isinstance(item, Call):
             raise TypeError(f"{_USAGE}, not a list of `{type(item).__name__}` alone")
-        yield item if inputs is None else Call(kind, [item])
+        yield item if inputs is None else Shorthand.of(kind, [item])
 
 
 def describe_member(call: Call[Any], nodes: tuple[str, ...], options: Mapping[str, Any]) -> NewTask:
