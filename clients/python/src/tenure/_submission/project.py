@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, ClassVar
 
 if TYPE_CHECKING:
@@ -23,6 +24,10 @@ class Project:
 
     def load_tasks(self) -> None:
         """Create all task functions that a worker of the project has."""
+
+    def notes(self, kinds: Iterable[str]) -> list[str]:
+        """Return the warnings for the start of a worker that runs these task types."""
+        return []
 
 
 Project.current = Project()

@@ -30,6 +30,7 @@ from .._attempt.context import CURRENT
 from .._base.clock import now
 from .._processes.marks import marked, set_mark
 from .._processes.sources import Imports
+from .._submission.project import Project
 from ..errors import Stopped
 from . import capture, modules, programs, schedules, signals
 from .job import Job
@@ -99,6 +100,7 @@ class _ProcessRunner(Runner):
         kinds, takes_all = self._setup.kinds, self._setup.takes_all
         # Tasks are looked up only after the start hooks, because a hook may import further ones.
         self._functions = modules.find(self._modules, kinds, takes_all=takes_all, note=self._notes.append)
+        self._notes += Project.current.notes(self._functions)
         if self._setup.checks_schedules:
             self._notes += schedules.notes()
         capture.add_logging()

@@ -3,25 +3,53 @@
 from __future__ import annotations
 
 import fnmatch
+from collections.abc import Iterable
 from typing import Any
 
 from django.core import checks
 
+from ..tasks import MARKED
+from ._inputs import Inputs
 from ._settings import configured
 from ._tasks import DECLARED, discover
 
 
-def check_options(**_: object) -> list[Any]:
-    """Return a warning for each pattern without a task."""
-    if not (patterns := configured().OPTIONS):
+def check_settings(**_: object) -> list[Any]:
+    """Return the warnings about settings that miss their tasks."""
+    setting = configured()
+    if not setting.OPTIONS and not setting.PREFIX:
         return []
     try:
         discover()
     except Exception as error:  # Commands such as `migrate` run the checks, and need no tasks.
-        return [checks.Warning(f"the tasks for TENURE['OPTIONS'] cannot be imported: {error}", id="tenure.W002")]
+        return [checks.Warning(f"the tasks for the setting TENURE cannot be imported: {error}", id="tenure.W002")]
+    return [*_unused_patterns(setting.OPTIONS), *_types_without(setting.PREFIX)]
+
+
+def _unused_patterns(patterns: Iterable[str]) -> list[Any]:
+    """Return a warning for each pattern without a task."""
     hint = "use the import path of a task, without PREFIX"
     return [
         checks.Warning(f"{pattern!r} in TENURE['OPTIONS'] matches no task of django.tasks", hint, id="tenure.W001")
         for pattern in patterns
         if not fnmatch.filter(DECLARED, pattern)
+    ]
+
+
+def _types_without(prefix: str) -> list[Any]:
+    """Return a warning for each ``@tenure.task`` whose type lacks the prefix.
+
+    The prefix is not added automatically, because no worker would run the tasks that wait under the present type.
+    """
+    # The functions with `Inputs` are the wrappers of Django's tasks, which get the prefix.
+    origins = {it.kind: it._origin for it in list(MARKED.values()) if not isinstance(it._parameters, Inputs)}
+    return [
+        checks.Warning(
+            f"the task type `{kind}` of {origin} lacks TENURE['PREFIX'], which applies only to django.tasks, "
+            "so the workers of another project with this type would run its tasks",
+            f'write @tenure.task(name="{prefix}{kind}"), and keep the old name until its tasks have finished',
+            id="tenure.W003",
+        )
+        for kind, origin in sorted(origins.items())
+        if not kind.startswith(prefix)
     ]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import os
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from typing import Any, TypeVar
 
@@ -41,6 +41,15 @@ class DjangoProject(Project):
         if apps.ready:  # The URLs cannot be imported earlier.
             discover()
         make_declared_functions()
+
+    def notes(self, kinds: Iterable[str]) -> list[str]:
+        prefix = configured().PREFIX if settings.configured else ""
+        return [
+            f"runs `{kind}` for every project in the cluster, because the type lacks TENURE['PREFIX']; "
+            f'write @tenure.task(name="{prefix}{kind}"), and keep the old name until its tasks have finished'
+            for kind in sorted(kinds)
+            if not kind.startswith(prefix)
+        ]
 
 
 class DjangoRunner(LocalRunner):

@@ -10,13 +10,13 @@ from django.core import checks
 
 from .._submission.foreign import ADAPTERS
 from . import _connections  # noqa: F401 (Its hooks surround those that the project adds later.)
-from ._checks import check_options
+from ._checks import check_settings
 from ._interfaces import INTERFACES
 from ._settings import configured
 from ._tasks import adapt
 
 ADAPTERS.append(adapt)
-checks.register(check_options)
+checks.register(check_settings)
 
 
 class TenureConfig(AppConfig):

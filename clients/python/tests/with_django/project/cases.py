@@ -110,7 +110,7 @@ class WithoutCluster(TestCase):
                 tenure.Client().submit(tasks.note, 1)
 
     def test_a_pattern_without_a_task_and_a_missing_hook_get_warnings(self):
-        [warning] = checks.run_checks()
+        [warning] = [one for one in checks.run_checks() if one.id != "tenure.W003"]
         self.assertIn("'*.misspelt'", warning.msg)
         with override_settings(TENURE={"OPTIONS": {"*": {"on_failure": "shop.tasks.missing"}}}):
             self.assertEqual([one.id for one in checks.run_checks()], ["tenure.W002"])
