@@ -12,7 +12,7 @@ import unittest
 import warnings
 from collections import Counter, namedtuple
 from dataclasses import dataclass, make_dataclass
-from datetime import date
+from datetime import date, datetime, timezone
 from decimal import Decimal
 from pathlib import Path
 from typing import Annotated, Any, Literal, NamedTuple, Union
@@ -126,6 +126,13 @@ class Examples(Case):
     def test_an_ignored_input_of_another_language_gets_a_warning(self) -> None:
         with self.assertLogs("tenure"):
             assert Parameters(lambda: 0).decode(b"42") == ([], {})
+
+    def test_a_datetime_for_a_date_pauses_only_if_the_annotation_has_changed(self) -> None:
+        noon = datetime(2030, 1, 31, 12, tzinfo=timezone.utc)
+        for new in (date, Union[date, None]):
+            self.assertRaisesRegex(ValueError, "found `datetime`", self.received, datetime, noon, new)
+            assert self.received(new, noon, new) == noon
+        assert self.received(datetime, noon, Union[date, datetime]) == noon and not remarks._LOGGED
 
     def test_the_members_of_a_set_get_their_annotated_type(self) -> None:
         assert self.received(set[str], {"paid"}, set[Status]) == {Status.PAID}

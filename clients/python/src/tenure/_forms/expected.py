@@ -20,6 +20,7 @@ from __future__ import annotations
 import inspect
 from collections.abc import Callable, Mapping, Sequence
 from contextlib import suppress
+from datetime import date, datetime
 from typing import Any
 
 from .claims import Claims, Unchecked, has_matched, text_of
@@ -61,8 +62,9 @@ class Expected:
         loss = notes.loss or (notes.misfit and not self._is_certain and loss_in(value))
         if loss and not notes.is_ambiguous:
             remarks.append(f"{self.subject} changes on its way: {loss}; {KEEP_TYPES}")
+        is_inexact = notes.misfit or notes.has_inexact_members or self._is_datetime_for_date(value)
         # If the annotation alone cannot restore the value, `Exact` makes the encoder send all its types.
-        return Exact(value) if notes.is_ambiguous else value, not (notes.misfit or notes.has_inexact_members)
+        return Exact(value) if notes.is_ambiguous else value, not is_inexact
 
     def received(self, value: Any, remarks: Remarks, *, is_strict: bool = False) -> Any:
         """Return a decoded value as annotated. Raises :class:`ValueError` if it is invalid.
@@ -72,6 +74,8 @@ class Expected:
         if self.shape is ANY or type(value) in self.shape.unchanged:
             return value
         restored, notes = self._restore(value, is_sending=False, is_strict=is_strict)
+        if is_strict and self._is_datetime_for_date(value):
+            notes.reject(value, self.shape.name)
         if is_strict and notes.misfit and self._is_certain and not notes.is_doubtful:
             raise ValueError(f"{self.subject} does not fit its annotation: {notes.misfit}")
         self._remark_misfit(notes, remarks)
@@ -84,6 +88,10 @@ class Expected:
     def refuses_object(self, value: Any) -> bool:
         """Return true for a dictionary in place of a scalar."""
         return self.shape.is_scalar and self._is_certain and isinstance(value, dict)
+
+    def _is_datetime_for_date(self, value: Any) -> bool:
+        """Return true for a ``datetime`` in place of a ``date``. It is a subclass, but never equals a ``date``."""
+        return isinstance(value, datetime) and date in self.shape.unchanged and datetime not in self.shape.unchanged
 
     def _restore(self, value: Any, *, is_sending: bool, is_strict: bool = False) -> tuple[Any, Notes]:
         notes = Notes(is_sending=is_sending, converts=self._is_certain, converts_members=is_strict)
