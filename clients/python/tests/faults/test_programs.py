@@ -98,6 +98,20 @@ class Programs(unittest.TestCase):
         with testing.cluster() as cluster, self.assertRaisesRegex(tenure.TenureError, "cannot inject .Partition"):
             cluster.faults.run(lambda _: time.sleep(0.01), faults=["kill", "partition"])
 
+    def test_a_warning_of_the_schedule_reaches_a_test_that_passes(self) -> None:
+        # A real fault that is too short for its holder takes more than a minute.
+        lines = [
+            b'{"event": "pause n1 for 64.0 s", "is_warning": false}',
+            b'{"event": "it may test no failover", "is_warning": true}',
+            b'{"ok": true, "faults": []}',
+        ]
+        with testing.cluster() as cluster:
+            dev = cluster.faults._dev
+            replies = mock.patch.object(dev._lines, "next", side_effect=lines)
+            with mock.patch.object(dev._tied.process, "stdin"), replies, self.assertWarns(RuntimeWarning) as caught:
+                cluster.faults.run(lambda _: time.sleep(0.01))
+        assert [(str(it.message), it.filename) for it in caught.warnings] == [("it may test no failover", __file__)]
+
     def test_a_workload_that_returns_a_coroutine_is_an_error(self) -> None:
         async def place(_: int) -> None:
             pass

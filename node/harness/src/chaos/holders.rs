@@ -2,6 +2,7 @@
 //! coordinated service appear only if a fault hits such a holder.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use protocol::state::{Query, RightKind, RightView, SetId, SetLine, SetPurpose, SetRange, ShardQuery, ShardSet};
 use protocol::{Fence, NodeId, SessionId};
@@ -17,6 +18,8 @@ pub struct Grant {
     pub pid: Option<u32>,
     /// See [`Holder::role`].
     pub role: Option<Fence>,
+    /// See [`Holder::ttl`].
+    pub ttl: Duration,
 }
 
 /// The holder of a [`Grant`] in a test cluster.
@@ -26,6 +29,8 @@ pub struct Holder {
     pub node: Option<usize>,
     /// The fencing token of a lock, a leadership or a singleton. `None` for a shard, of which every node has many.
     pub role: Option<Fence>,
+    /// The time to live of its session, or zero if that is not known.
+    pub ttl: Duration,
 }
 
 /// Returns the current grants of locks, leaderships and shards. Only the first few primitives of each kind are read.
@@ -35,8 +40,11 @@ pub struct Holder {
 /// See [`Error`].
 pub async fn grants(client: &Client) -> Result<Vec<Grant>, Error> {
     let sessions = client.sessions(SessionId(0), SESSIONS_MAX).await?;
-    let hosts = BTreeMap::from_iter(sessions.iter().filter_map(|it| Some((it.id, it.about.host?.node))));
-    let grant = |session, value: &[u8], role| Grant { host: hosts.get(&session).copied(), pid: pid_in(value), role };
+    let sessions = BTreeMap::from_iter(sessions.iter().map(|it| (it.id, (it.about.host.map(|at| at.node), it.ttl))));
+    let grant = |session: SessionId, value: &[u8], role| {
+        let (host, ttl) = sessions.get(&session).copied().unwrap_or_default();
+        Grant { host, pid: pid_in(value), role, ttl }
+    };
     let (rights, mut grants) = (client.rights(None, LISTED_MAX).await?, Vec::new());
     for kind in [RightKind::Election, RightKind::Lock] {
         for line in rights.iter().filter(|line| line.right.kind == kind).take(READ_MAX) {

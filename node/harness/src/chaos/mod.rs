@@ -138,8 +138,9 @@ impl Chaos {
 
     /// Sets the shortest and the longest time that a fault lasts.
     ///
-    /// By default, most faults last for a few seconds at most, and the long ones last until the default session of a
-    /// lock has expired. Set a longer time if your application uses longer sessions.
+    /// By default, most faults last for a few seconds at most, and the long ones outlast the session of the holder
+    /// at which they aim, if its time to live is at most a minute. A time that you set here is never extended. If a
+    /// long fault is too short for its holder, the schedule prints a warning.
     pub fn fault_duration(mut self, range: RangeInclusive<Duration>) -> Self {
         self.fault_duration = Some(range);
         self

@@ -19,6 +19,7 @@
 //! * A round undoes only its own fault. Nodes that the test has stopped or paused take no part, and its partitions
 //!   stay.
 //! * A fault enters the timeline before it begins.
+//! * A long fault outlasts the session of the holder at which it aims, or the timeline gets a warning.
 
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
@@ -186,7 +187,11 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
             untried.retain(|node| *node != victim);
             round.aim_at(victim);
         }
-        inject_fault(target, &round).await?;
+        // A holder whose node is not known may be on any node.
+        let aimed_at = Vec::from_iter(holders.iter().copied().filter(|it| it.node.is_none() || it.node == victim));
+        let extended = outlast_sessions(target, round.clone(), &aimed_at);
+        inject_fault(target, &extended).await?;
+        warn_if_role_is_kept(target, &extended, &aimed_at).await;
         if round.aim != Aim::EveryLeader || leader_roles.is_empty() {
             break;
         }
@@ -206,6 +211,46 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
         }
     }
     Ok(has_holder)
+}
+
+/// Returns the round, extended by the time by which the longest session of these holders exceeds the default session.
+/// Warns if the fault is still shorter than that session. Only the faults that are meant to outlast a session change.
+fn outlast_sessions(target: &impl Target, mut round: Round, holders: &[Holder]) -> Round {
+    if !matches!(round.fault, Fault::Pause | Fault::Partition | Fault::KillMajority | Fault::PartitionedRestart) {
+        return round;
+    }
+    let ttl = holders.iter().map(|holder| holder.ttl).max().unwrap_or_default();
+    if !round.has_fixed_duration {
+        round.duration += ttl.min(TTL_MAX).saturating_sub(target.profile().application_session());
+    }
+    if round.duration < ttl {
+        let advice = match round.has_fixed_duration {
+            true => "set a longer `fault_duration`, or none".to_owned(),
+            false => format!("use a TTL of at most {} s in this test", TTL_MAX.as_secs()),
+        };
+        let why = format!("is shorter than a holder's session, whose TTL is {:.1} s", ttl.as_secs_f64());
+        let message = format!("the fault `{round}` {why}, so it may test no failover; {advice}");
+        target.timeline().record(Event::Warning, &message);
+    }
+    round
+}
+
+/// Warns if one of these holders still has its role, although a pause or a partition of its node has lasted for longer
+/// than its session. For example, a slow election of a master delays the expiry of all sessions.
+async fn warn_if_role_is_kept(target: &impl Target, round: &Round, holders: &[Holder]) {
+    let should_lose = |holder: &Holder| holder.node.is_some() && holder.ttl <= round.duration;
+    let due = roles(&Vec::from_iter(holders.iter().copied().filter(should_lose)));
+    // No session expires while the other nodes have no majority.
+    let has_majority = round.others.len() > round.victims.len();
+    if due.is_empty() || !has_majority || !matches!(round.fault, Fault::Pause | Fault::Partition) {
+        return;
+    }
+    let message = match target.holders().await {
+        Ok(found) if roles(&found).is_disjoint(&due) => return,
+        Ok(_) => format!("a holder has kept its role throughout the fault `{round}`, so its failover was not tested"),
+        Err(error) => format!("cannot tell whether the fault `{round}` has caused a failover: {error}"),
+    };
+    target.timeline().record(Event::Warning, &message);
 }
 
 /// Shuts down a node that has no role, if there is one. A program may hang at SIGTERM only while it waits for a
@@ -237,6 +282,8 @@ async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Resul
         return Ok(false);
     };
     round.aim_at(victim);
+    seen.retain(|holder| brief_holder(holder) == Some(victim));
+    let round = outlast_sessions(target, round, &seen);
     target.timeline().begin_fault(&round);
     let mut tries = 0;
     let outcome = loop {
@@ -266,8 +313,11 @@ async fn await_successors(target: &mut impl Target, round: &Round) -> Result<(),
     let Some(last_exit) = target.timeline().faults().iter().rfind(has_ended_processes).map(|it| it.began) else {
         return Ok(());
     };
-    let expiry = target.profile().application_session() + EXPIRY_MARGIN;
-    while last_exit.elapsed() < expiry && holders(target, round).await.iter().any(|holder| holder.node.is_none()) {
+    let default_ttl = target.profile().application_session();
+    let may_expire = |holder: &Holder| {
+        holder.node.is_none() && last_exit.elapsed() < holder.ttl.min(TTL_MAX).max(default_ttl) + EXPIRY_MARGIN
+    };
+    while holders(target, round).await.iter().any(may_expire) {
         target.wait(SUCCESSOR_POLL).await?;
     }
     Ok(())
@@ -376,6 +426,9 @@ const WARM_UP: Duration = Duration::from_secs(2);
 
 /// The time for which the cluster is watched after the last round.
 const AFTERMATH: Duration = Duration::from_millis(500);
+
+/// The longest time to live of a session for which a fault is extended. It keeps a schedule from taking hours.
+const TTL_MAX: Duration = Duration::from_secs(60);
 
 /// The time to wait for a new holder, in addition to a session's time to live. A change of the master renews all
 /// sessions.

@@ -13,7 +13,7 @@
 //! # Invariants
 //!
 //! * The rounds depend only on the seed, the settings and the nodes. The runner may then [aim](Round::aim_at) a round
-//!   at another node, and [fit](Round::fit_to) it to the voters.
+//!   at another node, [fit](Round::fit_to) it to the voters, and extend it for a holder with a long session.
 //! * A schedule does not end before its first deck of faults is used up.
 
 use std::fmt;
@@ -37,6 +37,8 @@ pub struct Schedule {
     required_rounds: usize,
     /// The time to live of a lock's session.
     session: Duration,
+    /// True if the test has set the duration of the faults.
+    has_fixed_durations: bool,
     random: Random,
     /// The long pause and the shutdown with which the schedule opens, in reverse order. If none is left, the next fault
     /// is drawn from the deck.
@@ -61,6 +63,8 @@ pub struct Round {
     pub others: Vec<usize>,
     /// The time until the fault ends.
     pub duration: Duration,
+    /// True if the test has set the duration, so that the runner must not extend it.
+    pub(super) has_fixed_duration: bool,
     /// The way in which the runner may replace the drawn victims.
     pub(super) aim: Aim,
     /// The node at which the runner has aimed.
@@ -102,6 +106,7 @@ impl Chaos {
             time_left: self.duration,
             required_rounds: faults.left.len() + opening.len(),
             session: profile.application_session(),
+            has_fixed_durations: self.fault_duration.is_some(),
             random: Random(self.seed),
             opening,
             faults,
@@ -164,7 +169,8 @@ impl Iterator for Schedule {
             (false, false) => Aim::None,
         };
         let seed = split_mix::next(&mut self.random.0);
-        Some(Round { calm, fault, victims, others, duration, aim, aimed_at: None, seed })
+        let has_fixed_duration = self.has_fixed_durations;
+        Some(Round { calm, fault, victims, others, duration, has_fixed_duration, aim, aimed_at: None, seed })
     }
 }
 

@@ -341,7 +341,7 @@ impl Testbed {
             None if self.sidecars.is_empty() => return None,
             None => grant.pid.and_then(|pid| self.sidecars.iter().position(|sidecar| sidecar.includes(pid))),
         };
-        Some(Holder { node, role: grant.role })
+        Some(Holder { node, role: grant.role, ttl: grant.ttl })
     }
 
     /// Returns an error about the program of a node, with the end of its log.

@@ -25,7 +25,7 @@ pub(super) fn timeline(output: Output, is_followed: Arc<AtomicBool>) -> Timeline
             Event::Recovery => output.note(format!("{} {text}", symbol(Paint::Good, "↻"))),
         }
         if is_followed.load(Ordering::Relaxed) {
-            output.json_line(json!({ "event": text }));
+            output.json_line(json!({ "event": text, "is_warning": event == Event::Warning }));
         }
     })
 }

@@ -251,7 +251,7 @@ impl Target for Scheduled {
         }
         let holder = |grant: &Grant| {
             let node = members.iter().position(|member| Some(member.node) == grant.host)?;
-            Some(Holder { node: Some(node), role: grant.role })
+            Some(Holder { node: Some(node), role: grant.role, ttl: grant.ttl })
         };
         Ok(found?.iter().filter_map(holder).collect())
     }

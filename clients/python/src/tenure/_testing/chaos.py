@@ -18,6 +18,7 @@ import sys
 import threading
 import time
 import traceback
+import warnings
 from collections.abc import Callable, Iterable
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -58,10 +59,13 @@ def run(
     command = " ".join(["chaos", f"{round(duration * 1000)}ms", str(seed), *" ".join(faults).split()])
     # The time at which each call of the workload began.
     call_starts: list[float] = []
+    schedule_warnings: list[str] = []
     timeline.note(f"to repeat this schedule, set TENURE_SEED={seed}")
 
-    def note(event: str) -> None:
-        timeline.note(f"{event}, at call {max(len(call_starts) - 1, 0)}")
+    def note(line: dict[str, Any]) -> None:
+        timeline.note(f"{line['event']}, at call {max(len(call_starts) - 1, 0)}")
+        if line.get("is_warning"):
+            schedule_warnings.append(line["event"])
 
     def stop_if_hung(caller: int) -> None:
         if workload_ended.wait(LAST_CALL):
@@ -93,7 +97,11 @@ def run(
             workload_ended.set()
     if has_hung.is_set():
         raise TenureError(_HUNG)
-    return [_injected(fault, call_starts) for fault in schedule.result()["faults"]]
+    injected = [_injected(fault, call_starts) for fault in schedule.result()["faults"]]
+    # Only a failed test shows its timeline.
+    for text in schedule_warnings:
+        warnings.warn(text, RuntimeWarning, stacklevel=3)
+    return injected
 
 
 def _check_has_run(result: object) -> None:

@@ -93,7 +93,7 @@ class Dev:
             why = f"{self._command[0]} cannot inject faults into nodes, because it lacks `tenure dev --control`"
             raise TenureError(why, code="config", hint="upgrade `tenure`, or name a newer one in TENURE_BINARY")
 
-    def order(self, order: str, on_event: Callable[[str], None] = lambda event: None) -> dict[str, Any]:
+    def order(self, order: str, on_event: Callable[[dict[str, Any]], None] = lambda line: None) -> dict[str, Any]:
         """Send an order, such as ``kill n1``, wait until it has been carried out, and return the reply."""
         assert self._tied.process.stdin is not None
         with self._order_lock:
@@ -110,7 +110,7 @@ class Dev:
                     raise TenureError(f"the test cluster did not confirm `{order}`: {output}", code="unreachable")
                 reply: dict[str, Any] = json.loads(line)
                 if "event" in reply:
-                    on_event(reply["event"])
+                    on_event(reply)
                 else:
                     self._unconfirmed -= 1
         if not reply["ok"]:

@@ -65,7 +65,8 @@ class Faults:
         Errors are normal during a fault, so the workload should catch them and record its outcomes. An exception from
         the workload stops the cluster. Raises :class:`tenure.TenureError` if a copy of the program crashes, exits
         without a fault or fails to shut down, if the cluster does not recover, if it cannot have one of the ``faults``,
-        or if the schedule has disturbed a proxy that no copy uses.
+        or if the schedule has disturbed a proxy that no copy uses. Gives a :class:`RuntimeWarning` if a long fault was
+        too short to take a lock or a leadership from its holder.
         """
         if inspect.iscoroutinefunction(workload):
             raise TypeError("the workload must be an ordinary function; let it call asyncio.run()")

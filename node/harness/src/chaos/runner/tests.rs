@@ -21,6 +21,10 @@ struct Model {
     late_leader: Option<usize>,
     /// For each shutdown, true if it has hit a leader.
     shutdowns: Vec<bool>,
+    /// The time to live of all sessions.
+    ttl: Duration,
+    /// The longest time that the runner has waited at once.
+    longest_wait: Duration,
 }
 
 impl Model {
@@ -40,6 +44,8 @@ impl Model {
             waits: 0,
             paused: None,
             has_lost_brief_lock: false,
+            ttl: Profile::LAN.application_session(),
+            longest_wait: Duration::ZERO,
         }
     }
 
@@ -58,6 +64,18 @@ impl Model {
     async fn victims(&mut self, faults: &[Fault], seed: u64) -> Vec<Vec<usize>> {
         run(self, &Chaos::seeded(Duration::ZERO, seed).faults(faults.to_vec()), Duration::ZERO).await.unwrap();
         self.timeline.faults().into_iter().map(|fault| fault.nodes).collect()
+    }
+
+    /// Runs a schedule, and returns its warnings.
+    async fn warnings(&mut self, chaos: &Chaos) -> Vec<String> {
+        let (sender, warnings) = std::sync::mpsc::channel();
+        self.timeline = Timeline::new(move |_, event, text| {
+            if event == Event::Warning {
+                sender.send(text.to_owned()).unwrap();
+            }
+        });
+        run(self, chaos, Duration::ZERO).await.unwrap();
+        warnings.try_iter().collect()
     }
 }
 
@@ -79,7 +97,8 @@ impl Target for Model {
     }
 
     async fn holders(&self) -> Result<Vec<Holder>, Error> {
-        let holder = |&(node, fence)| Holder { node: self.knows_nodes.then_some(node), role: Some(Fence(fence)) };
+        let ttl = self.ttl;
+        let holder = |&(node, fence)| Holder { node: self.knows_nodes.then_some(node), role: Some(Fence(fence)), ttl };
         let brief_lock = self.brief_lock();
         Ok(self.leaders.iter().chain(&brief_lock).map(holder).collect())
     }
@@ -119,6 +138,7 @@ impl Target for Model {
         let is_frozen_with_lock = self.brief_lock().is_some() && self.paused == self.brief_holder;
         self.has_lost_brief_lock |= is_frozen_with_lock && duration > Profile::LAN.application_session();
         self.waits += 1;
+        self.longest_wait = self.longest_wait.max(duration);
         Ok(())
     }
 
@@ -213,6 +233,48 @@ async fn the_first_pause_catches_a_brief_lock_with_or_without_a_leader() {
             assert!(model.has_lost_brief_lock && victims.len() == leaders.len() + 1, "{victims:?}");
         }
     }
+}
+
+#[tokio::test]
+async fn a_long_fault_grows_by_the_excess_of_its_holders_session() {
+    for fault in [Fault::Pause, Fault::Partition, Fault::KillMajority, Fault::PartitionedRestart] {
+        let chaos = Chaos::seeded(Duration::ZERO, 0).faults([fault]);
+        let drawn = chaos.schedule(vec![0, 1, 2], Profile::LAN, false).map(|round| round.duration).max().unwrap();
+        for (ttl, excess) in [(1, 0), (6, 0), (30, 24), (3_600, 54)] {
+            for knows_nodes in [true, false] {
+                let mut model = Model { ttl: Duration::from_secs(ttl), knows_nodes, ..Model::led_by(&[1]) };
+                let warnings = model.warnings(&chaos).await;
+                assert_eq!(model.longest_wait, drawn + Duration::from_secs(excess), "{fault:?}");
+                assert_eq!(warnings.iter().any(|it| it.contains("at most 60 s")), ttl > 60, "{warnings:?}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn the_pause_of_a_brief_holder_outlasts_its_session() {
+    let mut model = Model { ttl: Duration::from_secs(30), brief_holder: Some(2), ..Model::led_by(&[]) };
+    model.victims(&[Fault::Pause], 0).await;
+    assert!(model.longest_wait > model.ttl);
+}
+
+#[tokio::test]
+async fn a_duration_that_the_test_has_set_is_kept_with_a_warning() {
+    let duration = Duration::from_secs(10);
+    let chaos = Chaos::seeded(Duration::ZERO, 0).faults([Fault::Pause]).fault_duration(duration..=duration);
+    let mut model = Model { ttl: Duration::from_secs(30), ..Model::led_by(&[1]) };
+    let warnings = model.warnings(&chaos).await;
+    assert_eq!(model.longest_wait, duration);
+    assert!(warnings.len() == 1 && warnings[0].contains("fault_duration"), "{warnings:?}");
+}
+
+#[tokio::test]
+async fn a_leader_that_keeps_its_role_gives_a_warning() {
+    let only = |fault: Fault| Chaos::seeded(Duration::ZERO, 0).faults([fault]);
+    assert!(Model::led_by(&[1]).warnings(&only(Fault::Pause)).await.is_empty());
+    // A partition deposes no leader of the model.
+    let warnings = Model::led_by(&[1]).warnings(&only(Fault::Partition)).await;
+    assert!(warnings.len() == 1 && warnings[0].contains("has kept its role"), "{warnings:?}");
 }
 
 #[tokio::test]
