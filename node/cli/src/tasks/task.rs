@@ -98,6 +98,7 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
         let end = async { end_of(id?, &mut wait_state, frame).await };
         match end.await {
             Ok(task) => {
+                let task = if files == ReturnedFiles::Fetch { with_origin(task, frame).await } else { task };
                 if !print_end(&task, tasks.len() > 1, files, &outputs, &frame.output).await? {
                     exit = Exit::FAILED;
                 }
@@ -110,6 +111,18 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
         }
     }
     Ok(exit)
+}
+
+/// Reads a task with returned files again if a wait has delivered it, because that response omits its schedule or job.
+/// Without these, a fetch takes the results of earlier runs for new sources, and touches them. The files matter more,
+/// so an error is ignored.
+async fn with_origin(ended: Document<Task>, frame: &CommandFrame) -> Document<Task> {
+    if ended.options.is_some() || !CommandOutput::of(&ended).has_returned_files() {
+        return ended;
+    }
+    let Ok(id) = parse::task(&ended.id) else { return ended };
+    let mut wait_state = WaitState { begin: Instant::now(), has_responded: false };
+    end_of(id, &mut wait_state, frame).await.unwrap_or(ended)
 }
 
 /// The state of a wait for the ends of tasks.
