@@ -250,9 +250,13 @@ class ListsByName(Case):
 
     def test_a_list_of_any_length_reaches_a_parameter_that_asks_for_it(self) -> None:
         for annotation, item in ((list[int], 1), (list, {"to": "ann"}), (list[date], date.min), (list[list[int]], [1])):
-            for items in ([item] * length for length in range(4)):
+            for items in ([item] * length for length in (0, 1, 3)):
                 assert self.submitted(self.with_first(annotation), items) == [items]
-        assert not remarks._LOGGED
+            assert not remarks._LOGGED
+            with self.assertLogs("tenure") as logs:
+                assert self.submitted(self.with_first(annotation), [item, item]) == [[item, item]]
+            assert "is taken as 1" in logs.output[0]
+            remarks._LOGGED.clear()
 
     def test_a_list_still_stands_for_several_arguments(self) -> None:
         assert self.submitted(lambda a, b: 0, [1, 2]) == self.submitted(self.with_first(int), [1, 2]) == [1, 2]

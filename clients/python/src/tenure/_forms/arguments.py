@@ -387,10 +387,13 @@ class Parameters:
     def _ambiguous_list(self, value: list[Any]) -> list[Any]:
         """Return the arguments for a list, if the function accepts both one argument and as many as it has items."""
         may_be_one = self.expected.may_be_first(value)
+        doubt = f"could mean 1 or {len(value)} arguments"
         # Many annotations omit `None`, so it is no evidence against several arguments.
         if may_be_one and value[0] is not None and not self.expected.may_be_first(value[0]):
+            # Earlier releases have split such a list, and a caller may rely on that despite the annotation.
+            if len(value) == len(self._positional):
+                log([f"a list for `{self._name}` {doubt}, and is taken as 1, as the first annotation says"])
             return [value]
-        doubt = f"could mean 1 or {len(value)} arguments"
         remedy = f'annotate the first parameter, or send {{"{TAG}": "call", "args": […]}}'
         if len(value) != len(self._positional):
             raise ValueError(f'the list {doubt}; send {{"{TAG}": "call", "args": […]}}')
