@@ -8,8 +8,8 @@
 //! record of a worker, and `take` counts each new grant there. A `WorkerSearch` finds the best worker for a task.
 //!
 //! A worker's resources are *spare* if no attempt holds them and no earmark reserves them; a *gap* is the spare
-//! resources of one worker. A *suspect* is a task that may have killed its earlier workers. It gets a *trial*: a run on
-//! a worker where nothing else starts.
+//! resources of one worker. A *suspect* is a task that may have killed its earlier workers. Its *trial* is the first
+//! part of its next run, on a worker where nothing else starts.
 //!
 //! # Invariants
 //!
@@ -249,6 +249,7 @@ impl<'a> Candidate<'a> {
         let worker = cluster.workers.get(&node).expect("the index has only known workers");
         let session = worker.session.as_ref().expect("the index has only workers with a session");
         let mut room = FreeSlots::of(&session.offer);
+        // The attempts are counted by kind only if the worker divides its slots among task types.
         if room.is_shared() {
             worker.ledger.iter().filter(|it| it.takes_slot()).for_each(|it| room.take(&it.requirements.kind));
         }

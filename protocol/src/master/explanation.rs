@@ -36,7 +36,7 @@ impl Master {
         // This places nothing. It only closes the workers that are set aside for tasks that may have killed workers.
         placement::isolate(cluster, &mut candidates, 0);
         // A job reserves places under its limit for larger members. That depends on the order of its members, so only a
-        // trial placement can find these places.
+        // dry run of a placement can find these places.
         let kept_places =
             LazyCell::new(|| placement::place(cluster, &mut self.turns.clone(), UNDER_WAY_MAX).kept_places);
         let explain = |PendingTask { task, holds }| {

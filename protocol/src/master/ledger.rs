@@ -12,9 +12,9 @@
 //! The stage `reserved` means that the grant is in flight through the log. It has nothing to do with the reservation of
 //! resources for a waiting task (an earmark). An *entry* is an entry of the ledger, unless it is called a log entry.
 //!
-//! The stage `expected` is the same for an *early grant*: a grant in the log entry that also records the task. Until
-//! that log entry is applied, the task has no id, and a *ticket* identifies it. The *depth* of a task is its nesting
-//! level below its top-level ancestor.
+//! The stage `expected` means that an *early grant* is in flight, which is a grant in the log entry that also records
+//! the task. Until that log entry is applied, the task has no id, and a *ticket* identifies it. The *depth* of a task
+//! is its nesting level below its top-level ancestor.
 //!
 //! # Invariants
 //!

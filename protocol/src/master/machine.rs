@@ -5,7 +5,8 @@
 //!
 //! A *decision* is a command that the master wants in the log. A *placement* is one pass that assigns ready tasks to
 //! workers, and a *fence* is the fencing token that identifies a grant. A *fault* is the record of failures at a worker
-//! (`faults`). A *suspect* is a task that may have killed its workers, and its *trial* is its next run, in isolation.
+//! (`faults`). A *suspect* is a task that may have killed its workers, and its *trial* is the first part of its next
+//! run, in isolation.
 //!
 //! A decision is *fresh* until it is proposed. A *ticket* identifies a submitted task that has no id yet, because its
 //! entry is not applied. A worker's *ledger* lists the attempts that take its slots. An *earmark* sets free resources
@@ -318,6 +319,8 @@ impl Master {
         self.propose_expiry(now, &mut commands);
         self.free_finished_slots(&commands);
         self.propose_placements(now, &mut commands);
+        // A task that has found no worker may have to pass its permits on to other tasks. If the placement stopped at
+        // the limit of grants, it is not known yet which tasks find no worker.
         if !self.was_at_grant_limit {
             self.propose_passing_over(&mut commands);
         }
@@ -345,6 +348,7 @@ impl Master {
     fn on_change(&mut self, now: Nanos, change: ClusterChange, effects: &mut Effects) {
         match change {
             ClusterChange::Submitted(_) | ClusterChange::Job(_) => self.needs_placement = true,
+            // The plan or the limits of the task have stopped holding it back.
             ClusterChange::Due(task) => {
                 self.workers.set_lacks_permits(task, false);
                 self.needs_placement = true;
@@ -361,7 +365,8 @@ impl Master {
                 self.needs_placement = true;
             }
             ClusterChange::HeldBack(task) => {
-                // A grant may be in flight, and the log will refuse it.
+                // The task sleeps, or a limit holds it back. A grant may be in flight, and the log will refuse it. If
+                // the task is next in line for the permits, it keeps the resources of that grant as an earmark.
                 self.earmark_for_claim(task);
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
@@ -393,6 +398,8 @@ impl Master {
                 self.end_grant(task, effects);
                 self.live_tasks.remove(task);
             }
+            // The time of the next attempt has changed: the previous attempt has stopped, or the undo tasks or the
+            // pause of the task have ended.
             ClusterChange::Undone(task) => {
                 // A grant may be in flight if a client ends a pause just before its time.
                 self.end_grant(task.id, effects);
@@ -523,6 +530,8 @@ impl Master {
         if !self.is_expiry_due(now) {
             return;
         }
+        // Skip the workers whose renewal awaits confirmation (`proposed`), and those whose session is prolonged because
+        // one of their attempts may survive outages.
         let expired: Vec<NodeId> =
             self.workers.expired().filter(|node| self.workers[node].proposed.is_none()).collect();
         for node in expired {

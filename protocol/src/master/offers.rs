@@ -57,6 +57,7 @@ impl Master {
     /// Corrects the offer and the time to live of a session. It opens no session, and revives none that is about to
     /// end.
     pub(super) fn correct_offer(&mut self, now: Nanos, node: NodeId) {
+        // `present` returns the session only if it has not expired, and the worker is reachable.
         let session = self.workers.get(&node).and_then(|worker| worker.present(self.clock.time(now)));
         let is_not_ending = session.is_some_and(|session| self.endings.get(&session.session).is_none());
         if is_not_ending && !is_on(Bug::OverlooksPendingOffer) {

@@ -247,6 +247,8 @@ impl<'a> PlacementOrder<'a> {
     /// able to backfill.
     pub(super) fn skip(&mut self, last: NextTask<'a>, live_tasks: &'a LiveTasks) {
         self.skipped.insert(last.search);
+        // Clearing `unread` drops the rest of a list or queue from this placement. For a task that was chosen by its
+        // age, no later task of its list is compared.
         if let Some(ages) = self.ages.as_mut().filter(|_| last.is_aged) {
             ages.unread = None;
         } else if let Some((number, _)) = self.unread {

@@ -93,6 +93,7 @@ impl TaskPlacement {
         let ClusterView { live_tasks, now, .. } = candidates.cluster_view();
         let time_limit = live_tasks.time_limit(task, priority, requirements);
         if !requirements.resources.is_empty() {
+            // Count the resources against the worker's earmarks, until the task's time limit ends.
             candidates.examine(node).spare.book((time_limit.map(|limit| now + limit), &requirements.resources));
         }
         Self { task, requirements: requirements.clone(), time_limit, node, session, gpus }
@@ -188,6 +189,7 @@ pub(super) fn place<'a>(cluster: ClusterView<'a>, turns: &mut FairTurns, limit: 
                 turns.take(next.class.requirements);
             }
         } else {
+            // Only the first task of a search that finds no worker may make an earmark.
             if !order.has_skipped(next.search) {
                 overtaking.pass(next);
             }
@@ -360,8 +362,8 @@ pub(super) fn isolate<'a>(
         }
         let trial_for = |span| Trial { suspect: item.task.id, until: Some(since + span) };
         candidates.close_to_suspects(node, trial_for(trial));
-        // During a long trial, other tasks may start there after a while, because they will soon have run long enough
-        // to be ruled out as the cause. `TIMEOUT` is that while.
+        // The worker stays closed for at most `TIMEOUT`. If the trial is longer, other tasks may then start there,
+        // because they will soon have run long enough to be ruled out as the cause.
         if workers_to_close > 0 && since + trial.min(TIMEOUT) > cluster.now {
             workers_to_close -= 1;
             candidates.close(node, trial_for(trial.min(TIMEOUT)));

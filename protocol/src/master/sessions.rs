@@ -211,7 +211,8 @@ impl Master {
             && let Some(ended) = worker.session.take_if(|current| current.session == session)
         {
             (worker.asked, worker.proposed) = (None, None);
-            // A worker that is lost again and again is *flapping*, and gets fewer tasks for a while.
+            // A worker that is lost again and again is *flapping*, and gets fewer tasks for a while. An external worker
+            // also counts as lost after an orderly end, if it has given up an attempt that may have started.
             let is_lost = !has_left || (worker.has_lost_attempt && ended.outside.is_some());
             self.workers.flapping.on_ended(&ended, is_lost, self.clock.time(now), &self.profile);
         }

@@ -23,7 +23,8 @@ pub(crate) fn may_grant_early(options: Option<&PackedOptions>, has_plans: bool) 
 
 /// Returns true if a task may be granted before its worker has a free slot.
 pub(super) fn may_prefetch(task: TaskId, is_first_attempt: bool, waiting: &WaitingTasks) -> bool {
-    // A task that has had an attempt must not wait at a busy worker again.
+    // A task that has had an attempt must not wait at a busy worker again. A *slot-bound* task needs a free slot,
+    // because its grant counts as its start.
     is_first_attempt && !waiting.is_slot_bound(task)
 }
 

@@ -289,7 +289,7 @@ impl WorkerTable {
     }
 
     /// Updates a worker's earmarks, its entry in `offers`, and its membership in `collected`. A worker is listed only
-    /// if it is present, has capacity and is not drained.
+    /// if it is *present* (reachable, with a live session), has capacity and is not drained.
     fn index_offer(&mut self, node: NodeId) {
         let mut has_collected = false;
         if self.earmarks.has(node)

@@ -47,7 +47,8 @@ impl<'a> WorkerSearch<'a> {
             return Self::ranked(class, None, candidates);
         }
         let mut with_spare = candidates.cluster.workers.offers().with_spare(class.requirements)?.peekable();
-        // Skip the workers at the front that lack the resources, so that `peek` returns a worker that fits.
+        // Skip the workers at the front that could not run such a task even when idle, for example because they lack a
+        // label. `peek` then returns a worker that fits.
         while with_spare.next_if(|&node| !candidates.fits(node, class.requirements)).is_some() {}
         let ranked = Self::ranked(class, Some(*with_spare.peek()?), candidates)?;
         Some(Self { with_spare: Some(with_spare), ..ranked })

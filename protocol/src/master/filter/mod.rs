@@ -117,6 +117,8 @@ impl Candidates<'_> {
         let workers = self.cluster_view().workers;
         if let Some(offer) = workers.offers().offer(node) {
             requirements.check(offer)?;
+            // A worker that has declined such a task, or that keeps losing contact, is refused only if another worker
+            // can run the task.
             Unfit::DECLINED.unless(!self.cluster_view().is_ruled_out(node, requirements))?;
             Unfit::FLAPPING.unless(!self.cluster_view().is_paused_for(node, requirements))?;
             return Unfit::SLOTS_TAKEN.unless(!self.skips_shared || offer.shares.is_empty());

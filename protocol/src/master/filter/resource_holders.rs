@@ -107,9 +107,10 @@ impl<'a> ResourceHolders<'a> {
         // `own` is the capacity that resource holders can use without borrowing from a waiting parent.
         let own = HolderUsage { slots: room.slots, cpus: room.cpus };
         let peers = self.by_depth.get(&requirements.depth).copied().unwrap_or_default();
-        // No margin if the task borrows nothing, or is the first holder that is deeper than all waiting ones. Otherwise
-        // it leaves enough for a child if it borrows only from other depths, and everything if it borrows from its
-        // peers. A stall waives the first margin immediately, and the second only once the stall is overdue.
+        // A task needs no margin if it borrows nothing, or is the first holder that is deeper than all waiting ones. It
+        // leaves enough for a child if it borrows only from other depths, or if it is deeper than all
+        // waiting holders. Otherwise it would borrow from its peers, and needs the whole resource. A stall waives
+        // `Margin::Child` immediately, and `Margin::All` only after it has lasted even longer (`is_overdue`).
         if self.all.has_room_for(requirements, own) || (peers.slots == 0 && requirements.depth > room.deepest) {
             None
         } else if peers.has_room_for(requirements, own) || requirements.depth.as_parent() > room.deepest {

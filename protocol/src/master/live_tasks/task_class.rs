@@ -148,8 +148,8 @@ impl Avoidance {
     }
 }
 
-/// Returns the sorted sites that a task avoids: the workers that have passed it on or paused it, the sites at which it
-/// has failed, and the workers that were lost while it ran there.
+/// Returns the sorted sites that a task avoids: the workers that have paused it, or have declined it although they
+/// could run it, the sites at which it has failed, and the workers that were lost while it ran there.
 ///
 /// Directly after a pause, it avoids only the first group (W10). The only worker with matching code may be one at which
 /// the task has failed, and that worker must rank above the workers that pause the task.

@@ -187,6 +187,7 @@ impl ClusterView<'_> {
     /// Returns true if a task with these requirements can start at this worker once enough attempts have ended there.
     pub(in crate::master) fn can_collect(&self, node: NodeId, requirements: &Requirements) -> bool {
         let offer = self.workers.offers().offer(node);
+        // A worker is *ruled out* if it has declined such a task, and another suitable worker has not.
         offer.is_some_and(|offer| requirements.is_met_by(offer))
             && !self.is_ruled_out(node, requirements)
             && self.workers[&node].has_room_at_depth(requirements)

@@ -96,6 +96,7 @@ impl Tasks {
         let options = Options { hook_for: Some(Box::new(notice)), submitter, ..options.clone() };
         let task = self.record(spec, (*plan != TaskPlan::default()).then_some(plan), Some(&options.into()), step).task;
         if self.version >= Version::V9 {
+            // Hooks have a depth of their own, by which the master recognises them and places them out of turn.
             self.deepen(task, Depth::HOOK, step);
             if let Some(dead) = dead {
                 self.pin(task, dead);

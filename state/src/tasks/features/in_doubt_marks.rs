@@ -211,6 +211,7 @@ impl Tasks {
         self.in_doubt.digest.add(fingerprint(Tag::Doubt, &(mark, id)));
         if let (InDoubtMark::Start, Some(kind)) = (mark, self.kind_of(id)) {
             *self.in_doubt.held.entry(kind.into()).or_default() += 1;
+            // `settle` takes the held task out of the master's queues.
             self.settle(id);
         }
         true

@@ -399,6 +399,7 @@ impl Tasks {
         if self.version >= Version::V8 && !is_on(Bug::PinsNothing) {
             for task in after {
                 self.pin(id, task);
+                // If the needed task is archived already, its bundle in the archive must not be removed either.
                 self.guarantee_archived(task, now);
             }
         }
@@ -472,6 +473,7 @@ impl Tasks {
     fn add_plan(&mut self, id: TaskId, conditions: Conditions, after: &[TaskId]) {
         self.plans.insert(id, conditions, after);
         for &task in after {
+            // A need that has already finished, and is neither stopping nor closing, will not reach `on_end` again.
             if self.is_over(task) {
                 self.plans.ended.insert(task);
             }
@@ -497,6 +499,7 @@ impl Tasks {
 
     fn release_planned(&mut self, id: TaskId, step: &mut Step<'_>) {
         self.plans.release(id);
+        // `settle` queues the task unless something else holds it back, and returns the change for the master.
         step.changes.extend(self.settle(id));
     }
 }

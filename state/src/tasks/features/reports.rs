@@ -293,6 +293,7 @@ impl Tasks {
             }
             AttemptReport::Awaits(other) => {
                 self.reports.set_notes(id, Notes { awaits: *other, ..notes });
+                // The awaited tasks are nested below this one, like its children, so that they can use its lent slot.
                 self.deepen_awaited(id, step);
             }
             AttemptReport::RetryAfter(pause) => {

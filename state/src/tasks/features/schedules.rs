@@ -483,6 +483,8 @@ impl Schedules {
                 // interval does not begin again.
                 let has_same_timing = old.schedule.timing == schedule.timing && !is_on(Bug::ChangeLosesTicks);
                 let next = if has_same_timing { old.next.min(next) } else { next };
+                // If the schedule has moved back after a wrong clock, `returned_from` is the tick that it had reached
+                // before. That matters only with the same timing, and while that tick is still ahead.
                 let returned_from = old.tally.returned_from.filter(|date| has_same_timing && *date > next);
                 // The failure of a hook is remembered only while the schedule has the same hook.
                 let failed_hook = old.runs.failed_hook.filter(|_| old.schedule.on_failure == schedule.on_failure);

@@ -118,6 +118,8 @@ impl Tasks {
 
     /// Returns what is known of the process of an attempt that the master takes back.
     pub(in crate::tasks) fn process_after(&self, id: TaskId, cause: ReleaseCause) -> ProcessStatus {
+        // After evidence of death, or if the attempt is lost without blame (`NotHeld`), the task waits for the stop
+        // only if it has resources or limits, or if an undo task could otherwise run beside the attempt.
         let involves_undo = self.undo.concerns(id) || self.precedes_undo(id);
         let must_await_stop = (self.resources_of(id).is_some() || self.permits.knows(id) || involves_undo)
             && !is_on(Bug::EvidenceFreesPermits);
@@ -188,7 +190,8 @@ impl Tasks {
         step.changes.push(ClusterChange::Stopped { task: id, fence });
         let record = self.records.get(&id).expect("the record stays until the stop").record();
         // Only the record of a finished task expires. That task now does the work that the stop has delayed, such as
-        // submitting its undo tasks.
+        // updating the counts of its job (`follow_member`), freeing its permits (`close`) and submitting its undo
+        // tasks.
         if let Some(end) = record.expires_at() {
             let is_replayable = record.is_replayable(self.version);
             self.follow_member(id);

@@ -123,6 +123,7 @@ impl Tasks {
     /// Updates the other indexes after a task has got its first pin, or lost its last one.
     fn on_pins_changed(&mut self, task: TaskId) {
         if self.is_over(task) {
+            // `settle` adds the record to the queue of expiring records, or removes it from there while it must stay.
             self.settle(task);
             self.update_eviction_rank(task);
         }
