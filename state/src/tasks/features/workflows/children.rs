@@ -60,6 +60,7 @@ impl Tasks {
             self.begin_children(target, stored, name, part, step)?
         };
         self.add_to_owned_job((job, part.first), &tasks, target.allowance, step)?;
+        // A job is *closed* once all its members are submitted. The former children are then not needed any more.
         if former.is_some() && self.jobs.is_closed(job) {
             self.workflows.edit(target.task, target.name, |stored| stored.record.former_children = None);
             self.release_former(target.task, former);

@@ -78,6 +78,7 @@ impl Tasks {
             return;
         }
         self.end_closing(id);
+        // If this task is itself an undo task, the task that it undoes can continue.
         self.follow_undo(id, step);
     }
 
@@ -85,9 +86,11 @@ impl Tasks {
     /// is free.
     fn end_closing(&mut self, id: TaskId) {
         self.workflows.take_standing(id);
+        // Updates the counts of the task's job, in which it has counted as stopping.
         self.follow_member(id);
         self.free_record_and_followers(id, self.expiry_of(id).expect("a closing task has ended"));
         self.permits.reserve_key(id, false);
+        // The task's entry in `permits` stays if a replay, or a retry of its job, could run the task again.
         if !self.is_repeatable(id) {
             self.permits.forget(id);
         }

@@ -90,7 +90,7 @@ impl Tasks {
     /// Wakes a task that has received a new signal while it waits for another one, because newly deployed code may
     /// accept the new signal in that wait.
     pub(super) fn wake_for_signal(&mut self, task: TaskId, step: &mut Step<'_>) {
-        // A race is woken since cluster version 10, and a plain wait since version 11.
+        // A task that waits in a race is woken since cluster version 10, and one in a plain wait since version 11.
         let since = |wait: &StepRecord| if wait.of.is_empty() { Version::V11 } else { Version::V10 };
         let wakes = |wait: &StepRecord| wait.kind == StepKind::Signal && self.version >= since(wait);
         let wait = self.workflows.awaited_by(task).find(|stored| wakes(&stored.record)).cloned();

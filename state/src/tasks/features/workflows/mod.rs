@@ -406,6 +406,8 @@ impl Tasks {
                     self.workflows.undelivered.extend(is_undelivered.then_some(task));
                     let has_failed_undo = step.record.has_failed_undo;
                     self.workflows.put(task, Arc::unwrap_or_clone(step));
+                    // A failed undo can keep the record from expiring, so `settle` decides again which queue the task
+                    // belongs in.
                     if has_failed_undo {
                         self.settle(task);
                     }
@@ -455,6 +457,7 @@ impl Tasks {
                 SuspensionState::Asleep(_) | SuspensionState::AsleepAny(_) => {
                     let is_open =
                         |name: &Arc<str>| self.workflows.step(task, name).is_some_and(|step| !step.is_ready());
+                    // A sleeping task has no stopping attempt, and is `returned`: it waits for a further attempt.
                     let waits = standing.is_asleep() && standing.awaited().iter().all(is_open);
                     waits && !self.stopping.has(task) && self.queues.returned().contains(&task)
                 }

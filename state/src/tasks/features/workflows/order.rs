@@ -51,6 +51,7 @@ impl Tasks {
         if self.version >= Version::V10 && self.workflows.step(task, name).is_some_and(|it| is_due(&it.record)) {
             let next = self.workflows.last_end(task).saturating_add(1);
             self.workflows.edit(task, name, |stored| stored.record.end_order = next);
+            // If the step is a wait that has just taken a signal, no code has seen that signal yet (see `withdrawals`).
             self.note_unreceived(task, name, false);
         }
     }
@@ -59,7 +60,8 @@ impl Tasks {
         let (recomputed, cursor) = self.workflows.cursors(query.task, known.last_end);
         // If the steps that the worker has read still have the same hash, they are left out of the response.
         let is_partial = known.last_end > 0 && recomputed == known;
-        // The hash does not cover the losers of a step, so the response has each step that may have got some since.
+        // The *losers* of a step are the steps that it has beaten in a race (see `wins`). The hash does not cover them,
+        // so a known step is sent again if it may have got further losers since the worker read it (`won_after`).
         let is_new = |StoredStep { record, .. }: &StoredStep| {
             !is_partial || !(1..=known.last_end).contains(&record.end_order) || record.won_after >= known.last_end
         };

@@ -50,6 +50,8 @@ impl State {
     #[doc(hidden)]
     pub fn capacity_for_steps(&self) -> Capacity {
         let steps = self.tasks.workflows.bytes();
+        // Steps are checked against a raised quota: twice the configured one, which `with_results` returns in bytes. It
+        // is wrapped in a `Quota` again, so that `for_backlog` can take the seven eighths that tasks may use.
         let limit = Quota(self.quota.with_results()).for_backlog();
         Resource::Steps.at(steps, limit.saturating_sub(self.tasks.bytes() - steps))
     }
@@ -70,20 +72,25 @@ impl Tasks {
     ) -> Result<StepPage, Refused> {
         query.check()?;
         self.stage(query.task).ok_or(Refused::NotFound)?;
+        // An attempt *reaches* a step when its code asks for it. `last_reached` is the position of the last such step.
+        // The other facts here describe what a replay would do, and apply only if the task has ended without a result.
         let is_repeated = self.repeated_by_replay(query.task);
         let (last_reached, has_failed) = (self.workflows.last_reached(query.task), self.has_failed(query.task));
         let discarded_failures = self.failures_discarded_by_replay(query.task);
-        // For a task that has failed, the response also previews what its replay would repeat or keep. The budget
-        // bounds the number of children and steps that this preview visits.
+        // The previews of a replay share this budget. It bounds the children and steps that one response visits.
         let budget = Cell::new(PREVIEW_BUDGET);
         let failed_undos = self.failed_undos_below(query.task);
-        let view = |stored: &Arc<StoredStep>| {
+        // Builds the response for one step: its view, plus the fields that depend on other steps or on descendants.
+        let to_response = |stored: &Arc<StoredStep>| {
             let mut record = self.view_of_step(query.task, stored, query.with_values);
             record.is_repeated_by_replay = is_repeated(&stored.record);
             record.is_discarded_failure = discarded_failures.contains(&record.name);
+            // A wait is *unreceived* if it has no signal yet, or if no code can have acted on its signal. An attempt
+            // that does not reach such a wait should withdraw it (see `withdrawals`).
             record.is_unreceived = record.can_withdraw
                 && record.is_unreceived_at(last_reached, self.records[&query.task].record().attempts);
             record.failed_undos_in_children = failed_undos.get(record.name.as_str()).cloned().unwrap_or_default();
+            // If a replay would continue the children of this step, preview which of their steps it repeats or keeps.
             if has_failed && let Some((job, _)) = self.children_to_continue(query.task, &stored.record) {
                 let mut left = budget.get();
                 self.preview_children(job, &stored.record.name, &mut left, &mut record);
@@ -93,10 +100,10 @@ impl Tasks {
         };
         if let Some(name) = &query.only {
             let found = self.workflows.step(query.task, name).filter(|stored| is_wanted(stored));
-            return Ok(StepPage { steps: found.map(view).into_iter().collect(), has_more: false });
+            return Ok(StepPage { steps: found.map(to_response).into_iter().collect(), has_more: false });
         }
         let after = |name: &str| self.workflows.steps_after(query.task, name).filter(|stored| is_wanted(stored));
-        let steps: Vec<StepRecord> = fitting_page(after(&query.after).map(view), StepRecord::size).collect();
+        let steps: Vec<StepRecord> = fitting_page(after(&query.after).map(to_response), StepRecord::size).collect();
         let has_more = steps.last().is_some_and(|last| after(&last.name).next().is_some());
         Ok(StepPage { steps, has_more })
     }
@@ -106,8 +113,12 @@ impl Tasks {
         let mut record = StepRecord {
             until: stored.until.and_then(|until| self.plans.cluster_time(until)),
             counts: stored.record.counts.or_else(|| self.jobs.counts(stored.record.children.as_ref()?.job)),
+            // In a replay, the job with the children that this step had before the replay (see `former_children`).
             former_job: self.view_of_former(task, &stored.record).map(Box::new),
+            // A step *rests* during the retry delay after a failed try of its code.
             is_resting: stored.is_resting(),
+            // A worker *withdraws* a wait for a signal that its code does not await, to free the signal for other
+            // waits.
             can_withdraw: self.is_withdrawable(task, &stored.record),
             ..stored.record.clone()
         };
@@ -151,6 +162,7 @@ impl Tasks {
         details.also_awaited = awaited.take(ALSO_AWAITED_MAX).map(|stored| stored.record.name.clone()).collect();
         details.is_closing = self.workflows.is_closing(details.task);
         details.pause = self.workflows.pause_of(details.task).cloned().map(Box::new);
+        // A *halted* task is paused until a client resumes it. Other paused tasks are tried again automatically.
         details.needs_resume =
             matches!(self.workflows.standings.get(&details.task), Some(SuspensionState::Halted { .. }));
     }

@@ -118,7 +118,8 @@ numbered! {
         /// True if it is a wait for a signal that can be withdrawn: it is open, or its signal can return to the queue.
         /// Only in responses.
         33, V11 => pub can_withdraw: bool,
-        /// True if an attempt that does not reach it should withdraw it. Only in the response to a query.
+        /// True if it is a wait that is open, or whose signal no code can have acted on. An attempt that does not reach
+        /// it should withdraw it. Only in the response to a query.
         34, V11 => pub is_unreceived: bool,
         /// In a replay, until all its children are submitted: the job with the former children that they continue, and
         /// the parent of those former children.
@@ -278,8 +279,8 @@ impl StepRecord {
     #[doc(hidden)]
     pub fn size(&self) -> usize {
         let job = self.children.as_ref().map_or(0, |children| children.name.len());
-        // Each source also pays in advance for the names that the end of the race stores: `winner` in this step, and
-        // `taken_by` in the source. So the end of a race adds only its value to the size.
+        // The size of each source already includes the names that the end of the race stores: `winner` in this step,
+        // and `taken_by` in the source. So the end of a race adds only its value to the size.
         let sources: usize = self.of.iter().map(|name| SOURCE_BYTES + 3 * name.len() + self.name.len()).sum();
         let code = self.last_error.as_ref().map_or(0, String::len) + 10 * self.written.len();
         let child = if self.only_child.is_some() || !self.small_children.is_empty() { self.fields_size() } else { 0 };

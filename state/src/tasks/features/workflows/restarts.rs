@@ -81,7 +81,8 @@ impl Tasks {
     pub(super) fn begin_round(&mut self, id: TaskId, restart: &Restart, has_begun: bool) {
         self.clear_steps(id);
         if !self.has_undo_records(id) {
-            // After a restore, undo records may be marked as uncertain. Without records, that mark is not needed.
+            // Undo records are undo tasks that were stored outside of steps. After a restore, they may be marked as
+            // uncertain (`in_doubt`). Without records, that mark is not needed.
             self.in_doubt.settle_undo(id);
         }
         self.reports.forget_checkpoint(id);

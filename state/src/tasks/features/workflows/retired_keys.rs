@@ -99,7 +99,8 @@ impl Tasks {
         let (Resumed { task: line, once_key: Some(key) }, options) = (Resumed::of(root), root.options()) else {
             return;
         };
-        // Tenure has generated these keys, and they are never used again.
+        // Tenure generates the keys of replays and of scheduled tasks, and clients draw random keys to retry their
+        // requests. No later task uses such a key again, so it need not be retired.
         let kind = &root.spec().kind;
         if replayed_task(kind, Some(&key)).is_some() || schedule_of(&key).is_some() || is_drawn_key(&key, kind) {
             return;

@@ -151,8 +151,8 @@ impl SignalQueues {
 
     /// Returns a taken signal to the queue, under the number `first` that it had before it was taken.
     pub(super) fn put_back(&mut self, task: TaskId, first: u64, value: &Bytes) {
-        // Between two restarts, a task has no more waits than the number of ids that the queue remembers. So the row
-        // exists.
+        // The queue forgets only the oldest taken signals, and keeps at least as many as a task can have waits between
+        // two restarts. So the row of this signal still exists.
         let found = self.numbers(task).rfind(|number| self.rows[&(task, *number)].queued_as == Some(first));
         if let Some(number) = found {
             let signal = self.remove(task, number);
@@ -192,8 +192,8 @@ impl SignalQueues {
         }
     }
 
-    /// Lets a task that has its own rows also recognise duplicates of another task's signals. `held` has the first
-    /// numbers of the signals that its waits have taken.
+    /// Lets the task `to`, which has its own rows, also recognise duplicates of the signals of `from`. `held` has the
+    /// signals that the waits of `to` have taken, by the numbers that they had in the queue.
     pub(super) fn merge_ids(&mut self, from: TaskId, to: TaskId, held: &BTreeSet<u64>) {
         for number in Vec::from_iter(self.numbers(from)) {
             let signal = QueuedSignal { value: None, queued_as: None, ..self.rows[&(from, number)].clone() };
@@ -201,7 +201,8 @@ impl SignalQueues {
                 self.push(to, signal);
             }
         }
-        // A held signal needs its row to return to the queue, so these rows must be the last to be forgotten.
+        // A held signal needs its row to return to the queue. The rows with the lowest numbers are forgotten first, so
+        // the rows of held signals move to the end.
         for number in Vec::from_iter(self.numbers(to)) {
             if self.rows[&(to, number)].queued_as.is_some_and(|first| held.contains(&first)) {
                 let next = self.next_number(to);

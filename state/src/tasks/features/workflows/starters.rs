@@ -160,7 +160,8 @@ impl Tasks {
 
     /// Returns the newest task of this key, if a signal has started it.
     pub(in crate::tasks) fn last_started(&self, key: &str) -> Option<TaskId> {
-        // `start` makes each task its own origin, whereas the origin of a replay is an earlier task.
+        // A task's *origin* is the first task of its work. `start` makes each task its own origin, whereas the origin
+        // of a replay is an earlier task.
         let is_own_origin = |task: &TaskId| {
             let origin = self.records.get(task).and_then(|stored| stored.record().options().origin);
             origin.is_some_and(|origin| origin.task == *task)
@@ -231,7 +232,8 @@ impl Tasks {
         step: &mut Step<'_>,
     ) -> TaskId {
         let TaskDefinition { spec, plan, options } = &*starter.next;
-        // The new task is its own origin. The origin has the key, so the task can be found by it without holding it.
+        // A task's *origin* names the first task of its work, and that task's key. The new task is its own origin, so
+        // it can be found by the key without holding it.
         let origin = Resumed { task: self.records.last_id().next(), once_key: spec.once_key.clone() };
         let options = Options { origin: Some(Box::new(origin)), ..options.clone() };
         let id = self.create(&starter.spec_without_key(), Some(plan), options.into(), step);

@@ -71,6 +71,7 @@ impl State {
         changes: &mut Vec<ClusterChange>,
     ) -> Result<Answer, Refused> {
         check_name(name)?;
+        // A plain signal, which is stored in the step with its name, may go to the replay of the task instead.
         let task =
             if let StepAction::Signal(value) = action { self.tasks.receiver_of_plain(task, name, value) } else { task };
         let begins_tree = matches!(action, StepAction::Children { .. }) && self.tasks.jobs.parent_of(task).is_none();
@@ -138,6 +139,7 @@ impl State {
         // With the whole margin, tasks may take twice the quota. With half of it, they may take 1.5 times the quota.
         let quota = Quota(if growth == Growth::NewTree { self.quota.0 / 2 * 3 } else { self.quota.with_results() });
         let taken = self.tasks.bytes();
+        // `share` is the part of that raised quota that tasks may use. The quota of a prefix can leave less `room`.
         let share = QuotaShares::of(quota, self.version, taken, 0).tasks;
         let room = self.room_for_task(task, growth, share.left());
         Allowance::new(quota, taken, share.narrowed(room.bytes), pauses)
@@ -190,6 +192,7 @@ impl Tasks {
             return Ok(());
         }
         let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
+        // The state may hear of a step only when it ends, so its beginning is derived from its duration.
         stored.record.began.get_or_insert(ClusterTime(step.time.0.saturating_sub(took_ms)));
         (stored.record.attempt, stored.record.error_detail, stored.record.blamed_by) = (attempt, error_detail, None);
         stored.record.end(outcome, step.time);
@@ -252,7 +255,8 @@ impl Tasks {
         let Some(grant) = grant.filter(|grant| grant.fence == fence || is_on(Bug::StepsWithoutFence)) else {
             return Err(Refused::NotHeld { current: grant.map_or(Fence(0), |grant| grant.fence) });
         };
-        // If the attempt has undo records, its end could undo a side effect whose step stays stored.
+        // Undo records are undo tasks that an attempt has stored outside of steps. The end of the attempt may run them,
+        // and could then undo a side effect whose step stays stored.
         require(!self.undo.has_records(id), RefusalCode::STEP_AFTER_UNDO, 0)?;
         Ok(grant.number)
     }

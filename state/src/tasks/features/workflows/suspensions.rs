@@ -88,8 +88,8 @@ impl Tasks {
             return now;
         }
         if !steps.iter().any(|stored| self.becomes_ready(stored)) || self.undo.has_records(id) {
-            // The worker has broken the protocol: none of these steps can become ready, or the attempt has undo
-            // records. The task runs again after a delay, so that it neither sleeps for ever nor spins.
+            // The worker has broken the protocol: none of these steps can become ready, or the attempt has stored undo
+            // tasks outside of steps. The task runs again after a delay, so that it neither sleeps for ever nor spins.
             return now + STEP_PAUSE;
         }
         let names: Arc<[Arc<str>]> = steps.iter().map(|stored| stored.record.name.as_str().into()).collect();
@@ -146,6 +146,7 @@ impl Tasks {
     /// Returns true if a step becomes ready without a further attempt.
     fn becomes_ready(&self, stored: &StoredStep) -> bool {
         let has_timer = stored.until.is_some() && stored.record.began.is_some();
+        // A job is *closed* once all its members are submitted, so the children can then finish without their parent.
         has_timer || stored.record.children.as_ref().is_some_and(|it| self.jobs.is_closed(it.job))
     }
 }

@@ -70,7 +70,8 @@ impl Tasks {
     /// Returns true if no other task has taken over the queue of a dead task. A child does not count, because its
     /// parent handles its failure.
     fn strands_signals(&self, dead: TaskId) -> bool {
-        // A new submission with the same idempotency key is a successor, too. It has no origin, and inherits nothing.
+        // A *successor* is the task that follows the dead one, such as its replay. A new submission with the same
+        // idempotency key is a successor, too, but it inherits nothing. Unlike a replay, it has no `origin`.
         let is_new = |next: TaskId| self.records.get(&next).is_some_and(|it| it.record().options().origin.is_none());
         self.lineages.successor(dead).is_none_or(is_new) && self.parent_of_dead(dead).is_none()
     }

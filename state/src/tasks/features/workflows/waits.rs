@@ -188,6 +188,7 @@ impl Tasks {
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some((due, (task, name))) = self.first_timer().filter(|(time, _)| *time <= now) else { break };
             if self.stage(task).is_none_or(TaskStage::is_final) {
+                // The task has finished or was removed, so only the timer is dropped.
                 self.workflows.edit(task, &name, |stored| stored.until = None);
             } else if self.workflows.step(task, &name).is_some_and(|stored| stored.is_resting()) {
                 self.end_retry_delay(task, &name, step);

@@ -58,7 +58,7 @@ impl Tasks {
     }
 
     /// Returns the names of the sleeps, and of the waits without a signal, that have lost a race to a step whose
-    /// outcome a replay or a rerun discards. A sleep that has won a wait that stays is left out.
+    /// outcome a replay or a rerun discards. A sleep is left out if it has won another wait, whose outcome is kept.
     pub(super) fn timers_to_restart(
         &self,
         task: TaskId,
@@ -73,7 +73,8 @@ impl Tasks {
         let find = |name: &String| self.workflows.step(task, name).map(|stored| &stored.record);
         let mut names = BTreeSet::<String>::new();
         for step in repeated {
-            // A source of another kind is a signal or has children, so it is no timer of this wait.
+            // If the step is a wait for the first of several sources (`of`), the sleeps among its other sources have
+            // lost, too. Its remaining sources are signals or have children, so they are not timers of this wait.
             let sources = step.of.iter().filter(|name| step.winner.as_ref() != Some(*name));
             let sleeps = sources.filter_map(find).filter(|source| source.kind == StepKind::Sleep);
             let losers = step.losers.iter().filter_map(find).chain(sleeps);

@@ -93,7 +93,8 @@ impl Tasks {
         Ok(())
     }
 
-    /// Forgets the outcome of a step, with its children or its signal. The timers that have lost to it start again.
+    /// Forgets the outcome of a step, with its children or its signal. The sleeps and timeouts that have lost a race to
+    /// it start again (see `wins`).
     fn reopen_step(&mut self, task: TaskId, name: &str) -> Result<(), Refused> {
         let stored = self.workflows.step(task, name).filter(|it| it.open_job().is_none()).ok_or_else(unfit_remedy)?;
         let stored = stored.clone();
