@@ -41,6 +41,7 @@ impl Tasks {
 
     /// Returns the size that a submission counts for, without the tasks that are recorded already, in bytes.
     pub(crate) fn weight_of(&self, Submission { tasks, plans, options }: Submission<'_>) -> u64 {
+        // A replay also takes over the stored steps of its dead task (`bytes_to_inherit`).
         let without_options =
             self.fresh_weight(tasks) + self.plans_weight(tasks, plans) + self.bytes_to_inherit(tasks) as u64;
         if options.is_empty() {

@@ -187,7 +187,7 @@ impl Catalog {
         }
     }
 
-    /// Returns the time at which a bundle is sealed, loses its guarantee, or is removed.
+    /// Returns the next time at which a bundle is sealed, loses its guarantee, or is removed.
     pub(super) fn next_time(&self) -> Option<ClusterTime> {
         if self.bundles.is_empty() {
             return None;
@@ -202,7 +202,8 @@ impl Catalog {
         self.open.get_min().map(|&(since, number)| (since + longest, number))
     }
 
-    /// Returns the bundle that the limits of age and size remove next, and the time for that.
+    /// Returns the bundle that the limits of age and size remove next, and the time for that. The time is zero, which
+    /// means immediately, if the size limit is exceeded.
     pub(super) fn next_removal(&self) -> Option<(ClusterTime, u64)> {
         let ArchiveSettings { retention, bytes, .. } = self.head.settings;
         let &(last_end, number) = self.retained.get_min()?;
@@ -220,6 +221,7 @@ impl Catalog {
     pub(super) fn admit(&mut self, mut entrants: Vec<Entrant>, room: u64, teams: &PrefixBytes, now: ClusterTime) {
         let bytes_max = (room / 64).clamp(BYTES_MIN, BYTES_MAX);
         if !teams.is_empty() {
+            // Each team's tasks become adjacent, so that the loop below adds them to a bundle together.
             entrants.order_by_key(|entrant| teams.index_of(&entrant.kind));
         }
         let mut entrants = entrants.into_iter().peekable();
@@ -276,7 +278,8 @@ impl Catalog {
         }
     }
 
-    /// Changes the index entries (runs of task ids) of one bundle.
+    /// Changes the index entries (runs of task ids) of one bundle, and updates the memory that its team is charged for
+    /// them.
     pub(super) fn edit_runs(&mut self, number: u64, change: impl FnOnce(&mut ArchiveIndex)) {
         let before = self.index.bytes_of(number);
         change(&mut self.index);

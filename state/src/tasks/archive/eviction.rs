@@ -182,6 +182,8 @@ impl Tasks {
         let stored = &self.records[&task];
         let is_final = match stored.stage() {
             TaskStage::Done => true,
+            // A cancelled task that can still be replayed, such as a cancelled replay, stays in memory like a dead
+            // task.
             TaskStage::Cancelled => !stored.record().is_replayable(self.version),
             _ => false,
         };
@@ -194,6 +196,7 @@ impl Tasks {
         let catalog = &self.archive.catalog;
         let is_wanted =
             catalog.is_on() && !catalog.settings().retention.is_zero() && !catalog.is_backed_up(pressure.quota);
+        // A task that can be replayed is not archived. A done task never can be, so its record need not be unpacked.
         if is_wanted && (self.stage(task) == Some(TaskStage::Done) || !self.is_replayable(task)) {
             self.evict(task, Removal::Expiry, None, pressure);
         } else {
@@ -224,8 +227,8 @@ impl Tasks {
         if term.keep_until <= pressure.now && !is_retained {
             return true;
         }
-        // The idempotency key stays in memory. It may go early if a client has acknowledged the result and memory is
-        // short.
+        // The idempotency key stays in memory. It may expire early if a client has acknowledged the result and memory
+        // is short.
         let may_free_key_early =
             is_acknowledged && record.taken_key().is_some_and(|key| self.lacks_room_for_key(key, pressure));
         self.keep_archived_key(&record, term.keep_until, may_free_key_early, pressure.now);
@@ -297,7 +300,8 @@ fn term_of(record: &Record, of_parent: Option<Term>) -> Term {
     }
 }
 
-/// The size of the records after which one `Expire` archives no more, in bytes. A longer step would delay heartbeats.
+/// The size of the records after which one `Expire` archives no more, in bytes. A longer command would delay
+/// heartbeats.
 pub(super) const PORTION_BYTES: u64 = 4 << 20;
 
 /// The time after which a sweep is repeated although no further tasks have finished.

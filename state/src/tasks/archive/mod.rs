@@ -135,8 +135,8 @@ impl State {
     }
 
     /// Removes the tasks of a bundle that are not in `kept`, with their idempotency keys. This is only for the state in
-    /// a backup, whose files were read later than the state. Returns the number of tasks that stay nevertheless,
-    /// because other tasks depend on them.
+    /// a backup: its files were read later than the state, so they may lack tasks that were removed in between. Returns
+    /// the number of tasks that stay nevertheless, because other tasks depend on them.
     pub fn remove_archived_except(&mut self, bundle: u64, kept: &BTreeSet<TaskId>) -> u64 {
         // The index lists the tasks of a bundle as runs of consecutive ids.
         let listed = self.catalog().runs_of(bundle).into_iter().flat_map(index::Run::ids);

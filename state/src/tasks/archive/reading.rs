@@ -126,6 +126,7 @@ impl ArchiveRead {
             match reader.load(task, |_| true) {
                 Err(unavailable) if loaded == 0 => return Err(unavailable),
                 Err(_) => break,
+                // A lost task is treated in the same way, unless the query asks for a summary, which omits it.
                 Ok(_) if reader.lost == Some(task) && !is_summary(&self.query) => {
                     if loaded > 0 {
                         break;
@@ -234,6 +235,7 @@ impl ArchiveReader<'_> {
             details.is_archived = true;
             details.is_past_keep = self.past_keep.contains(&details.task);
             details.is_acknowledged = place.is_acknowledged && !self.state.tasks.pins.has(details.task);
+            // `lingers_until` is the time until which a record is retained for replay, which applies only in memory.
             details.lingers_until = None;
         }
         answer

@@ -38,8 +38,8 @@ impl Tasks {
                 self.end_guarantee(number, time);
             } else if let Some(number) = due(catalog.next_removal()).or(catalog.next_to_shrink_index(quota)) {
                 let last_end = catalog.bundles[&number].last_end;
-                // The bundle goes before the archive's own retention has passed. This is recorded, so that operators
-                // can see that the archive is too small.
+                // If the bundle is removed before the archive's own retention has passed, that is recorded, so that
+                // operators can see that the archive is too small.
                 if time < last_end + catalog.settings().retention {
                     catalog.edit_head(|head| head.trimmed_until = head.trimmed_until.max(Some(last_end)));
                 }

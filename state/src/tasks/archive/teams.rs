@@ -82,8 +82,9 @@ impl Tasks {
     /// Returns the bytes that a team is charged for its acknowledged results that wait for the archive. They cannot be
     /// evicted, so they would fill the cluster if the archive stalled and they did not count.
     ///
-    /// The charge is at most the quota. Results accumulate while a team is at its limit on disk, and when there is room
-    /// again, they must not take the team so far beyond its quota that its running tasks fail.
+    /// The charge is at most the quota. While a team is at its limit on disk, its acknowledged results accumulate
+    /// without counting. Once the disk has room again, they all count, and without this cap they could take the team so
+    /// far beyond its quota that its running tasks fail.
     pub(in crate::tasks) fn charge_for_acknowledged(&self, index: usize) -> u64 {
         let bytes = self.records.acknowledged_results_by_prefix().at(index);
         if self.archives_team(index) { bytes.min(self.prefix_quotas.at(index)) } else { 0 }

@@ -97,7 +97,7 @@ impl Tasks {
         // If the record had to be unpacked for reading, that copy is passed to `open`, which then need not unpack it
         // again.
         let mut unpacked = if let Cow::Owned(record) = record { Some(record) } else { None };
-        // A task on standby has left its permits to other tasks while it waited for a worker, and must take them again.
+        // A task is on *standby* if it has returned its permits because it found no worker. It must take them again.
         if self.is_on_standby(attempt.task) {
             self.end_standby(attempt.task, step)?;
         }
@@ -141,6 +141,7 @@ impl Tasks {
             return Err(stale_attempt_refusal(&record));
         };
         let may_end_it = match cause {
+            // Evidence of death is not proof, so an at-most-once attempt is not taken back for it.
             ReleaseCause::Evidence => record.spec().delivery == Delivery::AtLeastOnce || is_on(Bug::EvidenceMovesAll),
             ReleaseCause::SessionEnded => false,
             ReleaseCause::NotHeld | ReleaseCause::TimedOut | ReleaseCause::HandedBack => true,
@@ -222,8 +223,8 @@ impl Tasks {
         let state = TaskState::Cancelled { reason: kept_text(reason), at: step.time };
         let is_in_doubt = self.is_in_doubt(id);
         self.end(id, grant, state, Ender::Cluster(ProcessStatus::MayRun), step);
-        // The task may have run before a restore or a recovery. A retry of its job would run it again, so that retry
-        // must be held for an operator.
+        // A task is *in doubt* if it may have run before a restore or a recovery. A retry of its job would run it
+        // again, so that retry must be held for an operator.
         if is_in_doubt && self.jobs.has(id) {
             self.mark_in_doubt(id, InDoubtMark::Replay);
         }
@@ -353,11 +354,13 @@ impl Tasks {
         record.note(step.time, grant.number, HistoryEvent::Released(cause));
         let (at, ender) = (step.time, Ender::Cluster(process));
         match (cause, record.spec().delivery) {
+            // After a restore or a recovery, the original cluster may already have run the next attempt.
             _ if is_in_doubt => self.end(id, Some(grant), TaskState::Lost { at }, ender, step),
             (ReleaseCause::TimedOut, _) => {
                 let message = format!("attempt {} ran longer than it may", record.attempt(&grant));
                 self.fail(id, grant, true, TaskState::Failed { message, output: Bytes::new(), at }, ender, step);
             }
+            // These causes count neither as a failure nor as a worker death, so the task is due again immediately.
             (ReleaseCause::HandedBack, _) | (ReleaseCause::NotHeld, Delivery::AtLeastOnce) => {
                 self.wait(id, grant, at, process, step);
             }
@@ -408,7 +411,7 @@ impl Tasks {
         process: ProcessStatus,
         step: &mut Step<'_>,
     ) {
-        // While the old attempt may still run, the next one has no start time.
+        // While the old attempt may still run, or is being undone, the next one has no start time (`NEVER`).
         let is_stopping = self.begin_stop((id, grant), process, not_before, step);
         let not_before = if is_stopping { ClusterTime::NEVER } else { self.undo_before_retry(id, not_before, step) };
         self.transit(id, TaskState::Pending { not_before });
@@ -459,6 +462,8 @@ impl Tasks {
             return;
         }
         if has_result && !is_on(Bug::UndoesResults) {
+            // The task has succeeded, so the undo records of its attempt are dropped. Without a result, the last of
+            // them becomes an undo task: below, or in `go_on_closing` if the task is closing.
             self.undo.forget(id);
             self.in_doubt.settle_undo(id);
         } else if grant.is_some() && !self.workflows.is_closing(id) {

@@ -95,8 +95,9 @@ impl Tasks {
         // The grant of an external worker names only the node through which the worker has fetched the task.
         let worker = self.runners.worker_of(id, grant.number).unwrap_or(grant.node);
         let mut options = self.records[&id].record().options.unpack();
-        // A task that returns to a worker may have tried them all. It then forgets the workers that have passed it on,
-        // because a task that avoids every worker has no preference left.
+        // If this worker has declined the task before, the task may have tried all workers, and avoiding them all would
+        // express no preference. So the task forgets the workers that have only passed it on, as it does when the list
+        // is full.
         let has_returned = options.declines.iter().any(|decline| decline.worker == worker);
         if has_returned || options.declines.len() >= MAX_PAUSED_ON {
             options.declines.retain(|decline| !decline.could_run && decline.session != grant.session);

@@ -54,7 +54,8 @@ impl Tasks {
         self.next_acknowledged(quota, others).or(retained).filter(|id| self.may_remove(*id, Removal::Eviction))
     }
 
-    /// Does the work of `next_to_evict` in a cluster with teams, where each class of records is shared fairly.
+    /// Does the work of `next_to_evict` in a cluster with teams, where `choose_by_team` picks the record within each of
+    /// the two classes. An acknowledged result is not evicted if the archive is going to take it.
     fn next_to_evict_by_team(&self, quota: Quota, others: u64) -> Option<TaskId> {
         if self.bytes() + others > quota.0 / 2
             && let Some(result) = self.choose_by_team(self.records.evictable_results_by_prefix())
@@ -100,6 +101,7 @@ impl Tasks {
         for _ in 0..MAX_EXPIRED_PER_COMMAND {
             let Some(id) = self.next_to_evict(quota, others + margin) else { break };
             let record = self.remove(id, Removal::Eviction).expect("it was chosen because it may be removed");
+            // The idempotency key stays for a while, so that a late duplicate creates no task.
             self.spend_key(&record, now);
             // The workflow steps of a removed task are deleted later, so the sums do not show yet how much memory they
             // free. A retained workflow may have many steps, so they are added up here until they reach the margin.
@@ -116,6 +118,7 @@ impl Tasks {
         if record.options.is_retained_for_replay() {
             return Some(end);
         }
+        // `DEAD_KEEP` counts from the end of the task, and `end` already includes the default period (`STANDARD_KEEP`).
         self.may_retain_for_replay(record).then(|| end + DEAD_KEEP.saturating_sub(STANDARD_KEEP))
     }
 

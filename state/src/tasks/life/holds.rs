@@ -54,6 +54,8 @@ impl Tasks {
     pub(super) fn settle_pending(&mut self, task: &Record) -> Option<ClusterChange> {
         let id = task.id();
         if !self.is_set_aside(id) {
+            // The task lines up for its permits: immediately for its first attempt, and otherwise when its next attempt
+            // is due.
             self.permits.end_set_aside(id, (task.attempts > 0).then(|| task.not_before()));
         } else if !(is_on(Bug::SleepsWithPermits) && self.workflows.is_asleep(id)) {
             self.permits.set_aside(id);

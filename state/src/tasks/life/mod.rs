@@ -53,6 +53,7 @@ impl Tasks {
     /// master. The caller can drop it if the task is new, restored or finished.
     pub(super) fn settle(&mut self, id: TaskId) -> Option<ClusterChange> {
         let record = self.records.get(&id).filter(|it| it.stage() != TaskStage::Assigned)?.clone().into_record();
+        // Only the record of a finished task has an expiry time.
         let Some(end) = record.expires_at() else { return self.settle_pending(&record) };
         if self.may_remove(id, Removal::Expiry) {
             self.queues.enter(&record);
@@ -94,6 +95,7 @@ impl Tasks {
         } else if stage == TaskStage::Pending {
             // Each attempt needs its own permits, so `set_aside` frees the last attempt's permits, unless that attempt
             // is stopping and still uses them (D14 in `docs/internals/rules.md`).
+            // If a hold keeps the task from using permits (`is_set_aside`), `settle` frees them instead.
             if !self.stopping.has(id) && !self.is_set_aside(id) {
                 self.permits.set_aside(id);
             }

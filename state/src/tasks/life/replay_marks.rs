@@ -31,7 +31,8 @@ impl Tasks {
     }
 
     /// Handles the retry of a job's member, which replaces the task `old` with a new one. If the old record must stay
-    /// and could still be replayed, the new task gets its mark, so that the work does not run a second time.
+    /// and could still be replayed, the new task gets the idempotency key that marks `old` as replayed, so that the
+    /// work does not run a second time.
     pub(in crate::tasks) fn mark_retry(&self, old: TaskId, next: &mut TaskDefinition) {
         if self.version >= Version::V9 || self.may_remove(old, Removal::Discard) || !self.is_replayable(old) {
             return;

@@ -122,6 +122,7 @@ impl Tasks {
         let (mut results, mut handled_bytes) = (Vec::new(), 0);
         for &dead in tasks {
             let unmet = self.unmet_of(dead).unwrap_or_default();
+            // Resolving a need walks through its lineage, so each task on that walk counts as work of this command.
             handled_bytes +=
                 NEED_BYTES as usize * unmet.after.iter().flat_map(|need| self.lineages.on_from(*need)).count();
             let result = match self.replay_of(dead, &unmet, request) {
@@ -162,7 +163,9 @@ impl Tasks {
         request.from_step.as_ref().map_or(Ok(()), |name| self.check_first_step(dead, name))
     }
 
-    /// Returns true if the client may use the limits of a task, its hook, and the schedule or the job whose hook it is.
+    /// Returns true if the client may use all names that a replay of this task would use: its limits, and the kind and
+    /// the limits of its failure hook. If the task is itself a hook, this includes the schedule or the job whose
+    /// failure it reports.
     fn is_within_prefix(&self, task: TaskId, request: &Replay) -> bool {
         let record = self.records[&task].record();
         let (own_limits, hook) = (self.permits.named_by(task), record.options.on_failure());

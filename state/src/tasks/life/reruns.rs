@@ -118,8 +118,9 @@ impl Tasks {
         id
     }
 
-    /// Returns the definition with which a finished task runs again. It has the limits, and the options that last at
-    /// least as long as `kept` (see `definition/owners`), but no idempotency key, start time or deadline.
+    /// Returns the definition with which a finished task runs again. It has the task's limits, but no idempotency key,
+    /// start time or deadline. Each option has an owner, which determines how long it applies (see
+    /// `definition/owners`). The definition keeps the options whose owner lasts at least as long as `kept`.
     pub(in crate::tasks) fn repetition_of(
         &self,
         old: TaskId,
@@ -148,6 +149,8 @@ impl Tasks {
         if !record.state().stage().is_final() {
             return None;
         }
+        // Up to version 8, a replay is found only by its idempotency key, which names the dead task (see
+        // `replay_marks`).
         let marked = || self.records.once_keys().get(&*replay_key(&record.spec().kind, record.id())).copied();
         self.lineages.successor(record.id()).or_else(marked)
     }

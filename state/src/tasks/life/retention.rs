@@ -21,7 +21,7 @@ enum RetentionReason {
     Stopping,
     /// Its children or its undo tasks have not ended.
     Closing,
-    /// It is the current task of a member of a job.
+    /// It is the current task of a member of a job. A retry of the job gives the member a new task.
     Job,
     /// A task that depends on it, or its hook, may read its outcome (D30, N8 in `docs/internals/rules.md`).
     Pin,
@@ -29,7 +29,8 @@ enum RetentionReason {
     UntoldFollower,
     /// It is the failed undo task of a step, and only its replay can still undo that step.
     FailedUndo,
-    /// A dead task has waited for it, and the replay of that task needs to know the outcome of its work.
+    /// A dead task has waited for it. The replay of that dead task needs to know whether this task is done or was
+    /// replayed.
     DeadFollower,
     /// It is the replay of a dead task that is still stored, and its idempotency key is the only sign that the dead
     /// task was replayed. Only until cluster version 8.
@@ -38,7 +39,7 @@ enum RetentionReason {
     UndoneValue,
     /// It is needed to recognise duplicates of its queued signals (W27).
     SignalIds,
-    /// It is reported for signals that it has not received (W25).
+    /// It has finished without receiving some of its queued signals, which is reported to operators (W25).
     Undelivered,
 }
 
@@ -135,6 +136,7 @@ impl Tasks {
         self.workflows.forget(id);
         self.forget_attachments(id);
         self.uploads.release(record.options.uploads(), cause);
+        // A *line* is a workflow with its replays, which share the keys of their children (see `workflows/child_keys`).
         self.leave_line(&record);
         // If this was a failed undo task, the record of the task whose step it undoes may expire.
         self.review_undone(self.workflows.failed_to_undo(id));

@@ -312,8 +312,8 @@ impl WaitingTasks {
         &self.pauses
     }
 
-    /// Returns one set of requirements for each kind and first label that [`Self::for_workers`] finds only with a
-    /// matching offer.
+    /// Returns one set of requirements for each combination of kind and first label among the queues. Returns nothing
+    /// if there are so few queues that [`Self::for_workers`] visits them all, whatever the workers offer.
     pub fn searched_requirements(&self) -> impl Iterator<Item = &Requirements> {
         let seek = move |from: Requirements| {
             self.queues.range::<_, Requirements>(from..).next().map(|(requirements, _)| &**requirements)
@@ -324,9 +324,9 @@ impl WaitingTasks {
     /// Returns all queues whose tasks workers with these offers can run, and perhaps others. The queues of paused kinds
     /// are left out.
     ///
-    /// If there are many queues, only those are visited whose first label one of the workers has. So queues that no
-    /// worker can serve cost nothing. Of very many tenants, some are visited, from `tenant` on: see
-    /// [`Requirements::visit`].
+    /// If there are many queues, a queue is visited only if one of the workers has its first label. So queues that no
+    /// worker can serve cost nothing. If very many tenants have such queues, only a limited number of tenants is
+    /// visited, starting at `tenant` (see [`Requirements::visit`]).
     #[must_use]
     pub fn for_workers<'a>(
         &'a self,

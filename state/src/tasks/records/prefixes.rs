@@ -103,6 +103,7 @@ impl PrefixSizes {
             return PrefixSum { sum: None, lists: [Some(&mut self.dead), None], position };
         }
         let is_result = index.is_some() && record.is_worth_archiving();
+        // An acknowledged record counts only if it could move to the archive, and then in the separate sum.
         let sum = match (is_acknowledged, is_result) {
             (false, _) if index.is_some() => self.sums.get_mut(kind),
             (true, true) => self.acknowledged_sums.get_mut(kind),

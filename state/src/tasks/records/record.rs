@@ -279,7 +279,8 @@ impl Record {
         self.options.schedule_for(self.spec.once_key.as_deref())
     }
 
-    /// Returns its idempotency key, as long as the key is still reserved for it.
+    /// Returns its idempotency key, unless the key is free again. That is the case once a record is *retained for
+    /// replay*, which means that it stays beyond its retention period (see `life/expiry`).
     pub(in crate::tasks) fn taken_key(&self) -> Option<&str> {
         self.spec.once_key.as_deref().filter(|_| !self.options.is_retained_for_replay())
     }
@@ -536,6 +537,7 @@ impl Record {
 
 /// Returns the size that an unpacked task without an outcome counts for, in bytes.
 pub(in crate::tasks) fn spec_weight(spec: &TaskSpec) -> u64 {
+    // The idempotency key counts twice, because the index of idempotency keys has a copy.
     let once = spec.once_key.as_ref().map_or(0, |key| 2 * key.len());
     let needs: usize = spec.needs.iter().map(|(name, value)| name.len() + value.len()).sum();
     TASK_BYTES + (spec.kind.len() + spec.payload.len() + once + needs) as u64

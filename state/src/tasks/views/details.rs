@@ -67,7 +67,7 @@ numbered! {
         25, V8 => pub is_acknowledged: bool,
         /// The number of its steps.
         26, V8 => pub steps: u32,
-        /// The step until whose end it sleeps.
+        /// The step for which it waits while it sleeps.
         27, V8 => pub awaited_step: Option<Box<StepRecord>>,
         /// The obstacle at which its last attempt has paused.
         28, V8 => pub pause: Option<Box<StepPause>>,
@@ -115,6 +115,7 @@ impl TaskDetails {
     /// of another task needs its output, so its files stay.
     #[must_use]
     pub fn is_output_evictable(&self) -> bool {
+        // `is_lingering` is the stored flag of a record that is retained for replay.
         let is_unused = self.definition.options.is_lingering && self.stage != TaskStage::Done;
         self.is_acknowledged || self.is_delivered || is_unused
     }
@@ -169,8 +170,10 @@ impl Tasks {
         let record = self.records.read(task)?;
         let (stage, spec) = (record.state().stage(), record.spec().clone());
         let mut definition = TaskDefinition::of_record(spec, self.permits.named_by(task), &record.options);
+        // A done command has lost its input, but its options keep the beginning of its command line.
         let kept_start = definition.options.input_start.take();
         if part == TaskPart::Input {
+            // A purge sets the retention period to zero, which a replay must not inherit.
             definition.spec.keep = self.keep_before_purge(task);
             // The options that only the state sets are cleared. A client of version 8 does not know them, and would
             // copy them into its replay.

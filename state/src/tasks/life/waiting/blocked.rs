@@ -56,6 +56,8 @@ impl WaitingTasks {
 
     /// Returns true if this task is blocked.
     pub fn is_blocked(&self, task: TaskId) -> bool {
+        // `limited` has all tasks with limits. `Paused` is the stage of a task that could take its permits, but that no
+        // worker can run, or whose kind is paused.
         self.slot_bound.limited.get(&task).is_some_and(|task| task.stage == PermitStage::Paused)
     }
 }

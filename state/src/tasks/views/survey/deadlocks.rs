@@ -81,8 +81,9 @@ pub(in crate::tasks) enum Vertex<'a> {
 /// The vertices for which one vertex waits.
 struct Edges<'a> {
     to: Vec<Vertex<'a>>,
-    /// The number of them that may make progress without unblocking this vertex. For example, it is 1 for a limit that
-    /// was lowered to two permits while three waiting tasks hold one each.
+    /// The number of vertices in `to` that can make progress while this vertex remains stuck. For example, it is 1 for
+    /// a limit that was lowered to two permits while three waiting tasks hold one each: if one of them finishes, the
+    /// other two still use up the limit.
     surplus: usize,
 }
 
@@ -207,8 +208,8 @@ impl<'a> Graph<'a> {
         for (from, edges) in &self.edges {
             edges.to.iter().for_each(|to| waiters.entry(*to).or_default().push(*from));
         }
-        // A vertex without edges can make progress. Each such vertex uses up one surplus of its waiters, and a waiter
-        // without any surplus left can make progress, too.
+        // A vertex without edges can make progress. It lowers the `surplus` of each vertex that waits for it by one. If
+        // that surplus is zero already, the waiting vertex can make progress, too.
         let mut free: Vec<_> = waiters.keys().copied().filter(|vertex| !self.edges.contains_key(vertex)).collect();
         while let Some(vertex) = free.pop() {
             for waiter in waiters.remove(&vertex).unwrap_or_default() {
