@@ -89,7 +89,7 @@ class Registration:
         self._drain_lock = threading.Lock()
         #: The value of ``link.moves`` when a node last confirmed the drain. After a move, the next node must be told.
         self._drained_at: int | None = None
-        #: Set when the registration has ended for good, because its lease is lost or the worker has left.
+        #: Set when the registration has ended permanently, because its lease is lost or the worker has left.
         self._has_ended = threading.Event()
         #: The time in seconds that functions get to end before the lease runs out.
         self._margin = min(1.5, self._ttl / 6)
@@ -129,6 +129,7 @@ class Registration:
         if self._pool.has_prefetched:
             return WANTED_MAX
         with self._changed:
+            # While more tasks are likely to wait, the free slots will soon be filled, and produce results, too.
             refills = max(0, self._pool.room() - 1) if now() < self._busy_until else 0
             return refills + sum(map(is_short, self._pool.runs()))
 
@@ -463,6 +464,7 @@ class Registration:
         """
         with self._changed:
             for run in self._held.values():
+                # A `timeout` of 0 means no limit. The node gets `ORDER_TIMEOUT` to order the stop itself.
                 has_timed_out = 0 < run.start.timeout < now() - run.since - ORDER_TIMEOUT
                 if has_timed_out and run.start.survives and run.moves_at_stop is None and not run.has_outcome:
                     run.is_late |= not run.is_stopped
@@ -470,6 +472,7 @@ class Registration:
 
     def _stop_in_time(self, run: Run) -> None:
         """Stop a function, and kill it before the lease and its time to survive an outage have run out."""
+        # The grace period is the margin, less the time by which this stop is already overdue.
         self._pool.stop([run], self._margin + min(0.0, self._stop_at + run.start.survives - now()))
 
     def _stop(self, runs: list[Run]) -> None:
@@ -534,6 +537,7 @@ def _description_for_move(run: Run) -> dict[str, Any]:
 
 def _may_repeat(given: dict[str, Any]) -> bool:
     """Return true if a task is not at-most-once. An older node shows that only once the task was handed back."""
+    # The end `not-held` means that the previous attempt was handed back.
     return not given.get("at_most_once", (given.get("previous") or {}).get("end") != "not-held")
 
 

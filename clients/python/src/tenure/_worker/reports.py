@@ -283,6 +283,7 @@ class Reports:
         while now() < end and not self._is_lost():
             if task := self._link.read_task(run.start.task):
                 state = task["state"]
+                # The task has succeeded, will run again, or has had a later attempt, so this end does not abort it.
                 if state in ("pending", "done") or not run.start.attempt.endswith(f"#{task['attempts']}"):
                     break
                 if task["is_final"]:
@@ -334,9 +335,11 @@ def _suspension_for(run: Run, verb: str, report: dict[str, Any], error: TenureEr
         return None
     if "restart" in report and is_unknown_field(error):
         return {**basic, "pause": "`restart` needs cluster version 9; upgrade the nodes"}
+    # The task pauses instead of failing, because a failure could undo its steps.
     if "restart" in report or (verb == "complete" and run.has_steps):
         why = f"the {'restart' if 'restart' in report else 'result'} was refused: {error}"
         return {**basic, "name": "", "pause": f"{sendable(why[:SHORT_MESSAGE_MAX])}; {way_out(run.start.task)}"}
+    # An older node refuses the newer fields of a suspension, so it gets only the basic ones.
     return basic if verb == "suspend" and basic != report and is_unknown_field(error) else None
 
 

@@ -60,6 +60,8 @@ def _start(attempt: Attempt, start: Method, thread: threading.Thread) -> None:
         CURRENT.set(attempt)
         run()
 
+    # Leave out the daemons of libraries, the threads of this package, and the threads that a process pool starts for
+    # all attempts (`IS_POOLED`).
     if thread.daemon in (False, DAEMON) and not thread.name.startswith(OWN) and not IS_POOLED.get():
         vars(thread)["run"] = MethodType(run_within, thread)  # Sentry wraps it, too, and expects a method.
         Work.of(attempt).add(thread)

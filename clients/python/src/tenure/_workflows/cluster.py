@@ -91,6 +91,7 @@ class ClusterStore(TaskRequests):
         return pages
 
     def announce(self, name: str) -> None:
+        # An announcement has no request of its own. It uses `blame`, which also records the step.
         body = {"fence": self._attempt.fence, "name": name}
         try:
             self._send_until_answered("POST", f"{self._path}/blame", body, is_optional=True)
@@ -296,7 +297,11 @@ class ClusterStore(TaskRequests):
 
 
 def _describe_child(child: NewChild, options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the description of a child. It gets the input of its former child, because the cluster compares bytes."""
+    """Return the description of a child.
+
+    In a replay, ``former`` is the child of the replayed task that this child continues. The new child gets exactly the
+    same input, because the cluster compares the bytes.
+    """
     new = describe_member(child.call, (), options)
     if child.former is None or (text := decoded(child.former, "input").decode()) == new["payload_text"]:
         return new

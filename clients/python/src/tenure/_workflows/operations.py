@@ -463,6 +463,7 @@ class Operation:
         try:
             if isinstance(error, asyncio.CancelledError):
                 self._note_if_cancelled_in_order()
+            # The next attempt runs the cancelled code again, unless it is sure to repeat this cancellation.
             if self.is_cut_off and not (self.is_cancelled_in_order and self._operations.is_ordered):
                 self._operations.cut_off = self.name
             # If the function has failed, its error is reported, whatever happens to the branches that it has left

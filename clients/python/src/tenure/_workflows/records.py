@@ -214,6 +214,7 @@ class Records:
         A step that followed a failure does not count once a replay has repeated the failed step, and the function has
         ``received`` its success.
         """
+        # For each unreached step: the name of the failed step that it followed, or None.
         failures = (it.get("after_failure_of") for it in self._passed if it["name"] not in reached)
         return any(name is None or name not in received or not _has_succeeded(self.get(name)) for name in failures)
 

@@ -183,6 +183,7 @@ class Watcher:
     async def _is_busy(self) -> bool:
         """Return true if the function has code that is ready to run, or timers or other work outside of steps."""
         await pass_turns()
+        # The activities above `STEP` are the function's own code and its timeouts, as opposed to the code of a step.
         is_running = activity_of(self._attempt, TURNS) > Activity.STEP
         return is_running or has_foreign_work(self._attempt, self._operations.tasks())
 

@@ -124,6 +124,7 @@ class Workflow:
                     raise run.error
                 record = await self._record_try(operation, run, tries, (record or {}).get("tries", 0) + 1)
             value = _step_value(record, function, operation.raised)
+        # `written` has the hashes of the keys that the step's effects have changed.
         self._drop_effects(record.get("written", ()))
         return value
 
@@ -341,6 +342,7 @@ class Workflow:
         known = await self._stored_record(operation, "children")
         if not (known and _is_submitted(known)):
             await self._begin_work(operation)
+        # In a replay, the step may continue the children of the replayed task (see `children.py`).
         former = self._records.former_children.get(operation.name)
         await operation.change(children.submit, known, former, undo, options)
 

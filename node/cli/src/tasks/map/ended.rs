@@ -60,6 +60,7 @@ impl EndedLine {
             && view.kind != exec::KIND
             && is_raw_line
             && serde_json::from_slice::<IgnoredAny>(text).is_err();
+        // The events of all attempts before the last one.
         let earlier = || view.history.iter().filter(|event| (1..view.attempts).contains(&event.attempt));
         Self {
             task,

@@ -114,6 +114,7 @@ impl LinePrinter {
             Format::Name if ended.task.id.is_empty() => {}
             Format::Name => {
                 self.output.line(&ended.task.id);
+                // `complaints` writes to the stderr of this process.
                 self.output.complaints(&ended.output.report.stderr);
             }
             // The output is in the results directory, or cannot be delivered.

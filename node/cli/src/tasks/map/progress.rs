@@ -60,6 +60,7 @@ async fn oldest_open_task(cluster: &Cluster, open: &OpenTasks) -> Option<Task> {
 /// because the cause may be temporary: for example, the only node with a label may be restarting. A node of the first
 /// release gives no reasons.
 async fn why_blocked(cluster: &Cluster, task: &Task) -> Option<String> {
+    // `waits_for` is set if the task waits for one of its steps, such as a sleep.
     if task.state != TaskState::Pending || task.waits_for.is_some() {
         return None;
     }

@@ -239,6 +239,7 @@ impl Destination {
         for _ in 0..COMPARISONS_MAX {
             let found = LocalVersion::of(&self.root.join(name));
             let judged = replaceable.get(name).map(|local| local.version);
+            // Stop if the name is not a regular file, or if the file has not changed since the last comparison.
             let Some(version) = found.filter(|_| found != judged) else { break };
             let mut is_discarded = staging.would_change(file);
             if is_discarded && (self.linked_parent(name).is_some() || !self.is_disposable(name, file.sent_version())) {

@@ -45,6 +45,8 @@ impl KnownResults {
     /// Returns true if a command that was sent this version of a file has returned this content.
     pub(super) fn contains(&self, name: &Path, content: u64, sent: SentVersion) -> bool {
         let hash = self.hasher.hash_one((name, content, sent));
+        // Two `Unknown` versions, which come from nodes of release 0.10.0, may be different files. So such a result
+        // counts only if this process has written it.
         self.own.contains(&hash) || (sent != SentVersion::Unknown && self.stored().contains(&hash))
     }
 

@@ -131,6 +131,7 @@ impl SourceToucher {
         let (mut time_ns, mut outcomes) = (self.newest_ns, Vec::new());
         for (_, name) in ranked {
             let touched = resolve_inside(root, &root.join(&name)).and_then(|path| touch_after(&path, time_ns));
+            // Each source gets a later time than the previous one, so they keep their order.
             outcomes.push((name, touched.map(|new_ns| time_ns = new_ns)));
         }
         outcomes

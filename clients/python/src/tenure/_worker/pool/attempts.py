@@ -351,6 +351,8 @@ class Pool:
         with self.changed:
             for run in runs:
                 self._orphans.add(run, why)
+            # A suspect with a time limit may not be able to wait for a process to start, so its quarantine process is
+            # started in advance.
             returning = [run.start for run in runs if run.start.may_repeat and not self._lease.is_draining]
             if are_suspects and self._plan.has_processes and any(start.timeout for start in returning):
                 self._processes.expect_suspects(len(returning))
@@ -358,6 +360,7 @@ class Pool:
 
     def _on_output(self, state: State, output: Output) -> None:
         with self.changed:
+            # The fence 0 marks output of an unknown attempt, such as the bytes from the pipes of the process.
             belongs_to_only_run = output.fence == 0 and len(state.runs) == 1
             run = next(iter(state.runs.values())) if belongs_to_only_run else state.runs.get(output.fence)
         if run is not None:
@@ -385,6 +388,7 @@ class Pool:
             for fence in state.runs.keys() & message.fences:
                 self._stops.note_alive(state.runs[fence])
         elif isinstance(message, Overdue) and (run := state.runs.get(message.fence)) and not run.is_stopped:
+            # A step has ended the attempt, but its code still runs. That outcome is reported after the stop.
             run.ending = unpack(message.outcome)
             self.stop([run], GRACE, may_wait=True)
         elif isinstance(message, (Waiting, Suspended)) and (run := state.runs.get(message.fence)):
@@ -416,6 +420,7 @@ class Pool:
             if self.has_prefetched and not state.runs:
                 self.changed.notify_all()
             if state.env:
+                # A process with its own variables stays for a while, in case another attempt needs the same ones.
                 state.spare_until = now() + SPARE_TIME
             if state.is_retiring:
                 self._retire(child, state)

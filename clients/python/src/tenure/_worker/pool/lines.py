@@ -25,6 +25,7 @@ class Lines:
         """Show the lines that these bytes complete."""
         with WRITING:
             since, rest = self._unfinished.pop((fence, stream), (now(), b""))
+            # `end` is the position after the last line break, or 0 if the data has none.
             if end := max(data.rfind(b"\n"), data.rfind(b"\r")) + 1:
                 _show(stream, rest + data[:end])
                 since, rest = now(), b""

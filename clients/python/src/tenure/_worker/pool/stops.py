@@ -118,6 +118,7 @@ class Stops:
 
         They keep their threads and connections, so there are at most as many of them as slots.
         """
+        # An attempt is *set aside* once it has lent its slot here.
         lendable = self._plan.children * self._plan.slots - sum(run.is_set_aside for run in self._stops)
         delayed = (run for run, stop in self._stops.items() if stop.notice and not stop.is_killed)
         runs = [run for run in delayed if not run.is_waiting][:lendable]

@@ -171,6 +171,7 @@ class LocalStore:
         name = record["name"]
         with self._lock:
             step = self.round.steps[name]
+            # `can_withdraw` is true for a wait for signals that is open, or that has taken a signal.
             if step.get("can_withdraw") and (is_cancelled or name in self.round.unreceived):
                 self._inbox.put_back(name)
                 self.round.size -= len(step.get("output", "").encode())

@@ -84,12 +84,14 @@ impl LineFiles {
     /// Reads a path of a line, unless an earlier line has read it and it has not changed since.
     fn read(&self, path: OsString) -> Result<SentPath, Diagnostic> {
         let source = UnreadPath::new(Path::new(&path))?;
+        // Refuse a path that would arrive under the same name as a different shared file.
         self.shared.paths.iter().try_for_each(|shared| source.check_apart(shared.source()))?;
         let (now, listing, mut known) = (SystemTime::now(), source.list()?, self.known.borrow_mut());
         let fingerprint = listing.fingerprint(now);
         if let Some((_, sent)) = known.get(&path).filter(|(earlier, _)| Some(*earlier) == fingerprint) {
             return Ok(sent.clone());
         }
+        // Only the description of the archive is needed here, so its bytes are discarded.
         let sent = source.pack(&listing, &mut io::sink())?;
         if known.len() >= KNOWN_MAX {
             known.clear();

@@ -3,12 +3,12 @@
 //! This is `tenure job attach`. The reader remembers the number of the next task, so it can continue at any node. One
 //! page of results is in memory, and the id of each printed task.
 //!
-//! The tasks of a job are numbered from 1 without gaps. A task's number can differ from the number of its input line,
-//! because empty lines and headers have no task. To *remake* a line is to run it again because its output is missing. A
-//! line is *delivered* once `--results` has saved its output and told the cluster.
+//! Each task of the job runs the command for one *line* of the input. The tasks are numbered from 1 without gaps. A
+//! task's number can differ from the number of its line, because empty lines and headers have no task. To *remake* a
+//! line is to run it again because its output is missing.
 //!
-//! Each task of the job runs the command for one *line* of the input. With `--results`, the outputs are also saved in a
-//! directory. An *acknowledgement* tells the cluster that an output was saved.
+//! With `--results`, the outputs are saved in a directory. An *acknowledgement* tells the cluster that an output was
+//! saved, and its line then counts as *delivered*.
 //!
 //! `run` calls `print_all`, which reads pages of finished tasks. `print_page` fetches their outputs concurrently, and
 //! passes them to `print` in order. If a line has to run again, `print_page` stops there, and `print_all` reads the
@@ -283,6 +283,7 @@ async fn fetch(
 
 /// Refuses a task whose output the cluster has left out, because it would be mistaken for an empty output.
 fn check_visible(task: &types::Task) -> Result<(), Diagnostic> {
+    // The cluster shows `HIDDEN` in place of a task type that is outside the prefix of the client's token.
     if task.kind != HIDDEN {
         return Ok(());
     }

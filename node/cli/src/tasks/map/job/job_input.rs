@@ -134,7 +134,7 @@ impl<'a> JobInput<'a> {
             let (text, text_encoding) = encoded(&line.text);
             batch.lines.push(NewJobLine { number: line.number, text: text.unwrap_or_default(), text_encoding });
             // Only the first line is refused if no worker handles its task type, which reveals a misspelt name. The
-            // other lines must not be refused while the workers restart.
+            // other lines must not be refused while the workers restart, so they set `queue`, which skips that check.
             batch
                 .tasks
                 .push(payload_task(&payload, NewTask { queue: self.task.queue || number > 1, ..self.task.clone() }));

@@ -1,6 +1,7 @@
 //! The nodes keep the large outputs of a job in files, for a client that may attach later. Once `tenure map --job` or
 //! `tenure job attach` has written an output into the directory of `--results`, those files are not needed any more.
-//! This module tells the cluster so, and the cluster may then evict them. The API calls this a *delivery*.
+//! This module tells the cluster so, and the cluster may then evict them. The API calls this acknowledgement a
+//! *delivery*.
 //!
 //! # Invariants
 //!
