@@ -272,7 +272,8 @@ impl ClusterHistory {
     }
 }
 
-/// Returns true if a page lacks only tasks that were removed. Every history eventually begins with such a gap.
+/// Returns true if a page lacks only tasks that were removed from the history. Such a gap is normal, because every
+/// history eventually removes its oldest tasks.
 fn is_complete(page: &HistoryPage) -> bool {
     page.gaps.iter().all(|gap| gap.cause == GapCause::Removed)
 }

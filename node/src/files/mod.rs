@@ -75,7 +75,8 @@ pub(crate) struct Files {
     disk_calls: Arc<Semaphore>,
     /// Limits the parts from other nodes that wait for the disk, so that they leave threads for readers.
     incoming_writes: Semaphore,
-    /// The uploads that this node is fetching. These claims are unrelated to the claims on locks.
+    /// A local mutex for each upload that this node is fetching, so that concurrent attempts fetch it only once. It is
+    /// unrelated to the claims of sessions.
     fetches: claims::Claims,
     checked_uploads: uploads::CheckedUploads,
     /// Notified when this node, before it leaves, has finished trying to copy its outputs to another place.

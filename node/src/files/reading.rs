@@ -61,7 +61,8 @@ impl Copies {
     }
 }
 
-/// The result of a read at one location: a part, `None` if the file is not there, or the reason for a failure.
+/// The result of a read at one location: a part, which is empty if the file is damaged, `None` if the file is not
+/// there, or the reason for a failure.
 type ReadResult = Result<Option<Bytes>, String>;
 
 /// A location to read from. The variants are in the order in which they are tried.
@@ -167,7 +168,8 @@ impl Files {
                 pending.push(async move { (source, self.read_from(source, id, offset).await) });
             }
             let until = if next.is_some() { deadline.min(Instant::now() + SLOW_AFTER) } else { deadline };
-            // The last three arms mean that no further result has arrived. The search ends only if no location is left.
+            // The last three arms mean that no further result has arrived. A slow node is noted, so that later reads
+            // try it last. The search ends only if no location is left.
             match (timeout_at(until, pending.next()).await, next) {
                 (Ok(Some((_, found))), _) if has_bytes(&found) => return found,
                 (Ok(Some((source, found))), _) => _ = answers.insert(source, found),
@@ -237,7 +239,7 @@ impl Files {
             && let Ok(Some(file)) = self.expected_file(id).await
             && file.bytes <= COPY_MAX
         {
-            // The result is read from the machine below, which records a damaged file.
+            // `verify` reports damage to the machine, where `is_damaged` finds it below. So its result is not needed.
             let _ = self.verify(file).await;
         }
         Ok(Some(if self.machine().is_damaged(id) { Bytes::new() } else { part }))
@@ -317,7 +319,8 @@ fn stored_answer(found: ReadResult) -> Result<StoredAnswer, String> {
     Ok(found?.map_or(StoredAnswer::NoFile, StoredAnswer::Part))
 }
 
-/// Maximum number of bytes that are read at a time. The end of a log is shorter.
+/// Maximum number of bytes that are read at a time. The file with the end of a failed attempt's log is shorter, so one
+/// read returns all of it.
 const PART_MAX: usize = 512 << 10;
 
 /// Time after which the next location is tried concurrently.

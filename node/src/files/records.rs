@@ -89,8 +89,8 @@ pub(super) async fn finished_commands(client: &Client, after: TaskId) -> Result<
     Ok((page.tasks.iter().filter(|task| may_name_files(task)).map(|task| task.id).collect(), page.next))
 }
 
-/// Returns true if the result of a task names a file. A list does not show the output of a cancelled task, so any task
-/// without a visible output counts if it has had an attempt.
+/// Returns true if the result of a task may name a file. A list does not show the result of a cancelled task, so any
+/// task without a visible result counts if it has had an attempt.
 fn may_name_files(task: &TaskView) -> bool {
     match &task.state {
         TaskState::Done { output, .. } | TaskState::Failed { output, .. } if !output.is_empty() => {

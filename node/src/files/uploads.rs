@@ -121,6 +121,7 @@ impl Files {
             self.fetch(file, began).await?;
         }
         self.checked_uploads.insert(hash, file.id);
+        // If the file is missing again, it was probably evicted, so the error reports a full disk.
         self.open_checked(hash).await.ok_or_else(|| write_error(ErrorKind::StorageFull.into()))
     }
 
@@ -154,7 +155,7 @@ impl Files {
         loop {
             // `read_elsewhere` asks the other locations for the next part. Its last argument says that this disk lacks
             // the file. If no part is stored, the match yields the attempt's error, and the time without progress after
-            // which that error is returned.
+            // which that error is returned. The error `postponed` declines the attempt.
             let (obstacle, stall_max) = match self.read_elsewhere(None, file.id, offset, Ok(None)).await {
                 Ok(Some(part)) if !part.is_empty() => {
                     let end = offset + part.len() as u64;
@@ -211,8 +212,8 @@ const DISK_WAIT: Duration = Duration::from_secs(3);
 /// Time without progress after which a fetch ends. A node that restarts returns within it.
 const STALL_MAX: Duration = Duration::from_secs(45);
 
-/// Time for which an attempt holds its slot while the store cannot be read. It also limits how often a task is handed
-/// back during an outage.
+/// Time for which an attempt holds its slot while the store cannot be read. It also limits how often a task is declined
+/// during an outage.
 const STORE_STALL_MAX: Duration = Duration::from_secs(5);
 
 /// Pause before a part is tried again.

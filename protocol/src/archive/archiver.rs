@@ -178,7 +178,8 @@ impl<S: ArchiveDisk> Archiver<S> {
         let handover = self.handover.take().unwrap_or_else(|| Handover::new(self.now));
         self.handover = view.holders.is_dismissed.then_some(handover);
         // The disk space that the archive may need. *Guaranteed* bundles are those that no size limit may remove, for
-        // example because their tasks are within their retention period.
+        // example because their tasks are within their retention period. `settings.bytes` is the size limit for the
+        // other, older results, and a share of the quota is added as a margin.
         let archive = view.catalog.guaranteed_bytes().saturating_add(self.settings.bytes);
         self.copies.demand =
             DiskDemand { quota: view.quota, archive: archive.saturating_add(view.quota / MARGIN_SHARE) };
@@ -188,8 +189,8 @@ impl<S: ArchiveDisk> Archiver<S> {
 
     fn on_message(&mut self, from: NodeId, message: Message, effects: &mut Effects) {
         match message {
-            // The disk is not listed yet, so the file may be fine. Stay silent, because the other node would count it
-            // as lost.
+            // The disk is not listed yet, so the file may be fine. No response is sent, because `Lacks` could make the
+            // other node count the file as lost.
             Message::Want { .. } if !self.copies.is_listed() => {}
             Message::Want { file, offset } => {
                 match self.copies.part(file, offset) {
@@ -283,6 +284,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         // New files wait while a stored file is missing that another node may still have.
         let postpones_new_files =
             self.fills_gaps_first && self.lacking(catalog).any(|name| self.fetcher.lost_since(name).is_none());
+        // The flag also stays set during the pause after a failed write.
         self.fills_gaps_first = postpones_new_files || (self.fills_gaps_first && !self.may_write());
         for (bundle, name) in files(catalog) {
             if self.copies.is_outdated(name) {

@@ -77,6 +77,9 @@ impl BackupCheck {
         for listed in Vec::from_iter(state.catalog().stored_files()) {
             match self.unreadable.get(&listed.bundle) {
                 Some(&tasks) => missing.lost += u64::from(tasks),
+                // The backup has no file for this bundle. From cluster version 11 on, that proves that the bundle was
+                // removed. Only the tasks that must stay in the state, because others depend on them, then count as
+                // lost.
                 None if state.version() < Version::V11 => missing.unexplained += u64::from(listed.tasks),
                 None => missing.lost += state.remove_archived_except(listed.bundle, &BTreeSet::new()),
             }

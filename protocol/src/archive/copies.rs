@@ -91,7 +91,11 @@ impl<S: ArchiveDisk> LocalCopies<S> {
         self.on_disk(file).is_some_and(|copy| copy.unreadable == 0)
     }
 
-    /// Returns the copy of a file on the disk.
+    /// Returns the copy of a file on the disk. If the copy has fewer tasks than the catalog lists, the difference
+    /// counts as unreadable.
+    ///
+    /// `has_bundle_of` compares the bundle's hash as well as its number, because a restored cluster may use the number
+    /// for another bundle.
     pub(super) fn on_disk(&self, file: FileName) -> Option<FileCopy> {
         let copy = *self.stored.get(&file.bundle).filter(|copy| copy.name.has_bundle_of(file))?;
         let absent = self.listed(file).map_or(0, |listed| listed.tasks.saturating_sub(copy.name.tasks));
@@ -192,6 +196,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
     /// that is as good.
     pub(super) fn combine(&mut self, name: FileName, content: &Bytes) -> Option<(FileCopy, Bytes)> {
         let (mut copy, mut contents) = self.as_listed(name, BundleContents::decode(name, content).ok()?);
+        // If the fetched file has unreadable tasks, `filled` merges it with this node's copy, task by task.
         if let Some(own_name) = self.best(name).map(|own| own.name).filter(|_| copy.unreadable > 0) {
             match self.contents(own_name) {
                 Ok(own) => {
@@ -223,6 +228,7 @@ impl<S: ArchiveDisk> LocalCopies<S> {
             Err(ReadError::Missing | ReadError::Damaged) => (name.tasks.max(1), 0),
         };
         self.note(FileCopy { name, unreadable });
+        // A copy in memory stays only if it is better than the copy on the disk.
         self.borrowed.retain(|(copy, _)| !copy.name.has_bundle_of(name) || copy.unreadable < unreadable);
         Ok(bytes)
     }

@@ -131,7 +131,7 @@ impl Fetcher {
         self.ask(now, effects);
     }
 
-    /// Gives up a node that has not answered in time.
+    /// Asks the next node if the current one has not responded in time.
     pub(super) fn tick(&mut self, now: Nanos, effects: &mut Effects) {
         let Some(fetch) = self.running.as_mut().filter(|fetch| now >= fetch.deadline) else { return };
         if let Some(&(node, is_voter)) = fetch.nodes.last() {

@@ -89,10 +89,11 @@ pub struct Losses {
     pub first_files: Vec<FileName>,
 }
 
-/// The files that a node has on its disk, by the serial numbers of their bundles, and its settings.
+/// An archiver's report of its settings and of the files on its disk. The files are given by the serial numbers that
+/// their bundles got when they were sealed, which fixed their tasks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Report {
-    /// The node has every bundle up to this one that is still waiting to be stored on a quorum.
+    /// Among the bundles that still wait to be stored on a quorum, the node has all up to this serial number.
     pub written: u64,
     /// The node has every bundle up to this one, except for bundles that no voter has.
     pub complete: u64,
@@ -127,7 +128,7 @@ pub(crate) struct ArchiveHolders {
     pub(crate) learners: BTreeSet<NodeId>,
     /// True if this node is no longer among them.
     pub(crate) is_dismissed: bool,
-    /// The master to which a dismissed node offers its files. `None` before cluster version 11.
+    /// The master to which a dismissed node offers its files before it deletes them. `None` before cluster version 11.
     pub(crate) master: Option<NodeId>,
 }
 

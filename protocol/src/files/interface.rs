@@ -194,7 +194,7 @@ pub enum Request {
         /// The files.
         files: Vec<FileRef>,
         /// True if the objects of other clusters count, too. They can be read, but their cluster may delete them.
-        /// Their uploads never count, because a client can send an upload again.
+        /// Another cluster's uploads never count, because a client can send an upload again.
         in_any_cluster: bool,
     },
     /// Returns the next page of this cluster's objects in the store: `Objects`.
@@ -297,7 +297,7 @@ pub trait Environment {
     /// Returns true if a node has recently failed to respond.
     fn has_failed(&self, node: NodeId) -> bool;
 
-    /// Returns the part of this node in the replicated log.
+    /// Returns this node's role in the replicated log: voter, learner, or `Outside` if it stores no log.
     fn part(&self) -> Part;
 
     /// Returns true if this node is the master.
@@ -340,7 +340,7 @@ pub struct RequestId(pub(super) u64);
 pub struct CallId(pub u64);
 
 impl Request {
-    /// Returns the response to a request that names nothing. Such a request is never emitted.
+    /// Returns the response to a request whose list of files, tasks or nodes is empty. Such a request is never emitted.
     pub(super) fn trivial_response(&self) -> Option<Response> {
         Some(match self {
             Self::Find(ids) if ids.is_empty() => Response::Files(Vec::new()),

@@ -214,7 +214,7 @@ const BACKOFF: Backoff = Backoff::new(Duration::from_secs(1), PAUSE_MAX);
 /// Maximum pause between two retries.
 pub(super) const PAUSE_MAX: Duration = Duration::from_secs(60);
 
-/// Time after which an output without a partner is counted, also if it has had no retry.
+/// Time after which `Ledger::sole_outputs` counts an output without a partner, even if no retry has failed yet.
 pub(super) const SOLE_AFTER: Duration = Duration::from_secs(10);
 
 #[cfg(test)]

@@ -187,6 +187,7 @@ impl FileReplica {
             }
             FileActivity::Call(call) => effects.push(Effect::Reply { call, response }),
             FileActivity::NewFiles(call) => {
+                // If the transfers have stalled, `release_stalled_calls` has already replied.
                 if self.awaited_copies.remove(&call).is_some() {
                     effects.push(Effect::Reply { call, response });
                 }
@@ -309,7 +310,8 @@ impl FileReplica {
         self.knowledge.ledger.sole_outputs(now)
     }
 
-    /// Returns the number of needed outputs that would be unavailable if this node stopped now.
+    /// Returns the number of needed outputs that would be unavailable if this node stopped now. Unlike
+    /// [`Self::sole_outputs`], it counts a new output immediately.
     #[must_use]
     pub fn outputs_without_partner(&self, now: Nanos) -> usize {
         self.sole_outputs(now + SOLE_AFTER)

@@ -52,7 +52,7 @@ impl PassSeries {
         self.ordered
     }
 
-    /// Orders a pass for a round, unless the round has one.
+    /// Orders a pass for a new round. A known round only moves to the front of `rounds`, so that it is forgotten last.
     pub(super) fn order_round(&mut self, round: u64) {
         let known = self.rounds.iter().position(|(known, _)| *known == round);
         let entry = known.and_then(|index| self.rounds.remove(index)).unwrap_or_else(|| (round, self.order()));

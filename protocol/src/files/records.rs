@@ -13,7 +13,8 @@ use crate::{NodeId, TaskId};
 pub struct FileRecords {
     /// The tasks whose files are retained.
     pub tasks: BTreeMap<TaskId, FileRetention>,
-    /// The file of each upload, by the id of the upload.
+    /// The file of each upload, by the id of the upload. An upload belongs to no task, but it takes its id from the
+    /// same sequence as tasks, so `FileId::task` returns that id, too.
     pub uploads: BTreeMap<TaskId, FileRef>,
 }
 
@@ -42,8 +43,12 @@ impl FileRecords {
         Request::ReadRecords { tasks, uploads }
     }
 
-    /// Adds the record of a task, unless its `keep` time has passed. The archive may retain the result for longer, but
-    /// the files are deleted then, because the archive's size limit does not cover them.
+    /// Adds the record of a task, unless the task is archived and its retention period has passed (`is_past_keep`). The
+    /// archive may retain the result for longer, but the files are deleted then, because the archive's size limit does
+    /// not cover them.
+    ///
+    /// A dead task that is retained for replay also outlives its retention period, but it is not archived. Its record
+    /// is added, and its outputs may be evicted.
     pub fn add_task(&mut self, task: &TaskDetails) {
         let is_command = task.definition.spec.kind == EXEC;
         if !task.is_past_keep {
@@ -68,7 +73,8 @@ mod tests {
     use crate::state::TaskSpec;
 
     #[test]
-    fn the_output_of_a_dead_task_may_be_evicted_after_its_keep_time() {
+    fn the_output_of_a_dead_task_may_be_evicted_while_it_is_retained_for_replay() {
+        // `is_lingering` is true if a task is retained for replay after its retention period.
         let is_evictable = |stage, is_lingering| {
             let (mut task, mut records) =
                 (TaskDetails::new(TaskId(1), stage, TaskSpec::new(EXEC, "").into()), FileRecords::default());
@@ -77,6 +83,8 @@ mod tests {
             records.tasks[&TaskId(1)].is_evictable
         };
         assert!(is_evictable(TaskStage::Failed, true));
+        // A done task is retained in this way only because the replay of another task needs its output, so that output
+        // stays.
         assert!(!is_evictable(TaskStage::Failed, false) && !is_evictable(TaskStage::Done, true));
     }
 }

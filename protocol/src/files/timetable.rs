@@ -140,5 +140,5 @@ const ERASURE_PAUSE: Duration = Duration::from_secs(5);
 /// Pause between two sweeps of the store. Providers charge for each listing.
 const STORE_PAUSE: Duration = Duration::from_secs(15);
 
-/// Maximum pause between two searches for expired logs.
+/// Maximum time that is added to `PAUSE` between two searches for expired logs.
 const EXPIRY_PAUSE_MAX: Duration = Duration::from_secs(3600);

@@ -12,7 +12,7 @@ use crate::{Attempt, Incarnation, NodeId, TaskId};
 /// The name of a file, shown as `t42-1.stdout`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct FileId {
-    /// The attempt that has written the file.
+    /// The attempt that has written the file. An upload has its own id in place of the task's id, and the number 0.
     pub attempt: Attempt,
     /// The kind of its content.
     pub kind: FileKind,
@@ -27,7 +27,7 @@ pub enum FileKind {
     Stderr,
     /// The end of the log of a failed attempt.
     Log,
-    /// The archive of the files that a command returns. Since cluster version 10.
+    /// The files that a command returns, packed into one file. Since cluster version 10.
     Returned,
     /// An [`Upload`], which belongs to no attempt. Since cluster version 10.
     Upload,
@@ -159,7 +159,7 @@ impl FileId {
     }
 
     /// Returns true for the log of a failed attempt. A log gets a copy, but the store does not take it, it may be
-    /// evicted, and it keeps no node from leaving.
+    /// evicted, and it does not prevent a node from leaving.
     #[must_use]
     pub fn is_log(self) -> bool {
         self.kind == FileKind::Log

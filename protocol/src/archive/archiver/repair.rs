@@ -52,6 +52,7 @@ impl<S: ArchiveDisk> Archiver<S> {
                 self.fetcher.start(self.now, (name, offered_by), self.node, &view.holders, effects);
             }
         }
+        // The fetch has already ended if the copy was intact, or if there is no node to ask.
         self.has_fetch_ended = self.fetcher.is_idle();
     }
 
@@ -111,6 +112,7 @@ impl<S: ArchiveDisk> Archiver<S> {
         });
         for name in added {
             let Some(content) = self.copies.read_added(name) else { continue };
+            // `check` reads the copy and may find damage, so `has` is asked again afterwards.
             let is_intact = self.copies.has(name) && self.copies.check(name).is_ok() && self.copies.has(name);
             if !is_intact && self.adopt(name, &content) {
                 self.fetcher.finish(name);

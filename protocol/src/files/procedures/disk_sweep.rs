@@ -95,6 +95,7 @@ fn note_confirmations(partner: PeerProcess, files: &[FileRef], locations: Vec<Fi
     for (file, location) in files.iter().zip(locations) {
         match location {
             FileLocation::No => cx.ledger.unpair(file.id, Partner::Node(partner), cx.now),
+            // A file counts as stored only if another voter has seen it in the output store.
             FileLocation::Stored if cx.voters.contains(partner.node) => cx.note_stored(file.id),
             _ if cx.belongs_in_store(file.id) => cx.ledger.schedule(file.id, cx.now, Duration::ZERO),
             _ => {}

@@ -15,9 +15,9 @@ use crate::mutants::{self, Bug};
 #[derive(Default)]
 pub(in crate::files) struct KnownErasures {
     tasks: TaskSet,
-    /// The number of ranges that were read.
+    /// The number of ranges that any check has read into `tasks`.
     read: u64,
-    /// The number of ranges whose outputs and logs were deleted.
+    /// The number of ranges whose outputs and task logs were deleted. It lags behind `read` until a deletion succeeds.
     applied: u64,
     /// True if this node has had the replicated log, or any output, task log or history. Other nodes have nothing to
     /// erase, so their routine checks do not read the list.
@@ -33,7 +33,9 @@ impl KnownErasures {
 /// Reads the rest of the list, and deletes the data of the erased tasks.
 pub(in crate::files) struct ErasureCheck {
     consistency: Consistency,
-    /// The number of ranges that this check has seen.
+    /// The value of `KnownErasures::read` when this check sent its latest request. It is the offset of the requested
+    /// page, or the number of ranges that `Erase` covers. It is kept here because a concurrent check may advance `read`
+    /// before the response arrives.
     position: u64,
 }
 
@@ -59,6 +61,7 @@ impl ErasureCheck {
 
 impl Procedure for ErasureCheck {
     fn begin(&mut self, cx: &mut StepContext<'_>) -> Next {
+        // `Part::Outside` is the role of a node that does not store the replicated log.
         cx.erasures.may_hold_data |= cx.environment.part() != Part::Outside;
         if self.is_ordered() || cx.erasures.may_hold_data {
             self.read_next_page(cx)
@@ -88,11 +91,15 @@ impl Procedure for ErasureCheck {
                 // time.
                 let includes_files = self.position > if self.is_ordered() { 0 } else { cx.erasures.applied };
                 if includes_files {
+                    // The ledger lists the files that this node must keep and copy, so the erased files leave it.
                     let erased = cx.ledger.ids().into_iter().filter(|id| cx.erasures.tasks.contains(id.task()));
                     erased.for_each(|id| cx.ledger.forget(id));
                 }
+                // The request is sent even without new ranges, because it also passes the cluster time to the task
+                // history. A former voter has no other source for that time.
                 Next::Ask(Request::Erase { tasks: cx.erasures.tasks.clone(), time: end.time, includes_files })
             }
+            // The response to `Erase`.
             Response::Done => {
                 cx.erasures.applied = cx.erasures.applied.max(self.position);
                 Next::DONE

@@ -102,7 +102,8 @@ impl Procedure for ExtraCopy {
     }
 }
 
-/// Returns true if a voter could take the place of this node in the pair that has a file.
+/// Returns true if a voter could replace this node as the holder of a file's second copy. The file's partner must be a
+/// node other than that voter, and the file must be small enough for an ordinary copy.
 fn may_take_copy(voter: PeerProcess, file: FileRef, cx: &StepContext<'_>) -> bool {
     let is_third = matches!(cx.ledger.partner(file.id), Some(Partner::Node(partner)) if partner.node != voter.node);
     is_third && file.bytes <= COPY_MAX && !cx.environment.has_failed(voter.node)

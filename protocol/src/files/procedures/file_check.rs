@@ -130,7 +130,8 @@ impl FileCheck {
     }
 
     /// Decides what happens to a file, as far as the record of its task or upload tells. A file without a record is
-    /// needless. An output of a finished task may need the task's result, and then goes to `unmatched`.
+    /// needless. Only the result of a finished task says which outputs are needed, so an output that was not compared
+    /// with the result yet goes to `unmatched`.
     fn compare_with_record(&mut self, file: DiskFile, cx: &mut StepContext<'_>) {
         let task = file.id.task();
         match file.id.kind {
@@ -144,6 +145,8 @@ impl FileCheck {
             },
             _ => match self.records.tasks.get(&task) {
                 None => self.needless.push(file.id),
+                // The file stays on the disk, but needs no partner. If the task is waiting, the file is from an earlier
+                // attempt.
                 Some(record) if record.is_evictable || record.stage == TaskStage::Pending => cx.ledger.release(file.id),
                 Some(record) if record.stage.is_final() && !cx.ledger.is_in_result(file.id) => {
                     self.unmatched.push(file);
@@ -157,6 +160,7 @@ impl FileCheck {
     /// Enters the outputs that the results name. The outputs of other attempts are needless.
     fn compare_with_results(&mut self, results: &TaskResults, cx: &mut StepContext<'_>) {
         for file in std::mem::take(&mut self.unmatched) {
+            // A cancelled task without a result may still get one, so its file is not deleted.
             let Some(named) = results.get(&file.id.task()) else {
                 cx.ledger.release(file.id);
                 continue;

@@ -85,7 +85,8 @@ impl Procedure for FileConfirmation {
         match response {
             Response::Files(mut found) => {
                 found.retain(|local| self.files.iter().any(|file| file.id == local.id && file.bytes == local.bytes));
-                // A cached upload may be evicted, so it must not spare a client from sending the file.
+                // A cached upload may be evicted, so it does not count as a copy. Otherwise a client could skip sending
+                // the file.
                 found.retain(|local| self.intent != Intent::Look || !is_cached_upload(local, cx));
                 self.on_disk = found;
                 // The store is searched only for files that are not on this disk. A file stays on the disk until

@@ -34,7 +34,7 @@ pub(super) struct FileHandOver {
     /// The files that the present stage still has to give away.
     remaining: VecDeque<FileRef>,
     /// The files that lacked a durable partner when the giving last began. Only they can remain: a file that arrives
-    /// later has its sender as its partner, or waits for its own copy.
+    /// later has its sender as its partner, or is new and has a transfer of its own.
     offered: Vec<FileRef>,
     /// True after all files were offered once.
     has_offered_all: bool,
@@ -79,7 +79,8 @@ impl Procedure for FileHandOver {
             }
             HandOverStage::ProbingPartners => {
                 let sweep = Box::new(DiskSweep::new(Occasion::HandOver));
-                // A node that stops may get no response from the cluster. All files in its ledger count as needed then.
+                // A stopping node may get no response from the cluster, so its sweep has a time limit. If the sweep
+                // times out, all files in the ledger count as needed.
                 let next = if cx.is_leaving() { Next::CallWithin(LAST_SWEEP_MAX, sweep) } else { Next::Call(sweep) };
                 self.enter(HandOverStage::Sweeping, next)
             }

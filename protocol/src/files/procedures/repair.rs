@@ -25,7 +25,8 @@ use crate::files::ledger::PAUSE_MAX;
 use crate::files::step_context::VOTERS_AGE_MAX;
 use crate::files::{BATCH, FileId, FileRef, Intent, PeerProcess, Request, Response, StoreStatus};
 
-/// Makes the retries that are due. Stops at a batch without any success, to spare voters that are full.
+/// Makes the retries that are due. Stops after a batch in which no file has found a partner, because the disks of the
+/// voters may be full.
 pub(in crate::files) struct Repair {
     /// True if another node has requested this repair and waits for it. It then makes all scheduled retries, whether
     /// they are due or not.
