@@ -71,8 +71,8 @@ pub(super) fn has_own_disk(data: &Path) -> bool {
 /// A disk that is too small for the largest log still gives a quarter to the archive, which then keeps the log small.
 fn reserve(quota: u64, disk_size: u64, log_size: u64) -> u64 {
     let largest_log = quota.saturating_mul(LOG_QUOTAS).min(disk_size / 4 * 3);
-    // The log must be able to grow to its largest size, which includes the next snapshot. Its file rarely shrinks, so a
-    // large file does not mean that the log needs more.
+    // The log must be able to grow to its largest size, which includes the next snapshot. Its file rarely shrinks, but
+    // reuses its free space, so only the remaining growth is reserved, and at least the margin.
     largest_log.saturating_sub(log_size).max(spare::margin(disk_size))
 }
 

@@ -172,8 +172,8 @@ impl ArchiveHandle {
                 publish_health(&published, health);
                 published = health.clone();
             }
-            // The callers of `await_erasures` get `Ok` as soon as no file contains a removed task. While a file still
-            // does, they keep waiting, unless the archive has failed.
+            // The callers of `await_erasures` get `Ok` as soon as no file contains a task that the state has removed,
+            // such as an erased one. While a file still does, they keep waiting, unless the archive has failed.
             if !health.has_removed_tasks || health.failure.is_some() {
                 let obstacle = health.failure.clone().filter(|_| health.has_removed_tasks);
                 let outcome = obstacle.map_or(Ok(()), Err);

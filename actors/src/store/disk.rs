@@ -9,14 +9,15 @@
 //! journal (snapshots, large batches), and when the store closes. When it opens, the store also copies the commits that
 //! an earlier process left in the journal, so that the redb file alone holds everything.
 //!
-//! The redb file holds all data, so that a vote, a truncation and an append can be one transaction. redb commits in one
+//! All data is in one redb file, so that a vote, a truncation and an append can be one transaction. redb commits in one
 //! phase here: it writes pages and header, then syncs once. After a crash it takes the newer of two headers whose whole
 //! tree has correct checksums. So a commit in flight exists as a whole or not at all.
 //!
 //! This has a price. If a page of the very last commit before a crash is damaged later, it looks like an unfinished
-//! commit, and that commit is undone. Commits in two phases would show the difference, but cost a second fsync each.
-//! If the undone transaction had copied the journal, its commits are either still in the journal and are copied again,
-//! or the next round has overwritten them, which is detected.
+//! commit, and that commit is undone. Commits in two phases would show the difference, but cost a second fsync each. If
+//! the undone transaction had copied the journal, its commits are either still in the journal and are copied again, or
+//! the journal's next round has overwritten them. The journal is then newer than the redb file, which is reported as
+//! damage.
 //!
 //! A *round* of the journal is the series of commits between two of the transactions that copy it into the redb file.
 //!
@@ -241,6 +242,7 @@ impl DiskStore {
                 genesis: rows.row(tables::GENESIS_ROW)?,
                 hard_state: rows.row(tables::HARD_STATE)?,
                 snapshot,
+                // The previous snapshot is kept only for nodes that are reading it, and not across a restart.
                 former: None,
                 base: self.extent.base,
                 entries: rows.log(self.extent)?,
@@ -281,7 +283,8 @@ impl DiskStore {
         let (incarnation, round) = (self.incarnation, self.journal.next_round());
         // A change may name a cluster version, which determines the data format that is recorded in the file.
         let format = changes.iter().filter_map(StoreChange::version).max().map(tables::of_version);
-        // Only the last promise, genesis and vote of all batches need to be written.
+        // Of all batches, only the last vote, genesis and promise (the ballot promised during bootstrap) need to be
+        // written.
         let mut latest = Persist::default();
         batches().for_each(|batch| merge_votes_into(batch, &mut latest));
         (self.extent, self.is_swept) = self.write(|rows| {
@@ -512,7 +515,7 @@ fn replace_empty_journal(directory: &LockedDirectory, node: NodeId) -> Result<()
 }
 
 /// Creates the journal and the redb file. The redb file has another name until both are complete, because a crash could
-/// otherwise leave a file that looks damaged. A journal without a redb file does not count.
+/// otherwise leave a file that looks damaged. An unused journal without a redb file is simply created again.
 fn create(directory: &LockedDirectory, path: &Path, fresh: NodeId) -> Result<RedbFile, StoreError> {
     let (journal, draft) = (directory.file(JOURNAL), directory.file(DRAFT));
     let create_journal = || {

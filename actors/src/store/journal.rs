@@ -14,8 +14,9 @@
 //! record  = tag u32, length u32, checksum u32, round u64, body, zeros up to a multiple of eight bytes
 //! ```
 //!
-//! The rest of the page after a record is filled with zeros, and the next record begins there. So a write never changes
-//! a part of a page that is not in memory, which the kernel would have to read first.
+//! Each write is padded with zeros to the end of its page. The next record still begins directly after the previous
+//! one, and overwrites that padding. So a write never changes a part of a page that is not in memory, which the kernel
+//! would have to read first.
 //!
 //! The file has a fixed length and is filled with zeros when it is created. So a commit changes no metadata of the file
 //! system. A new round begins at the front again and overwrites the old records. The tag and the checksum depend on the
@@ -31,8 +32,8 @@
 //! * The first record of each round has the same offset. If its round is later than the redb file expects, the redb
 //!   file is an older copy that does not belong to this journal.
 //! * A process never reads again what it has written.
-//! * The head record has an empty body in this format. A later format has its number there (like [`FORMAT`], a `u32`),
-//!   and is refused.
+//! * The head record has an empty body in this format. A later format stores its format number there, as a `u32`, and
+//!   this build refuses a number above [`FORMAT`].
 
 use std::path::{Path, PathBuf};
 

@@ -3,7 +3,7 @@
 //! The trait [`LogStore`] reads everything once at the start and then makes changes durable in order. There are two
 //! stores: [`DiskStore`] uses two files in the data directory, and [`MemoryStore`] is for `--ephemeral` nodes and
 //! tests. A [`StoreThread`] owns the store and runs it on its own thread. It merges all queued changes into one commit,
-//! and adds at most one chunk of the node's own snapshot to each.
+//! and usually adds at most one chunk of the node's own snapshot to each.
 //!
 //! A *batch* is one write that the replica requests, such as new entries or a vote. A snapshot is stored as a series of
 //! *chunks*, and `place` is the index of a chunk.
@@ -75,7 +75,7 @@ pub trait LogStore: Send {
     /// [`StoreError`]. The first error is final, and every later call fails too.
     fn commit(&mut self, changes: &[StoreChange]) -> Result<bool, StoreError>;
 
-    /// Reads one chunk of the node's own snapshot or of the one before it, and returns it with the number of chunks.
+    /// Reads one chunk of the current snapshot or of the one before it, and returns it with the number of chunks.
     /// Returns `None` if neither snapshot ends with `last`, or if it has no such chunk.
     ///
     /// # Errors

@@ -1,13 +1,13 @@
-//! The check that a file has the same content on the disk as in Linux's cache, and its repair. The store runs it for
-//! the log and the journal when it opens a data directory.
+//! Checks that a file has the same content on the disk as in Linux's page cache, and repairs it otherwise. The store
+//! does this for the redb file and the journal when it opens a data directory after an unclean shutdown or a recovery.
 //!
 //! After a failed fsync, Linux keeps the unwritten pages in its cache and marks them as clean. It reports the error
 //! once, possibly to a process that is killed before it can react. The next process reads data that the disk lacks, and
 //! its own fsync succeeds. A reboot then destroys all that it has built on this data.
 //!
-//! So the file is synced, and then read both through the cache and past it. If the two differ, a new file with the
-//! cached content replaces it. That content is safe to use: a crash could have left it, too. The old file is of no use,
-//! because ext4 may fail each read of the unwritten range from the disk until the next mount.
+//! So the file is synced, and then read both through the cache and past it, directly from the disk. If the two differ,
+//! a new file with the cached content replaces it. That content is safe to use: a crash could have left it, too. The
+//! old file is of no use, because ext4 may fail each read of the unwritten range from the disk until the next mount.
 //!
 //! # Invariants
 //!
@@ -91,7 +91,8 @@ fn replace(data: &Path, file: &File, path: &Path) -> Result<File, StoreError> {
 fn copy(data: &Path, file: &File, draft: &Path) -> io::Result<File> {
     let metadata = file.metadata()?;
     let new = OpenOptions::new().write(true).create_new(true).mode(0o600).open(draft)?;
-    // Root may open the directory of a service. Other users cannot change the owner of a file.
+    // If root has opened a service's data directory, the copy must still belong to the service's user. Other users
+    // cannot change the owner, so an error is ignored.
     let _ = fchown(&new, Some(metadata.uid()), Some(metadata.gid()));
     new.set_permissions(metadata.permissions())?;
     new.set_len(metadata.len())?;

@@ -235,8 +235,8 @@ impl RecoveredLog {
         Ok(Self { remembered: Remembered::of(&durable).map_err(unrecoverable)?, journal, damaged })
     }
 
-    /// Reads the damaged logs in the directory. `error` is the reason why its own log cannot be used. Among the logs of
-    /// the node's last cluster, returns the one with the newest last entry.
+    /// Reads the damaged logs in the directory. `error` is the reason why its own log cannot be used. The first
+    /// readable log determines the cluster. Among the logs of that cluster, returns the one with the newest last entry.
     fn salvage(directory: &LockedDirectory, unix_ms: u64, mut error: RecoveryError) -> Result<Self, RecoveryError> {
         let mut newest: Option<Self> = None;
         for database in salvage::databases(directory.path()) {

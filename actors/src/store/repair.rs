@@ -8,8 +8,8 @@
 //!
 //! * The damaged file has been moved away, durably, before the new identity exists.
 //! * Nothing is removed. The damaged file stays for the operator.
-//! * A log is never replaced if it may be the only copy. That is the log of the only voter. It is also a log whose
-//!   voters cannot be read, if no other voter is known.
+//! * A log is never replaced if it may be the only copy. This applies if the node is the only voter, or if the voters
+//!   cannot be read from the log and no other voter is known.
 //! * A node that gave up its log never creates a cluster, not even after another restart. All nodes may have lost their
 //!   logs at the same time, and a new cluster would replace data that can still be saved. See [`has_damaged_log`].
 //! * Only damage is handled in this way. If a disk fails, is full or cannot be reached, that may be temporary.

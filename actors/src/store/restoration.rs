@@ -2,7 +2,7 @@
 //!
 //! The caller reads the backup, passes each file of the archive to `add`, and then passes the state to `finish`. As in
 //! a recovery (see [`super::recovery`]), the new files are written to a temporary directory and then moved into place.
-//! Unlike there, no old files have to be set aside.
+//! Unlike in a recovery, no old files have to be set aside.
 //!
 //! # Invariants
 //!
@@ -99,6 +99,7 @@ impl Restoration {
         let parent =
             if directory.file(ARCHIVE).exists() { directory.path().to_owned() } else { directory.file(ARCHIVE_DRAFT) };
         self.written.push(name);
+        // `true` marks the file as a replacement, which skips the check that the reserve for the log stays free.
         let written = self.archive.get_or_insert_with(|| ArchiveDirectory::new(&parent)).write(name, content, true);
         Ok(written.map_err(|why| StoreError::io("restore the archive into", &self.path, io::Error::other(why)))?)
     }

@@ -267,6 +267,6 @@ const CHUNKS: TableDefinition<'_, ChunkKey, &'static [u8]> = TableDefinition::ne
 /// The row for the current snapshot, if there is one: its generation and its description.
 pub(super) const SNAPSHOT: &str = "snapshot";
 
-/// The number of chunks that one commit removes. A commit adds at most one chunk of the node's own snapshot, so garbage
-/// is removed faster than it arises.
+/// The maximum number of chunks that one commit removes. A commit usually adds at most one chunk of the node's own
+/// snapshot, so garbage is removed faster than it arises.
 const SWEEP_CHUNKS: usize = 3;

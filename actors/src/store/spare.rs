@@ -6,14 +6,20 @@
 //! "The log" is the replicated log. A *task log* is what an attempt has printed, and an *output* is a stored stdout,
 //! stderr or archive of returned files that the result of a command names. `data` is always the data directory.
 //!
-//! Files are evicted in the order of their [`Worth`]: first spare outputs, which are not needed on this node, then task
-//! logs, and last the task history. The occasion determines up to which worth:
+//! The *reserve* is the current size of the log, because a new snapshot is written beside the old one, plus a *margin*
+//! of up to 64 MiB. A *shortage* is the amount by which the free space falls below the reserve. For example, with a log
+//! of 100 MiB on a large disk, the reserve is 164 MiB, and 150 MiB of free space means a shortage of 14 MiB. Outputs
+//! must also leave a *headroom* of up to 1 GiB free on top of the reserve.
 //!
-//! 1. A writer of such files calls [`make_room`], and writes nothing if that fails.
+//! Files are evicted in the order of their [`Worth`]: first spare outputs, which are not needed on this node, then task
+//! logs, and last the task history. Eviction happens in three situations:
+//!
+//! 1. A writer of such files calls [`make_room`] with the highest worth that it may evict, and writes nothing if that
+//!    fails.
 //! 2. Before the log is opened, and while the node runs, a [`DiskShortage`] evicts files up to and including the task
 //!    history.
 //! 3. If a write of the log finds the disk full nevertheless, the same files are evicted, and the write is repeated.
-//!    This covers a disk that fills suddenly, and a quota, which the number of free bytes does not show.
+//!    This covers a disk that fills suddenly, and a file system quota, which the number of free bytes does not show.
 //!
 //! Each running command has a directory of its own. It contains two *reports*, the files into which the command writes
 //! its effects and its progress. A command may keep other files there, such as the draft of a report. These directories
@@ -21,8 +27,8 @@
 //!
 //! # Invariants
 //!
-//! * An output that is still needed is never evicted. Any copy may be the last one, and a node that stops loses
-//!   nothing.
+//! * An output that is still needed is never evicted. This includes a *copy*, an output that this node stores for
+//!   another node, because the original may be lost. It is better that the node stops, which loses no data.
 //! * Only files and directories with the names that a node gives them are changed.
 //! * A report loses only bytes that the node would not use.
 //! * Other files in the directory of a command lose their content only after its file [`INTACT`] is removed.
@@ -40,8 +46,6 @@ use worth::Urgency;
 pub use worth::Worth;
 
 /// The amount by which the free space of a disk is below the reserve for the log.
-///
-/// The reserve is the size of the log, because a new snapshot is written beside the old one, and a margin.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct DiskShortage {
@@ -79,18 +83,19 @@ impl DiskShortage {
     /// Removes files up to this worth until nothing is missing. Returns true if that has succeeded.
     pub(crate) fn resolve(mut self, data: &Path, up_to: Worth) -> bool {
         for worth in up_to.evictable_up_to() {
+            // No write has failed yet, so `Urgency::Short` keeps the newest segments of the task history.
             worth.evict(data, &mut self, Urgency::Short);
         }
         !self.exists()
     }
 }
 
-/// Returns the space that the log takes, in bytes.
+/// Returns the disk space of the replicated log's redb file, which includes the snapshots, in bytes.
 pub(crate) fn log_size(data: &Path) -> u64 {
     platform::system().stat(&data.join(super::disk::FILE)).map_or(0, |log| log.blocks * BLOCK)
 }
 
-/// Returns the part of the reserve that does not depend on the log, for a disk of this size.
+/// Returns the margin for a disk of this size, in bytes: the part of the reserve that does not depend on the log.
 pub(crate) fn margin(disk_size: u64) -> u64 {
     MARGIN.min(disk_size / 4)
 }
@@ -114,15 +119,19 @@ pub fn make_room_if_enough(data: &Path, adding: u64, up_to: Worth) -> bool {
     can_resolve && shortage.resolve(data, up_to)
 }
 
-/// Returns the bytes that outputs leave free beside the log's reserve, for the history and for the growth of the log.
+/// Returns the headroom: the bytes that outputs must leave free on top of the reserve, so that the task history and the
+/// log can grow.
 #[must_use]
 pub fn headroom(data: &Path) -> u64 {
     HEADROOM.min(disk_size(data).unwrap_or(0) / 10)
 }
 
-/// Returns true if the node has stored outputs, and the space that is left for them is smaller than the [`headroom`].
-/// Outputs leave one headroom free themselves, so the check asks for two. It does not wait for the space to reach zero:
-/// that never happens, because an output that does not fit is removed.
+/// Returns true if the node has stored outputs or copies, and is running out of space for more. This warns before there
+/// is a [`DiskShortage`].
+///
+/// The space counts as short if further outputs can take less than one [`headroom`]. They must also leave one headroom
+/// free, so the check asks for two on top of the reserve. A check for no space at all would miss the problem, because
+/// an output that does not fit is removed, which frees its space again.
 #[must_use]
 pub fn is_short(data: &Path) -> bool {
     let has_outputs = [Worth::Output, Worth::Copy].iter().any(|worth| data.join(worth.folder()).exists());
@@ -206,9 +215,9 @@ pub(super) fn retry_after_eviction(data: &Path, write: impl Fn() -> io::Result<(
         };
         trim_reports(data);
         let has_removed = Worth::History.evictable_up_to().any(|worth| {
-            // Files of little worth are evicted generously. More valuable ones are evicted in growing steps, because
-            // the write may need only a little.
-            let bytes = if worth <= Worth::Log { MARGIN } else { EVICTION_STEP * retry as u64 };
+            // Spare outputs and task logs are worth little, so `MARGIN` bytes of them are evicted in one step. More
+            // valuable files are evicted in growing steps, because the write may need only a little.
+            let bytes = if worth <= Worth::TaskLog { MARGIN } else { EVICTION_STEP * retry as u64 };
             worth.evict(data, &mut DiskShortage { bytes, files: 0 }, Urgency::Full)
         });
         if !has_removed && retry >= RETRIES_WITHOUT_EVICTION {
@@ -242,7 +251,7 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// The directory in the data directory with the task logs.
-pub const OUTPUT: &str = "task-logs";
+pub const TASK_LOGS: &str = "task-logs";
 
 /// The directory in the data directory with the task history.
 pub const HISTORY: &str = "history";
@@ -250,7 +259,7 @@ pub const HISTORY: &str = "history";
 /// The directory in the data directory with the files of the archive. They are never evicted.
 pub const ARCHIVE: &str = "archive";
 
-/// The beginning of the name of a copy or a failed log that is still being written.
+/// The name prefix of a file that is still being written, such as a copy of another node's output.
 pub const DRAFT_PREFIX: &str = "draft-";
 
 /// The directory in the data directory that has one directory for each running command.
@@ -276,10 +285,10 @@ const DRAFTS_MAX: u64 = 2 * REPORT_MAX;
 /// Maximum useful size of a report, in bytes. Larger effects are refused, and only the end of the progress is read.
 pub const REPORT_MAX: u64 = 2 << 20;
 
-/// The bytes that stay free in addition to the size of the log, but at most a quarter of the disk.
+/// The greatest [`margin`], in bytes. On a small disk, the margin is a quarter of the disk.
 const MARGIN: u64 = 64 << 20;
 
-/// The greatest [`headroom`], in bytes. It is at most a tenth of the disk.
+/// The greatest [`headroom`], in bytes. On a small disk, the headroom is a tenth of the disk.
 const HEADROOM: u64 = 1 << 30;
 
 /// The inodes that stay free, but at most a quarter of all.
@@ -304,12 +313,12 @@ mod tests {
 
     use super::*;
 
-    /// Returns a data directory with these files of output, of which the first is the oldest.
-    fn with_output(names: &[&str]) -> tempfile::TempDir {
+    /// Returns a data directory with these task logs, of which the first is the oldest.
+    fn with_task_logs(names: &[&str]) -> tempfile::TempDir {
         let data = tempfile::tempdir().unwrap();
-        fs::create_dir(data.path().join(OUTPUT)).unwrap();
+        fs::create_dir(data.path().join(TASK_LOGS)).unwrap();
         for (name, seconds) in names.iter().zip(0..) {
-            let path = data.path().join(OUTPUT).join(name);
+            let path = data.path().join(TASK_LOGS).join(name);
             fs::write(&path, [b'x'; 8192]).unwrap();
             open(&path).unwrap().set_modified(SystemTime::UNIX_EPOCH + Duration::from_secs(seconds)).unwrap();
         }
@@ -324,26 +333,26 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_cannot_fit_costs_no_other() {
-        let data = with_output(&["t1-1-0"]);
-        assert!(!make_room_if_enough(data.path(), 1 << 62, Worth::Log));
-        assert_eq!(left(&data.path().join(OUTPUT)), ["t1-1-0"]);
+    fn nothing_is_evicted_for_a_file_that_cannot_fit() {
+        let data = with_task_logs(&["t1-1-0"]);
+        assert!(!make_room_if_enough(data.path(), 1 << 62, Worth::TaskLog));
+        assert_eq!(left(&data.path().join(TASK_LOGS)), ["t1-1-0"]);
     }
 
     #[test]
-    fn the_oldest_output_goes_until_the_shortage_has_ended() {
-        let data = with_output(&["notes", "t9-1-0", "t1-1-0", "t5-1-0"]);
-        assert!(DiskShortage { bytes: 1, files: 2 }.resolve(data.path(), Worth::Log));
-        assert_eq!(left(&data.path().join(OUTPUT)), ["notes", "t5-1-0"]);
+    fn the_oldest_task_logs_are_evicted_until_the_shortage_has_ended() {
+        let data = with_task_logs(&["notes", "t9-1-0", "t1-1-0", "t5-1-0"]);
+        assert!(DiskShortage { bytes: 1, files: 2 }.resolve(data.path(), Worth::TaskLog));
+        assert_eq!(left(&data.path().join(TASK_LOGS)), ["notes", "t5-1-0"]);
     }
 
     #[test]
     fn a_write_that_finds_the_disk_full_gets_the_space_of_open_files_too() {
-        let data = with_output(&["t1-1-0"]);
-        let writer = File::open(data.path().join(OUTPUT).join("t1-1-0")).unwrap();
+        let data = with_task_logs(&["t1-1-0"]);
+        let writer = File::open(data.path().join(TASK_LOGS).join("t1-1-0")).unwrap();
         let write = || if writer.metadata()?.len() > 0 { Err(io::ErrorKind::QuotaExceeded.into()) } else { Ok(()) };
         retry_after_eviction(data.path(), write).unwrap();
-        assert!(left(&data.path().join(OUTPUT)).is_empty());
+        assert!(left(&data.path().join(TASK_LOGS)).is_empty());
     }
 
     /// Returns a data directory with these files, and their paths.
@@ -361,7 +370,7 @@ mod tests {
     }
 
     #[test]
-    fn a_shortage_costs_files_in_the_order_of_their_worth_but_no_open_segment() {
+    fn a_shortage_evicts_files_by_worth_but_keeps_the_newest_segment_of_each_series() {
         let (data, paths) = with_files(
             "spare-outputs/t1-1.stdout task-logs/t1-1-0 failed-logs/t1-1.log history/common-1 history/scheduled-0
              history/common-2 history/dead-0 history/scheduled-2 copies/t2-1.stdout outputs/t3-1.stdout",
@@ -373,7 +382,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_finds_the_disk_full_costs_no_greater_worth_than_it_needs_and_no_needed_output() {
+    fn a_full_disk_evicts_only_up_to_the_worth_that_the_write_needs_and_never_a_needed_output() {
         let (data, paths) = with_files(
             "spare-outputs/t1-1.stdout task-logs/t1-1-0 failed-logs/t1-1.log history/common-0 copies/t2-1.stdout
              outputs/t3-1.stdout outputs/notes",
@@ -386,8 +395,8 @@ mod tests {
     }
 
     #[test]
-    fn only_a_full_disk_costs_output_and_retries() {
-        let data = with_output(&["t1-1-0"]);
+    fn only_a_full_disk_causes_evictions_and_retries() {
+        let data = with_task_logs(&["t1-1-0"]);
         for (kind, tries, files) in
             [(io::ErrorKind::Other, 1, 1), (io::ErrorKind::StorageFull, RETRIES_WITHOUT_EVICTION + 1, 0)]
         {
@@ -397,7 +406,7 @@ mod tests {
                 Err(kind.into())
             };
             assert_eq!(retry_after_eviction(data.path(), write).unwrap_err().kind(), kind);
-            assert_eq!((count.get(), left(&data.path().join(OUTPUT)).len()), (tries, files));
+            assert_eq!((count.get(), left(&data.path().join(TASK_LOGS)).len()), (tries, files));
         }
     }
 

@@ -342,7 +342,7 @@ pub(super) const LOG: TableDefinition<'_, u64, &'static [u8]> = TableDefinition:
 /// The key of the extent in `log`. It is greater than the index of any entry.
 const END: u64 = u64::MAX;
 
-/// The number of entries up to the base that one commit removes, in addition to twice as many as it appends.
+/// One commit removes at most this many entries up to the base, plus two for each entry that it appends.
 const SWEEP_ROWS: usize = if cfg!(test) { 4 } else { 512 };
 
 /// Bytes of unneeded rows after which one commit removes no more of them.

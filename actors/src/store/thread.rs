@@ -159,7 +159,7 @@ impl StoreHandle {
     }
 
     /// Queues a chunk of a snapshot from another node. `place` is the index of the chunk. The response is
-    /// [`ImageWorkDone::Staged`], which repeats the caller's number `turn`.
+    /// [`ImageWorkDone::Staged`], which repeats `turn`, so that the caller can match it to its request.
     pub fn stage(&self, turn: u64, last: LogId, place: u32, chunk: Bytes) {
         self.shared.push(StoreJob::Stage { turn, last, place, chunk });
     }
@@ -193,7 +193,7 @@ impl StoreHandle {
     }
 }
 
-/// A task for the thread.
+/// A request in the queue of the thread.
 enum StoreJob {
     Persist(Persist),
     Save(Saving),
@@ -251,7 +251,8 @@ impl Saving {
         StoreChange::Save { place, chunk, whole: self.chunks.peek().is_none().then(|| self.meta.clone()) }
     }
 
-    /// Returns true if the snapshot is not written `PACE` times as fast as the log grows, so that it must not pause.
+    /// Returns true if the snapshot has written fewer than `PACE` bytes for each new byte of the log. It must not pause
+    /// then.
     fn lags_behind_log(&self) -> bool {
         self.written < self.log_bytes.saturating_mul(PACE)
     }

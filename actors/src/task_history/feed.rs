@@ -52,7 +52,7 @@ pub(super) type HistoryJob = Box<dyn FnOnce(&mut HistoryStore) + Send>;
 pub(super) type PageCompleter =
     Box<dyn Fn(NodeId, HistorySearch, HistoryPage) -> Pin<Box<dyn Future<Output = HistoryPage> + Send>> + Send + Sync>;
 
-/// The position of the replica after its news.
+/// The position that the replica had reached when it passed its latest news.
 #[derive(Clone, Copy, Default)]
 pub(super) struct ReplicaPosition {
     pub(super) cluster: ClusterId,
@@ -103,7 +103,7 @@ impl HistoryFeed {
         drop(self.0.completion.set(completion));
     }
 
-    /// Fills the gaps of a page with the `PageCompleter`, if it has any and is for another process.
+    /// Fills the gaps of a page with the `PageCompleter`, if the page has gaps and another process has asked for it.
     pub(super) async fn complete(&self, asker: NodeId, search: HistorySearch, page: &mut HistoryPage) {
         if let Some(complete) = self.0.completion.get()
             && asker != page.node

@@ -65,8 +65,8 @@ pub(super) fn tasks<'a>(bodies: impl IntoIterator<Item = &'a [u8]>) -> impl Iter
 /// Returns the chains of the tasks whose serial numbers are greater than `after` and at most `last`.
 ///
 /// A record contains the beginning of its task's input, which may itself look like a frame. Such a false chain lies
-/// inside one record. So a chain behind damage counts only if it is longer than any record, or reaches the end of the
-/// records.
+/// inside one record. So a chain that follows damage counts only if it is longer than any record, or reaches the end of
+/// the records.
 pub(super) fn chains(records: &[u8], mut after: u64, last: u64) -> Vec<Chain<'_>> {
     let is_genuine = |place: &Range<usize>| place.start == 0 || place.end == records.len() || place.len() > RECORD_MAX;
     let (mut found, mut start) = (Vec::new(), 0);

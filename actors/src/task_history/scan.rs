@@ -7,8 +7,8 @@
 //!
 //! The caller passes each series to `visit`, and then calls `into_page`. The *floor* is the lowest serial number that a
 //! page covers. It starts at zero, and rises whenever a series has supplied enough tasks or reached a read limit. The
-//! next page continues below it. A segment or a gap covers the tasks behind the mark `after`, up to and including the
-//! mark `last`. Each mark has a serial number and a date.
+//! next page continues below it. A segment or a gap covers the tasks that follow the mark `after`, up to and including
+//! the mark `last`. Each mark has a serial number and a date.
 //!
 //! # Invariants
 //!
@@ -73,7 +73,8 @@ impl<'a> Scan<'a> {
         let floor = tasks.get(limit - 1).map_or(floor, |last| last.serial.max(floor));
         tasks.retain(|task| task.serial >= floor);
         gaps.retain(|gap| gap.last.serial >= floor);
-        // The floor is the cursor of the next page. Up to 1, no older task exists.
+        // The floor is the cursor of the next page. Serial numbers begin at 1, so there is no next page if the floor is
+        // 0 or 1.
         HistoryPage::new(tasks, merged(gaps), Some(floor).filter(|floor| *floor > 1))
     }
 

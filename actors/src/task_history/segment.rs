@@ -117,6 +117,7 @@ impl Segment {
             return self;
         }
         match self.chains(records).last() {
+            // The damage is in the middle and the last record is intact, so nothing is cut off.
             Some(chain) if chain.place.end as u64 == self.len => self,
             Some(chain) => Self { last: chain.last, len: chain.place.end as u64, ..self },
             None => Self { last: self.after, len: 0, ..self },

@@ -108,7 +108,8 @@ impl Series {
         if mark.serial <= self.open.last.serial {
             return;
         }
-        // A series without any task has missed nothing by a restart: the earlier tasks precede this node's history.
+        // If the series has seen no task yet, a restart or a snapshot is not the cause of the gap: the missing tasks
+        // finished before this node's history began.
         let cause = match cause {
             GapCause::Restart | GapCause::Snapshot if self.open.last.serial == 0 => GapCause::Earlier,
             _ if self.open.cluster != self.cluster => GapCause::Recovery,
@@ -163,9 +164,9 @@ impl Series {
 
     /// Stores an excerpt that lies within a gap.
     pub(super) fn insert(&mut self, gap: Gap, mut excerpt: Excerpt) -> io::Result<()> {
-        // The segment before the gap may cover an empty range. It then has the same name, and is replaced.
-        // `cause` explains the gap before the new segment. Where there is none, `Removed` is stored, since a gap can
-        // appear there only by a removal.
+        // `cause` explains the gap before the new segment. If an empty segment begins at the same mark, it has the same
+        // file name, so the new segment replaces it and inherits its cause. If no gap remains before the new segment,
+        // `Removed` is stored, since only a removal can create one there.
         let cause = match self.starting_after(excerpt.head.after.serial) {
             Some(replaced) => replaced.cause,
             None if excerpt.head.after.serial > gap.after.serial => gap.cause,
@@ -196,7 +197,8 @@ impl Series {
             }
         }
         let mut excerpts = Excerpt::salvage(segment, &records, erased);
-        // Damage at the end leaves an excerpt with an empty range, whose name the next segment may have.
+        // Damage at the end leaves an excerpt with an empty range. If the next segment begins at the same mark, both
+        // would have the same file name. The excerpt is then dropped, and the next segment records the damage.
         let has_name_of_next =
             |last: &mut Excerpt| self.starting_after(last.head.after.serial).is_some_and(|it| it != segment);
         if excerpts.pop_if(has_name_of_next).is_some() {

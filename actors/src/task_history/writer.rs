@@ -25,7 +25,7 @@ pub(super) struct HistoryWriter {
     settings: HistorySettings,
     feed: HistoryFeed,
     outbound: Outbound,
-    /// The runtime of the links.
+    /// The Tokio runtime of the actors, on which responses are completed and sent.
     runtime: Handle,
     /// `None` until the node has applied an entry or given an order, and while the files cannot be read.
     store: Option<HistoryStore>,

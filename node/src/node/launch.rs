@@ -126,7 +126,7 @@ impl Node {
         let http_workers = Arc::new(HttpWorkers::new(&plan.offer));
         let handlers = Handlers::new(plan.cluster.clone(), plan.handlers, runtime).tracing(plan.is_tracing);
         let directory = plan.storage.directory();
-        let log_directory = directory.map(|directory| directory.join(spare::OUTPUT));
+        let log_directory = directory.map(|directory| directory.join(spare::TASK_LOGS));
         let task_logs = TaskLogs::start(log_directory, plan.task_logs, fatal.clone()).map_err(start_errors::thread)?;
         let handlers = handlers.attached(attachments);
         let handlers = handlers.relaying_to(Arc::clone(&http_workers), service_thread.handle().clone());

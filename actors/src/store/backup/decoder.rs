@@ -45,8 +45,8 @@ enum DecoderStage {
 }
 
 impl Decoder {
-    /// Returns a decoder for a caller that only copies the file. It also checks the frames and checksums of a later
-    /// data format, and returns an empty chunk for a piece that only that format has.
+    /// Returns a decoder for a caller that only copies the file. It also accepts a later data format, whose lengths and
+    /// checksums it still checks. It returns an empty chunk for a piece that it cannot decode in that format.
     #[must_use]
     pub fn for_copy() -> Self {
         Self { accepts_later_formats: true, ..Self::default() }

@@ -151,6 +151,8 @@ impl Backup {
                     Piece::Description(found) => description = Some(*found),
                     Piece::Chunk(chunk) => image.add(&chunk).map_err(|why| decoder.damaged(why))?,
                     Piece::Archive(part) => {
+                        // `add` returns the content of a file after its last part, unless the file is empty, which
+                        // means lost.
                         if let Some(content) = archive.add(&part).map_err(|why| decoder.damaged(why))? {
                             archive.reconcile(image.state().map_err(|why| decoder.damaged(why))?, part.name, &content);
                             keep(part.name, &content);

@@ -1,8 +1,7 @@
 //! The order in which the files of tasks are evicted from a nearly full disk (O6 in `docs/internals/rules.md`).
 //!
 //! The files of tasks share a disk with the replicated log, and a failed write of that log stops the node. So when
-//! space is short, the module `spare` removes files, beginning with the ones whose loss matters least. `Worth::Log` and
-//! `Worth::FailedLog` are what attempts have printed, not the replicated log.
+//! space is short, the module `spare` removes files, beginning with the ones whose loss matters least.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;
@@ -12,7 +11,7 @@ use std::time::SystemTime;
 
 use protocol::sorting::OrderBy as _;
 
-use super::{BLOCK, DRAFT_PREFIX, DiskShortage, HISTORY, OUTPUT, named, open};
+use super::{BLOCK, DRAFT_PREFIX, DiskShortage, HISTORY, TASK_LOGS, named, open};
 use crate::task_history::is_segment;
 use protocol::files::FileId;
 
@@ -21,24 +20,24 @@ use protocol::files::FileId;
 pub enum Worth {
     /// An output that its client has received, or that the output store has.
     SpareOutput,
-    /// A piece of the log of an attempt.
-    Log,
-    /// The end of the log of a failed attempt.
+    /// A piece of a task log, which is what an attempt has printed.
+    TaskLog,
+    /// The end of the task log of a failed attempt.
     FailedLog,
     /// A segment of the task history.
     History,
-    /// An output of another node. It is never evicted.
+    /// A copy of another node's output, which is stored here in case that node is lost. It is never evicted.
     Copy,
     /// An output of this node. It is never evicted.
     Output,
 }
 
-/// The reason for a removal.
+/// The reason for an eviction. It decides whether the newest segments of the task history may be evicted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Urgency {
-    /// The free space is below a reserve.
+    /// The free space is below the reserve. The newest segment of each series is kept.
     Short,
-    /// A write of the replicated log has failed.
+    /// A write of the replicated log has found the disk full. Any segment may be evicted.
     Full,
 }
 
@@ -55,7 +54,7 @@ impl Worth {
     pub fn folder(self) -> &'static str {
         match self {
             Self::SpareOutput => "spare-outputs",
-            Self::Log => OUTPUT,
+            Self::TaskLog => TASK_LOGS,
             Self::FailedLog => "failed-logs",
             Self::History => HISTORY,
             Self::Copy => "copies",
@@ -72,7 +71,7 @@ impl Worth {
 
     /// Returns the worths up to this one whose files may be evicted, the least valuable first.
     pub(super) fn evictable_up_to(self) -> impl Iterator<Item = Self> {
-        let all = [Self::SpareOutput, Self::Log, Self::FailedLog, Self::History];
+        let all = [Self::SpareOutput, Self::TaskLog, Self::FailedLog, Self::History];
         all.into_iter().filter(move |worth| *worth <= self)
     }
 
@@ -110,7 +109,7 @@ impl Worth {
     /// Returns the files in the order of their removal.
     fn candidates(self, directory: &Path, urgency: Urgency) -> Vec<RemovableFile> {
         let paths = match self {
-            Self::Log => named(directory, is_piece),
+            Self::TaskLog => named(directory, is_piece),
             Self::History => named(directory, is_segment),
             _ => named(directory, |name| FileId::parse(name).is_some() || name.starts_with(DRAFT_PREFIX)),
         };
@@ -134,7 +133,7 @@ impl Worth {
     fn report(self, directory: &Path, count: usize) {
         // On a small disk, task logs are evicted all the time, so only their first eviction is logged.
         static HAS_WARNED: AtomicBool = AtomicBool::new(false);
-        if self > Self::Log || (self == Self::Log && !HAS_WARNED.swap(true, Ordering::Relaxed)) {
+        if self > Self::TaskLog || (self == Self::TaskLog && !HAS_WARNED.swap(true, Ordering::Relaxed)) {
             tracing::warn!(count, "the disk is short of space, so files are removed from {}", directory.display());
         }
     }

@@ -72,8 +72,8 @@ impl HistoryStore {
         Ok(())
     }
 
-    /// Advances the time. The replica of a former voter no longer advances, so that node gets the time from the
-    /// cluster.
+    /// Advances the time. It usually comes from the replica. A node that has stopped storing the log gets it from the
+    /// cluster instead, through `HistoryHandle::obey`.
     pub(super) fn set_time(&mut self, now: ClusterTime) {
         self.now = self.now.max(now);
     }

@@ -224,7 +224,7 @@ impl OutputStore {
     /// waits for other outputs to become evictable.
     pub(super) fn make_room(&self, stream: OutputStream, adding: u64) -> io::Result<()> {
         let (begin, root) = (Instant::now(), self.dirs.root()?);
-        while !spare::make_room(&root, adding + spare::headroom(&root), Worth::Log) {
+        while !spare::make_room(&root, adding + spare::headroom(&root), Worth::TaskLog) {
             self.shortage.notify_one();
             if stream == OutputStream::Stderr || begin.elapsed() >= SPACE_TIMEOUT {
                 return Err(io::ErrorKind::StorageFull.into());
@@ -280,9 +280,9 @@ impl OutputStore {
     fn check_space(&self, file: FileRef, offset: u64, intent: Intent) -> io::Result<()> {
         let root = self.dirs.root()?;
         let (headroom, up_to) = match (file.id.kind, intent) {
-            (FileKind::Log, _) => (0, Worth::Log),
+            (FileKind::Log, _) => (0, Worth::TaskLog),
             // A leaving node may hold the last copy of an output, so it gets as much space as an original.
-            (_, Intent::Leave) => (spare::headroom(&root), Worth::Log),
+            (_, Intent::Leave) => (spare::headroom(&root), Worth::TaskLog),
             // An ordinary copy must leave twice the headroom free, and may evict only spare outputs.
             _ => (2 * spare::headroom(&root), Worth::SpareOutput),
         };

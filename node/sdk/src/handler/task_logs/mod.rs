@@ -222,7 +222,7 @@ impl TaskLogStore {
                 checked_at = Instant::now();
                 if self.free_disk_space(
                     data,
-                    if had_space_at.elapsed() < SHORTAGE_GRACE { Worth::Log } else { Worth::History },
+                    if had_space_at.elapsed() < SHORTAGE_GRACE { Worth::TaskLog } else { Worth::History },
                 ) {
                     had_space_at = checked_at;
                 }
@@ -231,8 +231,8 @@ impl TaskLogStore {
     }
 
     /// Evicts files of tasks, up to the importance `up_to`, if the replicated log or another program has left too
-    /// little disk space. `Worth::Log` stands for the logs of attempts, and `Worth::History` also includes the logs of
-    /// failed attempts and the task history. Returns true if there is enough space.
+    /// little disk space. `Worth::TaskLog` stands for the logs of attempts, and `Worth::History` also includes the logs
+    /// of failed attempts and the task history. Returns true if there is enough space.
     fn free_disk_space(&self, data: &Path, up_to: Worth) -> bool {
         if DiskShortage::of(data, 0).exists() {
             spare::trim_reports(data);

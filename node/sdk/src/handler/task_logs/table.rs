@@ -193,8 +193,8 @@ impl LogTable {
         // First evict by owner, then let `spare` evict logs whatever their owner. Logs that have a disk of their own
         // (`is_elsewhere`) need no space on the disk of the data directory.
         let has_space = self.free_disk_space(&data, adding)
-            || spare::make_room(&data, adding, Worth::Log)
-            || Worth::Log.is_elsewhere(&data);
+            || spare::make_room(&data, adding, Worth::TaskLog)
+            || Worth::TaskLog.is_elsewhere(&data);
         if has_space { Ok(()) } else { Err(io::ErrorKind::StorageFull.into()) }
     }
 
@@ -206,7 +206,7 @@ impl LogTable {
             // The disk lacks either bytes or inodes. Each piece takes one inode.
             let excess =
                 if DiskShortage::of(data, adding).bytes > 0 { ExceededLimit::Bytes } else { ExceededLimit::Pieces };
-            if Worth::Log.is_elsewhere(data) || !self.evict(excess) {
+            if Worth::TaskLog.is_elsewhere(data) || !self.evict(excess) {
                 return false;
             }
         }

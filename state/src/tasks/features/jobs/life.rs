@@ -161,8 +161,8 @@ impl Jobs {
 /// Returns the reason with which a stopped job cancels its members.
 fn reason_for_members(job: &Job, status: &Status) -> String {
     match status.is_cancelled() {
-        // A parent that has ended keeps its jobs until their members have stopped. So if the job of a workflow's step
-        // is removed while it has unfinished members, the parent must have restarted.
+        // The *parent* is the job's owner. A parent that has ended keeps its jobs until their members have stopped. So
+        // if the job of a workflow's step is removed while it has unfinished members, the parent must have restarted.
         true if status.is_owned && status.is_removed => PARENT_RESTARTED.into(),
         true if status.is_owned => PARENT_ENDED.into(),
         true if job.cancel_reason.is_empty() => CANCELLED.into(),

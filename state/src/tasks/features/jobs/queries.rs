@@ -88,7 +88,7 @@ impl Jobs {
         self.view_from((id, 1))
     }
 
-    /// Returns the job for a reader that has reached the member `from`. Earlier members do not count as unfinished,
+    /// Returns the job for a reader that has reached the member `from`. `first_unfinished` ignores earlier members,
     /// because the reader does not wait for them if they run again.
     fn view_from(&self, (id, from): MemberKey) -> JobView {
         let job = &self.records[&id];

@@ -68,7 +68,7 @@ pub(crate) struct Status {
     pub(super) ended: Option<ClusterTime>,
     /// The time of the last change.
     pub(super) changed: ClusterTime,
-    /// True if members have run since that time.
+    /// True if members were running after the last change, so that the time since then counts towards `pace`.
     pub(super) is_busy: bool,
     /// The sample of the job's speed.
     pub(super) pace: JobPace,
@@ -159,8 +159,9 @@ impl Status {
         matches!(self.stop, Some(JobStop::Cancelled | JobStop::Abandoned))
     }
 
-    /// Returns true if the job is stopped, but not all of its members are cancelled yet. The job must not resume in
-    /// this state, or the remaining members would escape the cancellation.
+    /// Returns true if the job is stopped, but still has members to cancel: pending ones, or running ones if the job
+    /// itself was cancelled. The job must not resume in this state, or the remaining members would escape the
+    /// cancellation.
     pub(super) fn is_cancelling(&self) -> bool {
         (self.stop.is_some() && self.counts.pending > 0) || (self.is_cancelled() && self.counts.running > 0)
     }
@@ -287,6 +288,6 @@ const JOB_BYTES: u64 = 1024;
 /// Memory of a member and its indexes in addition to its summary and its task, in bytes.
 pub(super) const MEMBER_BYTES: u64 = 224;
 
-/// The quota that a member reserves for its result, in bytes. Results may take twice the quota, so results of 1 KiB
-/// fit.
+/// The quota that a member reserves for its result, in bytes. Results may use up to twice the quota, so this is enough
+/// for results of 1 KiB.
 pub(super) const RESULT_BYTES: u64 = 512;

@@ -5,8 +5,8 @@
 //! is done in *portions*: the client repeats its request until the answer names no further member. `after` is the
 //! number of the last member that the earlier requests have handled, and zero in the first request.
 //!
-//! An `Allowance` has the limits from the rest of the state that decide how much a job may add. A `Step` is no step of
-//! a workflow, but the context in which the command is applied.
+//! An `Allowance` has the limits from the rest of the state that decide how much a job may add. A `Step` is not a step
+//! of a workflow, but the context in which the command is applied.
 //!
 //! # Invariants
 //!
@@ -43,7 +43,8 @@ impl Tasks {
         crate::bounds::check_size(retry.uploads.len(), crate::Upload::MAX_PER_TASK)?;
         require(self.jobs.records[&id].kinds.is_subset(&retry.kinds), RefusalCode::JOB_KINDS, 0)?;
         let status = self.jobs.statuses[&id];
-        // A stop between two portions is newer than the retry, so it takes precedence.
+        // The first portion resumes the job. If the job is stopped at a later portion, that stop is newer than the
+        // retry, and ends it.
         if retry.after > 0 && status.stop.is_some() {
             return Ok(Retried { count: 0, next: None });
         }
@@ -53,8 +54,8 @@ impl Tasks {
         let tasks = numbers.iter().take(PORTION).map(|&number| {
             let old = self.jobs.members[&(id, number)].task;
             let mut task = self.repetition_of(old, OptionOwner::Submission, &changes);
-            // These options are copied because they count for the size of the portion, and all releases must end the
-            // portion at the same member.
+            // These options are copied from the old task because they add to the new task's size, which decides where
+            // the portion ends. Nodes of all releases must end it at the same member.
             let Options { job, depth, has_steps, resumes, .. } = self.records[&old].record().options();
             task.options = Options { job, depth, has_steps, resumes, ..task.options };
             task.options.uploads.retain(|hash| !retry.uploads.contains(hash));
@@ -105,7 +106,8 @@ impl Tasks {
 
     /// Submits `next` in place of the task `old`, and removes the old record unless it must stay.
     fn retry_member(&mut self, old: TaskId, mut next: TaskDefinition, step: &mut Step<'_>) {
-        // If the old record stays and could be replayed, the mark keeps a replay from running the work a second time.
+        // If the old record stays and could be replayed, `mark_retry` keeps a replay from running the work a second
+        // time.
         self.mark_retry(old, &mut next);
         self.run_again(old, next, step);
         self.remove(old, Removal::Discard);

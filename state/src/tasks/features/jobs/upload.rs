@@ -259,7 +259,7 @@ impl Job {
     /// Returns the quota that `members` members need, if `weights` is the sum of their [weights](JobTask::weight).
     pub(super) fn charge(&self, members: u64, weights: u64) -> u64 {
         let key = if self.owner.is_some() { ChildKey::BYTES } else { 0 };
-        // Each record has the name twice: as its job and as its tenant.
+        // Each task record has the job's name twice: as its job and as its tenant.
         let names = 2 * self.name.len() + self.submitter.as_ref().map_or(0, String::len);
         members.saturating_mul(MEMBER_CHARGE + key + names as u64).saturating_add(weights)
     }

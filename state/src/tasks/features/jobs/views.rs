@@ -170,7 +170,7 @@ numbered! {
         2, V8 => pub warning: Option<String>,
         /// The input line from which the client created it.
         3, V8 => pub source: Option<SourceLine>,
-        /// Its output until it was cancelled, if outputs were asked for.
+        /// The output that its task had produced when it was cancelled, if outputs were asked for.
         15, V8 => pub cancelled_output: Option<Bytes>,
         /// True if the summary is its whole input.
         16, V9 => pub summary_is_input: bool,

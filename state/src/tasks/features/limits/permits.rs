@@ -96,13 +96,15 @@ pub(in crate::tasks) struct Permits {
     accounts: OrdMap<Arc<str>, LimitAccount>,
     /// The lines of all limits.
     lines: OrdSet<(Arc<str>, LinePosition)>,
-    /// The waiting tasks by limit and tenant, from which the turn of a tenant's next task is computed.
+    /// The waiting tasks by limit and tenant. Tenants take turns, so a new task's position depends on its tenant's last
+    /// task.
     turns: PermitLines,
     /// The waiting tasks that have a `one_per` key, by key.
     keyed: OrdSet<(Arc<str>, KeyPosition)>,
     /// The `one_per` keys that are in use, each with the task that has it.
     busy: OrdMap<Arc<str>, TaskId>,
-    /// The reserved keys, each with the lowest rank that may use it and the task that has reserved it.
+    /// The reserved `one_per` keys, each with the lowest rank that may use it and the task that has reserved it (see
+    /// `keys`).
     reserved: OrdSet<(Arc<str>, Reverse<KeyRank>, TaskId)>,
     /// The tasks that may take their permits.
     ready: OrdSet<LinePosition>,
@@ -151,6 +153,7 @@ impl Permits {
             self.accounts.iter().filter_map(|(name, it)| Some((it.awaited_window_end(version)?, name.clone())));
         self.used_up = window_ends.collect();
         if version >= Version::V4 {
+            // From this version on, a task gets no permits while no worker can run it.
             self.follow_offers();
         }
     }

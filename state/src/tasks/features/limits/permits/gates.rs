@@ -14,8 +14,8 @@
 //! # Invariants
 //!
 //! * Every index is derived from the tasks, and from the number of members that each job may still start.
-//! * A parked member returns only while no other task is ready to take its permits. So room for one more member in a
-//!   job does not bring all its groups back.
+//! * A parked member returns only while no other task is ready to take its permits. So if a job may start one more
+//!   member, its groups return one at a time, and only until one of them has used that slot.
 
 use std::cmp::Reverse;
 use std::sync::Arc;

@@ -1,8 +1,8 @@
 //! The `one_per` keys: of all tasks with the same key, only one runs at a time.
 //!
 //! Suppose that 100 tasks have the key `customer-7`, and also name the limit `api`. Only the first of them is in the
-//! *line* of `api`, the queue for its permits, and none is while one of them runs. So a busy key does not block other
-//! tasks.
+//! *line* of `api`, the queue for its permits. While one of them runs, the others all stay out of that line. So a busy
+//! key does not block other tasks.
 //!
 //! The tasks with one key have ranks ([`KeyRank`]): ordinary tasks are lowest, then comes the run of a schedule that
 //! has begun its steps, and undo tasks are highest. A task may *reserve* its key for the tasks of a given rank and

@@ -4,9 +4,9 @@
 //! gets a permit, finds no worker, and is put on `standby`, which means that it returns the permit while it waits. The
 //! other GPU tasks would fare no better, so their lane is *closed*, and the CPU task is next.
 //!
-//! Only the first task of a lane, its *head*, is in the *lines* of the limits, the queues for their permits, and none
-//! is while the lane is closed. So one step removes any number of tasks without a worker from the lines, and one step
-//! brings them back.
+//! Each limit has a *line*, the queue for its permits. Only the first task of an open lane, its *head*, is in the
+//! lines, and a closed lane has no task there. So one step removes any number of tasks without a worker from the lines,
+//! and one step brings them back.
 //!
 //! # Invariants
 //!

@@ -9,8 +9,8 @@
 //! 2. If the master has no worker for an admitted task of such a limit, it *passes over* the task. The task is then on
 //!    **standby**: it keeps its `one_per` key, its position in the master's queue and its reserved resources, but no
 //!    permit.
-//! 3. When the master grants such a task, it takes free permits, or the permits of admitted tasks whose turn came
-//!    later.
+//! 3. When the master grants such a task, it takes free permits, or else the permits of the last admitted tasks, unless
+//!    those have a higher priority.
 //! 4. If there are none, the grant is refused, and the task goes to the front of its lines. It also tries to *claim*
 //!    its limits, so that each keeps a permit for it (see `claims`). With these claims, it is not passed over again.
 //!    The master reserves the resources for it, so that it can use its next permits immediately.
@@ -100,6 +100,7 @@ impl Permits {
         let place = task.position(id);
         let may_start = task.names.iter().all(|name| self.is_available(name, place));
         if !may_start && !is_on(Bug::StandbyNeedsNoPermit) {
+            // The task returns to the lines alone if it can claim its limits. Otherwise, similar tasks return with it.
             let refused = if self.claim(id) { vec![id] } else { self.with_similar_tasks(id, &task) };
             for &id in &refused {
                 self.line_up(id);
@@ -160,6 +161,7 @@ impl Permits {
     fn is_available(&self, name: &Arc<str>, standby: LinePosition) -> bool {
         let (account, freed) = (self.accounts[name], u64::from(self.task_to_displace(name, standby).is_some()));
         let after_recall = LimitAccount { taken: account.taken - freed, queued: account.queued - freed, ..account };
+        // The task needs one permit in addition to any that the limit keeps for a collector.
         after_recall.has_room_for(self.kept_for_collector(name) + 1)
     }
 
