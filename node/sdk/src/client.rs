@@ -398,8 +398,8 @@ impl Client {
         Ok(self.write(Operation::EndSession { session, cause: ClientEnd::Killed }).await?.try_into()?)
     }
 
-    /// Waits for a permit to send a claim or a release, which continues until its result is known. The permits keep
-    /// such requests from crowding out the client's other calls.
+    /// Waits for a permit to send a claim or a release. Such a request continues until its result is known. The permits
+    /// keep such requests from crowding out the client's other calls.
     pub(crate) async fn claim_permit(&self) -> OwnedSemaphorePermit {
         Arc::clone(&self.claim_permits).acquire_owned().await.expect("nobody closes it")
     }

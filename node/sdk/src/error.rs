@@ -470,6 +470,7 @@ fn limits_of_calls() -> String {
 /// Returns the diagnostic for a submission that did not fit into the quota, while `waiting` tasks wait. Returns `None`
 /// if the cluster is not full, so that the submission has failed for another reason.
 pub(crate) fn full(room: &Room, waiting: u64) -> Option<Diagnostic> {
+    // `backlog` is the size of the unfinished and just finished tasks, in bytes.
     if room.backlog + LARGE_SUBMISSION < room.backlog_limit {
         return None;
     }

@@ -60,8 +60,8 @@ pub(super) struct Supervision {
 /// The shutdown of a program that has got SIGTERM from the test. Only `await_shutdowns` judges its exit.
 #[derive(Clone, Copy, Debug)]
 struct Shutdown {
-    /// True if a fault affected the program when it got the signal, which excuses an error. If recent faults did, too,
-    /// a random schedule of faults would hardly ever notice such an error.
+    /// True if a fault affected the program when it got the signal, which excuses an error exit. If a fault that had
+    /// recently ended also excused it, a random schedule of faults would hardly ever notice such an error.
     was_affected: bool,
 }
 

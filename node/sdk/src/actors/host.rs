@@ -419,7 +419,8 @@ impl Hosted {
         };
         member.signals.running.send_replace(None);
         if is_durable_kind(&self.kind) {
-            // `end_when_unused` would wait for a turn that blocks its thread, although that turn can change nothing.
+            // End the session immediately. `end_when_unused` would wait for a turn that blocks its thread, which is
+            // unnecessary because the cluster rejects the turns of a former host.
             member.client.backend().end(member.session.id());
         }
         why

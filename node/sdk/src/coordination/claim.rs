@@ -99,7 +99,8 @@ impl ClaimHandle {
         let (began, timeout) = (Instant::now(), request.timeout);
         let (claim, fence) = Self::enter(client, request).await?;
         let grant = match fence {
-            // The response to the claim does not contain the item of a queue or the round of a barrier.
+            // An immediate grant needs no query, except for a queue or a barrier: the response to the claim lacks the
+            // queue's item and the barrier's round.
             Some(fence) if !grant_has_details => Grant { fence, round: fence, item: None },
             _ => match timeout.after(began.elapsed()) {
                 WaitLimit::UpTo(left) => match tokio::time::timeout(left, claim.granted()).await {

@@ -80,7 +80,7 @@ struct JournalFacts {
     count: usize,
     /// True if the attempt has stored a step.
     has_stored: bool,
-    /// The last step whose outcome it has stored, except for the waits for signals.
+    /// The last step whose outcome the attempt has stored, except for the waits for signals.
     last_ended: Option<String>,
     /// True if an operator has drained the worker, according to the last response.
     is_draining: bool,
@@ -96,6 +96,7 @@ struct JournalFacts {
     unreceived: Vec<String>,
     /// The stored waits whose signals an earlier attempt may have received, with the times of their ends.
     received: BTreeMap<String, ClusterTime>,
+    /// The steps that the handler has reached, in order, and the waits for signals that have returned to it.
     passage: Passage,
     withdrawals: Option<Withdrawals>,
     /// The number of batches of withdrawals that have ended.
@@ -225,6 +226,7 @@ impl StepJournal {
         let mut facts = self.facts.lock();
         facts.stored = known.iter().flat_map(KnownSteps::all).map(|step| (step.name.clone(), step.clone())).collect();
         facts.count = facts.stored.len();
+        // The cluster sets `is_unreceived` for a wait that is still open, or whose signal no code can have acted on.
         facts.unreceived = facts.stored.values().filter(|it| it.is_unreceived).map(|it| it.name.clone()).collect();
         let received = facts.stored.values().filter(|it| it.can_withdraw && !it.is_unreceived);
         facts.received = received.filter_map(|it| Some((it.name.clone(), it.ended?))).collect();
@@ -314,8 +316,9 @@ impl StepJournal {
     /// Returns true if an earlier attempt has reached a step that this attempt has not reached yet. A step that
     /// followed a failure does not count once a replay has repeated the failed step with success.
     pub(crate) fn is_behind(&self) -> bool {
-        // A step that a replay or a remedy has reopened has lost its beginning, and so has a withdrawn wait. A signal or
-        // skip that a client has sent early differs from both: it has an outcome, and no attempt has changed it.
+        // `began` alone does not show this: it is cleared when a wait is withdrawn, and when a step is reopened by a
+        // replay or by a remedy (an operator's request that ends a pause). A signal or skip that a client has sent
+        // early has no `began` either, but it has an outcome, and no attempt has changed it.
         let was_reached = |step: &StepRecord| {
             step.began.is_some() || step.outcome.is_none() || (step.kind == StepKind::Signal && step.attempt > 0)
         };

@@ -72,7 +72,7 @@ struct EndOrder {
     has_checkpoint: bool,
     /// The attempt knows the steps with all numbers up to this one.
     complete: u32,
-    /// The known numbers above `complete`, which has not reached them because of a gap.
+    /// The known numbers above `complete`. A number that is still unknown separates them from it.
     scattered: BTreeSet<u32>,
 }
 
@@ -249,7 +249,8 @@ impl OpenSteps {
         }
     }
 
-    /// Lets a held step begin, and returns true, unless it has an outcome. It is held again as soon as it has one.
+    /// Lets a held step begin, and returns true. Returns false if the step already has an outcome. The step is held
+    /// again as soon as it gets an outcome.
     pub(crate) fn begin_held(&mut self, ticket: StepTicket) -> bool {
         let Some(step) = self.steps.get_mut(&ticket).filter(|step| !self.ends.by_name.contains_key(&step.name)) else {
             return false;
@@ -495,6 +496,7 @@ impl OpenStep {
 
 /// Returns true if a step has ended, or its next try is due (W16 in `docs/internals/rules.md`).
 fn is_ready(record: &StepRecord) -> bool {
+    // `is_resting` is true during the delay between a failed try and the next one.
     record.began.is_some() && (record.outcome.is_some() || (record.tries > 0 && !record.is_resting))
 }
 

@@ -14,7 +14,8 @@
 //! * No other race may be decided in its place. If one is, the task pauses.
 //!
 //! The **end number** of a step is its position in the order in which the steps ended. A step is **open** while the
-//! handler awaits it. A race is called open if a loser has a handle, through which the handler can await it again.
+//! handler awaits it. For a race, `is_open` has another meaning: the handler has a handle with which it can await a
+//! loser again.
 //!
 //! For each outcome, the caller first calls `note_return`, then `note_loser` for each step that the handler drops, and
 //! then `decide`. It collects the wins that must be stored with `take_unstored`.

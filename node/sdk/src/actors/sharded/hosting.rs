@@ -125,9 +125,9 @@ impl ShardHostDriver {
             }
             self.carry_out_orders();
             if let Some(receiver) = quiescing.take_request_if(|| self.host.has_quiesced()) {
-                // The shutdown continues when `receiver` is dropped. It must also wait for running callbacks. The host
-                // does not know the handlers of timers, and a slow handler may outlast the time for which the host
-                // refuses new work.
+                // The shutdown continues when `receiver` is dropped, so keep it until the callbacks that the actors are
+                // running have returned. `has_quiesced` does not cover all of them: the host does not know the handlers
+                // of timers, and a slow handler may outlast the time for which the host refuses new work.
                 let callbacks = Vec::from_iter(self.instances.values().filter_map(ShardedInstance::present_callback));
                 self.pending
                     .push(futures_util::future::join_all(callbacks).map(|_| drop(receiver)).map(|()| None).boxed());

@@ -101,6 +101,7 @@ async fn run_instance<A: Actor>(
     batches: mpsc::UnboundedReceiver<MessageBatch>,
     end_signal: DropGuard,
 ) -> Result<(), Error> {
+    // The argument `false` means that no claim has ended, so only the session is checked.
     member.session.check_validity(false).map_err(|_| Error::SessionExpired { maybe_applied: false })?;
     let (mut instance, mut task) =
         member.watch_start(fence, Box::pin(start(make, fence, &member))).await.map_err(Error::Invalid)?;

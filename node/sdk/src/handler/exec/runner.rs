@@ -81,8 +81,9 @@ impl CommandRunner {
         Ok(Self { runtime, starts, is_binary, data, node, directories, janitor: Mutex::default() })
     }
 
-    /// Runs a command, and returns its outcome if it has succeeded. Otherwise, the error has the report as its output.
-    /// `stop` resolves to a grace period when the command must stop. If the future is dropped, the command is killed.
+    /// Runs a command, and returns its outcome if it has succeeded. Otherwise, the error carries the command's exit
+    /// code and output. `stop` resolves to a grace period when the command must stop. If the future is dropped, the
+    /// command is killed.
     pub(super) async fn execute(
         self: &Arc<Self>,
         exec: ExecPayload,
