@@ -10,7 +10,8 @@
 //! An IPv4 member takes 30 bytes if its links and its gossip share one IP address.
 //!
 //! An `Identity` has a node's id and incarnation, its gossip address `addr`, its address for links `link`, and a
-//! counter `bump`. foca's own `incarnation` is a different, 16-bit number, with which a member refutes a suspicion.
+//! counter `bump`, which grows when the node joins again after it was declared down. foca's own `incarnation` is a
+//! different, 16-bit number, with which a member refutes a suspicion.
 //!
 //! # Invariants
 //!

@@ -462,6 +462,8 @@ impl Engine {
     /// Sets the timers, handles the notifications and sends the packets that foca asked for.
     fn flush(&mut self, now: Nanos, effects: &mut GossipEffects) {
         for (timer, after) in std::mem::take(&mut self.outbox.timers) {
+            // foca sets this timer for a suspected member. The engine probes that member again (`accuse`), and
+            // chooses the suspicion time itself.
             if let Timer::ChangeSuspectToDown { member_id, incarnation, .. } = &timer {
                 self.accuse(now, *member_id, *incarnation);
                 self.timers.set(now + self.suspicion_time(), DueTimer::Suspicion { timer, held: 0 });

@@ -210,6 +210,7 @@ impl Engine {
         self.apply([foca::Member::new(sync.from, sync.generation, State::Alive)], !self.is_congested());
         let mut rows = Vec::new();
         for entry in sync.entries.iter().filter(|entry| entry.id.node != me && entry.id.node != sync.from.node) {
+            // An *unwelcome* identity may come from a copy of a data directory, so its leave message is ignored.
             if entry.state == EntryState::Left && !self.is_unwelcome(&entry.id) {
                 self.note_leave(&entry.id);
             }
@@ -428,5 +429,6 @@ const WANTED_MAX: usize = 64;
 /// equals one table of full size.
 pub(super) const ENTRIES_PER_ROUND: usize = 4096;
 
-/// The same for responses to newcomers. They all ask the same few seeds, whose work would otherwise grow with N².
+/// The same limit for responses to joining nodes. They all ask the same few seeds, whose work would otherwise grow with
+/// N².
 const NEWCOMER_ENTRIES_PER_ROUND: usize = 256;

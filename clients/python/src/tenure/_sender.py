@@ -131,7 +131,8 @@ class Sender:
     def __init__(self, ends: Ends, *, on_end: Callable[[], None] | None, is_forked: bool) -> None:
         #: Waits for results, and has the transport for new tasks. It follows a restarted ``tenure dev``.
         self._ends_for_new_tasks = ends
-        #: The same for the tasks that are already submitted. It stays with the cluster that has recorded these tasks.
+        #: Waits for the results of the tasks that are already submitted. It stays with the cluster that has recorded
+        #: these tasks.
         self._ends = ends
         #: Warns about tasks that no worker can run.
         self._unserved = Unserved()
@@ -467,7 +468,7 @@ PAUSE_MAX = 1.0
 #: Seconds after which a wait for futures lets the handlers of pending signals run.
 SIGNAL_DELAY_MAX = 0.25
 
-#: Seconds after which the thread notices a release that could not wake it.
+#: Seconds after which the thread notices a call of ``Sender.release`` that could not wake it.
 RELEASE_DELAY_MAX = 2.0
 
 #: Seconds between two warnings about a full cluster.

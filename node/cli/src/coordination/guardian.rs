@@ -18,7 +18,6 @@
 //! all ended. A *sentinel* is a process that the node watches in place of many guardians (see `sentinel`). A *filter*
 //! is a process of the command that reads from a pipe, such as `tee` (see `descendants`).
 //!
-//!
 //! # Invariants
 //!
 //! * Every process that descends from the command descends from the guardian, even in a process group or session of

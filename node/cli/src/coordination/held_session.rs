@@ -184,7 +184,7 @@ impl HeldSession {
         sigterm_policy.step(Validity::Until(*self.until.borrow()), actors::now()).is_err()
     }
 
-    /// Returns true if the cluster says that the session has ended.
+    /// Returns true if the renewals have found that the session has ended.
     pub(crate) fn is_ended(&self) -> bool {
         *self.until.borrow() == Nanos(0)
     }
@@ -310,8 +310,9 @@ async fn renew(
     until: watch::Sender<Nanos>,
     is_denied: Arc<AtomicBool>,
 ) {
-    // A renewal is hedged, so all nodes are asked in the first half of the time to live. A command gets SIGTERM only in
-    // the last third, so silent nodes do not stop it.
+    // A renewal is *hedged*: it also goes to further nodes if the first one is slow. So all nodes are asked in the
+    // first half of the time to live. A command gets SIGTERM only in the last third, so unresponsive nodes do not stop
+    // it.
     let interval = if purpose == SessionPurpose::Primitives { ttl / 4 } else { PRESENCE_INTERVAL.min(ttl / 4) };
     let cluster = cluster.within(ttl / 2).patient();
     let mut pause = interval;
@@ -332,7 +333,8 @@ async fn renew(
             // The cluster has ended the session, or a session with primitives had already expired by the local clock.
             _ => {
                 until.send_replace(Nanos(0));
-                return std::future::pending().await; // Keeps the channel open. Its value says that the cluster has ended the session.
+                // Never returning keeps the channel open. Its value, zero, says that the session has ended.
+                return std::future::pending().await;
             }
         }
         // The lease counts from the request, so a slow response must not delay the next one.

@@ -200,7 +200,7 @@ async fn refuse_originals(cluster: &Cluster, alive: &[ReplayedTask]) -> Result<(
     Ok(())
 }
 
-/// Adds a hint to the refusal of a replay of these tasks, unless it has one.
+/// Adds a hint to the error if the replay was refused and one of these tasks was cancelled. An existing hint stays.
 async fn with_hint(error: Diagnostic, cluster: &Cluster, tasks: &[String]) -> Diagnostic {
     if error.code != Code::Invalid || error.hint.is_some() {
         return error;

@@ -265,7 +265,8 @@ fn origin_of(task: &PastTask) -> Option<String> {
     origin::text(task.parent.as_deref(), task.job.as_deref().zip(task.number), task.line, task.schedule.as_deref())
 }
 
-/// Returns the end of stderr for a command that has exited. Otherwise the message says more, for example of a timeout.
+/// Returns the end of stderr for a command that has exited. Otherwise returns the task's message, which says more in a
+/// case such as a timeout.
 fn error_cell(task: &PastTask) -> Option<String> {
     let Some(line) = task.exit_code.and(task.error.as_deref()).and_then(|error| error.lines().next_back()) else {
         return Some(truncated(task.message.as_deref()?.lines().next()?, ERROR_MAX));

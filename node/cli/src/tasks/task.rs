@@ -113,9 +113,9 @@ pub(crate) async fn wait(tasks: &[TaskName], files: ReturnedFiles, frame: &Comma
     Ok(exit)
 }
 
-/// Reads a task with returned files again if a wait has delivered it, because that response omits its schedule or job.
-/// Without these, a fetch takes the results of earlier runs for new sources, and touches them. The files matter more,
-/// so an error is ignored.
+/// Reads a task with returned files again if it came from a long poll, whose response omits the task's options and its
+/// schedule or job. Without the schedule or job, a fetch mistakes the files that earlier runs have returned for new
+/// source files, and touches them. An error is ignored, so that the files are still fetched.
 async fn with_origin(ended: Document<Task>, frame: &CommandFrame) -> Document<Task> {
     if ended.options.is_some() || !CommandOutput::of(&ended).has_returned_files() {
         return ended;

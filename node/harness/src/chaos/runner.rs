@@ -172,6 +172,7 @@ async fn inject_aimed_fault(target: &mut impl Target, mut round: Round) -> Resul
     if holders.iter().any(is_leader) {
         holders.retain(is_leader);
     }
+    // A schedule begins by pausing every leader. That round also tests the locks that are held only briefly.
     let is_opening_pause = round.aim == Aim::EveryLeader && round.fault == Fault::Pause;
     if is_opening_pause && leader_roles.is_empty() && pause_brief_holder(target, round.clone()).await? {
         return Ok(true);
@@ -276,6 +277,7 @@ async fn pause_brief_holder(target: &mut impl Target, mut round: Round) -> Resul
         let Ok(sample) = target.holders().await else { return Ok(false) };
         latest = sample;
     }
+    // A lock counts as brief if the last sample does not have its fencing token.
     let lasting = roles(&latest);
     let brief_holder = |holder: &Holder| holder.node.filter(|_| holder.role.is_some_and(|it| !lasting.contains(&it)));
     let Some(victim) = seen.iter().rev().filter_map(brief_holder).find(|node| round.includes(*node)) else {

@@ -1,8 +1,8 @@
 //! `tenure schedule import`: each job of a crontab becomes a schedule that does what cron did.
 //!
 //! A *job* here is one line of a crontab, and is unrelated to `tenure job`. The name of its schedule is derived from
-//! the line, so importing the same crontab again replaces the schedules and adds no duplicates. A job's `order` is its
-//! command.
+//! the line, so importing the same crontab again replaces the schedules and adds no duplicates. A job's `order` is the
+//! input of its task: the command and its settings.
 //!
 //! `run` reads the crontabs (`Args::jobs`), builds a schedule for each job (`Args::schedule`), adds these schedules,
 //! and then removes outdated ones. A `Planned` is a job with the name of its schedule. Its `place` is its position in

@@ -1,7 +1,8 @@
 //! Uploads the tar archives of the paths that the user has given with `--send`.
 //!
-//! The client first *announces* the hashes of its archives. The cluster responds with the hashes that it lacks, and
-//! keeps each announced archive for a *lease*, during which the client can submit the tasks that need it.
+//! These *archives* are unrelated to the archive of finished tasks. The client first *announces* the hashes of its
+//! archives. The cluster responds with the hashes that it lacks, and keeps each announced archive for a *lease*, during
+//! which the client can submit the tasks that need it.
 //!
 //! A `SentPath` is one of the user's paths, with the hash and the length of its archive. `ensure` announces the
 //! archives, and calls `send` for each missing one. `send` repeats `transfer` after errors, and `transfer` sends the
@@ -271,7 +272,7 @@ const PART_BYTES: usize = 1 << 20;
 /// Maximum number of archives in flight.
 const TRANSFERS_MAX: usize = 8;
 
-/// Maximum number of times that a transfer begins again, or that the leases are found to be too old.
+/// Maximum number of times that a transfer begins again, and that `ensure` repeats an announcement that is too old.
 const RESTARTS_MAX: u32 = 5;
 
 /// Time after which a lease is renewed: a quarter of [`Upload::LEASE`].

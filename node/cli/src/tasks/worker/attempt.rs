@@ -271,6 +271,7 @@ async fn save_checkpoint(link: &WorkerLink, fence: u64, path: &Path, last_checkp
         return;
     }
     if written.len() as u64 > CHECKPOINT_MAX {
+        // The oversized checkpoint is kept in `last_checkpoint`, so that a series of them gets only one note.
         if last_checkpoint.len() as u64 <= CHECKPOINT_MAX {
             link.output
                 .note(format!("a checkpoint is not stored: it has more than {CHECKPOINT_MAX} bytes (fence {fence})"));
@@ -285,7 +286,7 @@ async fn save_checkpoint(link: &WorkerLink, fence: u64, path: &Path, last_checkp
     }
 }
 
-/// Time for which a parent waits for one task, before a worker that is ending may hand it back.
+/// Time for which a parent waits for one task, before a draining worker may hand it back.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
 const STALLED: &str = "the worker stops, and the awaited task does not start";
@@ -302,7 +303,7 @@ const CHECKPOINT_INTERVAL: Duration = Duration::from_millis(500);
 /// Pause after a request with little output of a program.
 const OUTPUT_INTERVAL: Duration = Duration::from_millis(100);
 
-/// Size of a piece of output, in bytes, from which on the next request follows without that pause.
+/// If a request carries at least this many bytes of output, the next request follows without that pause.
 const OUTPUT_MIN: usize = 64 * 1024;
 
 /// Time for sending the rest of the output of a program that has ended.

@@ -209,7 +209,7 @@ impl WorkerLink {
         let _ = timeout(self.ttl / 4, self.call(workers::DRAIN, &())).await;
     }
 
-    /// Returns true if this worker is ending and has a free slot, and yet no worker runs this task.
+    /// Returns true if this worker is draining and has a free slot, and yet the task `awaited` is still waiting.
     pub(super) async fn is_held_up_by(&self, awaited: TaskId, running: &RunningAttempts) -> bool {
         // Each waiting attempt lends its slot, which adds one to the number of slots.
         let slots = self.description.slots.unwrap_or(1) as usize + running.waiting().len();
@@ -264,7 +264,8 @@ impl WorkerLink {
     /// Renews the lease, with a heartbeat or a move. Returns the time at which the successful request was sent, from
     /// which the new lease counts, or `None` if the registration has ended.
     async fn renew(&self, running: &RunningAttempts, lease_end: Instant) -> Option<Instant> {
-        // The present node renews the lease until another one takes over, so the search must not use the lease up.
+        // The present node renews the lease until another one takes over, so the search for another node must not use
+        // the lease up.
         if self.should_move.swap(false, Ordering::Relaxed)
             && let Ok(sent_at) = self.move_to_any_node(running, Instant::now() + self.ttl / 4).await
         {
@@ -303,8 +304,8 @@ impl WorkerLink {
 
     /// Tries each node once, and the present one last. Returns the time of the request that has succeeded.
     ///
-    /// A move needs a commit, and a new try would need another one. So a node that passes the probe before `search_end`
-    /// gets all the time that the caller allows.
+    /// `search_end` limits only the search for a node that can reach the master. The request to move is not cut off at
+    /// that time, because it needs a commit, and a new try would need another commit.
     async fn move_to_any_node(&self, running: &RunningAttempts, search_end: Instant) -> Result<Instant, Code> {
         let present = self.node();
         let mut others: Vec<&String> = self.cluster.nodes().iter().filter(|node| **node != present).collect();
@@ -347,7 +348,8 @@ impl WorkerLink {
         Err(Code::Unreachable)
     }
 
-    /// Returns the first of these nodes that passes its probe. Removes that node, and those that have failed before it.
+    /// Returns the first of these nodes that passes the probe `reaches_master`. Removes that node from `nodes`, and
+    /// also the nodes that have failed the probe before it.
     ///
     /// The probes overlap, because a few silent nodes in a row would use up the lease. They begin one after the other,
     /// so that the workers of a lost node do not all move to the fastest node.
@@ -438,7 +440,8 @@ impl WorkerLink {
             let mut release = ReleaseAttempt::default();
             (release.fence, release.message) = (result.fence, why.chars().take(MESSAGE_MAX).collect());
             let released = retrying(self.ttl, || self.call(workers::RELEASE, &release)).await.map(drop);
-            // A node of release 0.3.0 refuses this request, and gets the failure instead.
+            // The failure below is sent only if the node refuses the hand-back permanently, as release 0.3.0 does.
+            // `Fenced` does not count as a refusal.
             if !released.is_err_and(|refusal| !refusal.code.is_retryable() && refusal.code != Code::Fenced) {
                 return Err(error);
             }
@@ -463,7 +466,8 @@ impl WorkerLink {
     }
 }
 
-/// Interval between two checks of the waiting attempts during a poll. It also keeps a report from overtaking that poll.
+/// Interval between two checks of the waiting attempts during a poll. It also keeps a report of loans from overtaking
+/// that poll.
 const LOAN_CHECK: Duration = Duration::from_millis(250);
 
 /// Interval at which unchanged loans are reported again during a poll.
