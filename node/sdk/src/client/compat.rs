@@ -115,6 +115,7 @@ pub(super) async fn supported_version(
         return Ok(seen.get().unwrap_or_default());
     }
     let oldest = query_versions(client, consistency).await?;
+    // `query_versions` has updated `seen` if the nodes can report the cluster version.
     Ok(seen.get().filter(|seen| *seen >= Query::Version.since()).unwrap_or(oldest))
 }
 

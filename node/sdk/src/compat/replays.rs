@@ -117,6 +117,7 @@ impl Replays<'_> {
     /// Also returns those that have ended without a result or a replay, have expired, or are hidden from the client.
     async fn successors(&mut self, tasks: &[TaskId]) -> Result<(BTreeSet<TaskId>, Vec<TaskId>), Error> {
         let mut latest_replays = line_ends(self.client, tasks, newer).await?;
+        // A line may end in a task whose replay is not submitted yet. That replay needs an id before it can be awaited.
         if latest_replays.values().any(|last| self.unsubmitted.iter().any(|((task, _), _)| *task == last.task)) {
             self.submit().await?;
             latest_replays = line_ends(self.client, tasks, newer).await?;
@@ -155,7 +156,7 @@ struct LineEnd {
 }
 
 /// Returns the end of the line of each task: its first task if `next` is `older`, and its last one if `next` is
-/// `newer`. One request takes a step in all lines.
+/// `newer`. Each request advances all lines by one task.
 async fn line_ends(
     client: &Client,
     tasks: &[TaskId],

@@ -3,8 +3,8 @@
 //! A handler that runs again often has to clean up or resume, so it asks how its predecessor has ended. A *lost*
 //! attempt here may also be one that has failed. An attempt that was *handed back* never began.
 //!
-//! The end of the previous attempt is read from the history of the task. An attempt that was suspended at a step has no
-//! history line for its end, and does not count as lost.
+//! The end of the previous attempt is read from the history in the task's record. An attempt that was suspended at a
+//! step has no history line for its end, and does not count as lost.
 
 use std::time::Duration;
 

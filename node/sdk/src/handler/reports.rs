@@ -182,7 +182,7 @@ async fn keep_progress(client: Client, (attempt, fence): (Attempt, Fence), mut c
     let mut key = report_keys::ProgressKey::new(attempt);
     loop {
         let progress = changes.borrow_and_update().clone();
-        // An old cluster stores the progress in an ordinary key. `store` returns false for a newer one.
+        // An old cluster stores the progress in an ordinary key. `key.store` returns false for a newer cluster.
         if !key.store(&client, &progress).await {
             let progress = state::Progress::new(progress.fraction, &progress.text);
             let _ = store(&client, attempt.task, fence, AttemptReport::Progress(progress)).await;

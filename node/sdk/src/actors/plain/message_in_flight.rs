@@ -111,7 +111,8 @@ impl MessageInFlight {
         {
             progress.after = MarkerState::Dropped;
         }
-        // A kill drops the markers with the mailbox, after the status has changed.
+        // A kill also drops the marker, together with the mailbox, but only after the actor's status has changed. So a
+        // dropped marker proves that the handler has returned only while the actor is still running.
         if matches!(progress.after, MarkerState::Dropped)
             && progress.is_taken
             && actor.get_status() < ActorStatus::Stopping

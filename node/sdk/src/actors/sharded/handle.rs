@@ -203,8 +203,8 @@ fn handler_depth() -> Option<u8> {
     ActorLifecycle::current().map(|life| life.call_depth())
 }
 
-/// Returns the depth of a call through this client outside a callback. An actor may be waiting for the child, the turn
-/// or the attempt to which the client was given.
+/// Returns the depth of a call through this client outside a callback. The call counts as nested if the client was
+/// given to a child actor, a turn or an attempt, because an actor may be waiting for any of these.
 pub(super) fn client_depth(client: &Client) -> u8 {
     client.actor_depth.as_ref().map_or(0, |depth| depth.load(Ordering::Relaxed).saturating_add(1))
 }

@@ -175,6 +175,8 @@ impl Program {
             hold: None,
         };
         let end = self.handler.runner.execute(exec, command, io, stop).await?;
+        // `cut` says what the captured output lacks: the beginning of a long stdout, or whatever a killed filter, such
+        // as `tee`, had yet to write.
         if end.cut.stdout_bytes > 0 || end.cut.filter_killed {
             return Err(
                 TaskError::fatal(format!("the result is incomplete: {}", end.cut)).with_output(end.printed.result)
