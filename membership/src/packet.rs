@@ -188,7 +188,7 @@ const ENVELOPE: usize = 2 + 1 + 8 + 1;
 /// some VPNs use.
 pub(crate) const MAX_DATAGRAM: usize = 1232;
 
-/// Maximum length of a received datagram in bytes. Releases before 0.9 send so much.
+/// Maximum length of a received datagram in bytes. Releases before 0.9 send datagrams of up to this length.
 const MAX_ACCEPTED: usize = 1400;
 
 /// Bytes that are reserved for the header and tag of an encrypted datagram.

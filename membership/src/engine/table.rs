@@ -1,4 +1,4 @@
-//! The table of all members, with the indexes that spare the engine a walk over it.
+//! The table of all members, with indexes so that the engine need not scan it.
 //!
 //! The table is divided into [`PARTS`] by the hashes of the node ids, and keeps a checksum of each part. Two nodes
 //! compare these checksums to find the parts in which their tables differ (see `digest`).

@@ -165,6 +165,7 @@ fn row(task: &Task, now: CurrentTime, output: &Output) -> Vec<String> {
         Some(node) => format!("{node}: {progress}"),
         None => progress.to_string(),
     });
+    // `standing` says at which of its steps a workflow is.
     let detail = match (standing::summary(task), task.message.as_ref().or(progress.as_ref()).or(task.label.as_ref())) {
         (Some(standing), Some(other)) => format!("{standing}; {other}"),
         (Some(standing), None) => standing,
@@ -181,7 +182,7 @@ fn row(task: &Task, now: CurrentTime, output: &Output) -> Vec<String> {
     ]
 }
 
-/// Returns the text of the column COMMAND. The format `wide` has all that the node has sent.
+/// Returns the text of the column COMMAND. The format `wide` does not truncate it.
 pub(super) fn command_cell(command: Option<&str>, output: &Output) -> String {
     let max = if output.format() == Format::Wide { usize::MAX } else { COMMAND_MAX };
     or_dash(command.filter(|command| !command.is_empty()).map(|command| truncated(command, max)))

@@ -5,8 +5,9 @@
 //!
 //! By default, the first fault is a pause that outlasts a session. It reveals a missing check of the fencing token only
 //! if the victim holds a lock. So it comes before any crash: after a crash, the dead process keeps its locks for a
-//! while, and no live process may hold one. The first shutdown follows for the same reason: a leader runs other code
-//! at SIGTERM than a follower does.
+//! while, and no live process may hold one. The first shutdown follows, also before any crash, because it should hit a
+//! holder, which runs different code at SIGTERM than a process that is still waiting. These two rounds are the
+//! *opening*.
 //!
 //! The *runner* is the code that injects the faults of these rounds into a cluster.
 //!
@@ -198,6 +199,7 @@ impl Round {
             Fault::Partition => (&mut self.victims, &mut self.others, (voters.len().saturating_sub(1) / 2).max(1)),
             _ => return,
         };
+        // `from` may keep at most `voters_max` voters. The sort puts the node at which the round aims among them.
         let mut own_voters = Vec::from_iter(from.iter_mut().filter(|node| voters.contains(node)));
         own_voters.sort_by_key(|node| Some(**node) != self.aimed_at);
         let replacements = to.iter_mut().filter(|node| !voters.contains(node));

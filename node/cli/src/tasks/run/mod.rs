@@ -163,6 +163,7 @@ async fn record(
     let is_attached = key.is_none();
     let key = match key {
         Some(key) => key,
+        // A key that names the session attaches the task to that session.
         None => session.prefix().await?,
     };
     let recorded = submit::record(cluster, &NewTask { once_key: Some(key.clone()), ..task }).await?;

@@ -175,6 +175,7 @@ pub(crate) async fn comment(cluster: &Cluster, ReplayedTask { id, replay, .. }: 
         let name = step.name.escape_debug();
         output.warning(&format!("`{name}` of {id} was not undone, and {replay} repeats it with a new key"));
     }
+    // If no step of the dead task has failed or timed out, the replay cannot have kept such a step.
     if last_setback(&Vec::from_iter(dead_steps.iter().map(|step| &**step))).is_none() {
         return;
     }

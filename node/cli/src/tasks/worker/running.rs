@@ -150,8 +150,8 @@ impl RunningAttempts {
             ran_ms: attempt.since.map_or(0, |since| millis(since.elapsed())),
             gpu_ids: attempt.gpu_ids.clone(),
         };
-        // An attempt that was given up is still listed while its program has resources. Otherwise the next node would
-        // assign these resources to another attempt.
+        // An attempt that `give_up` has stopped is still listed while its program has resources. Otherwise the next
+        // node would assign these resources to another attempt.
         let listed = attempts.running.iter().filter(|(_, attempt)| attempt.survives.is_some() || attempt.has_resources);
         (listed.map(held).collect(), attempts.last_fence)
     }

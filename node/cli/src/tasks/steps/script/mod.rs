@@ -84,6 +84,7 @@ pub(crate) async fn run(args: Args, frame: &CommandFrame) -> Result<Exit, Diagno
     let record = ScriptStep::new(&scope, &args.name, frame)?;
     if let Some(stored) = record.finished().await? {
         files.finish();
+        // The private directory is the attempt's workspace, which is removed when the attempt ends.
         let private = std::env::var_os(PRIVATE_DIRECTORY);
         if stored.state == StepState::Done && private.is_some_and(|path| is_inside(Path::new("."), Path::new(&path))) {
             output.warning(&format!(
