@@ -9,9 +9,9 @@
 //! # Invariants
 //!
 //! * The node's data directory is never the working directory or the home directory of a command, unless the command's
-//!   `folder` or `env` names it. Otherwise a job that cleans up `.` or `~` would remove the node's replicated log. * An
-//! unusable directory is always replaced by a new, empty directory. In an existing directory, the same job would
-//! remove files that do not belong to it.
+//!   `folder` or `env` names it. Otherwise a job that cleans up `.` or `~` would remove the node's replicated log.
+//! * An unusable directory is always replaced by a new, empty directory. In an existing directory, the same job would
+//!   remove files that do not belong to it.
 
 use std::fs;
 use std::io;
