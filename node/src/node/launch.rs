@@ -220,6 +220,7 @@ impl Node {
         };
         let mut keys = plan.keyring.as_ref().map(|keyring| keyring.subscribe());
         // The first tags say that the node is in no cluster yet. `publish_tags` updates them.
+        // `Part::Outside` is the role of a node that does not store the log.
         let tags = gossip::tags(&identity, ClusterId::NONE, Part::Outside, secrets::tag(keys.as_mut()));
         let mut names = node_runtime.join_addresses();
         // A slow name server delays this by two seconds at most. An error means that the node has stopped already.
@@ -441,7 +442,8 @@ async fn restore_cluster_name(file: NameFile, cluster: String, mut mastership: w
     }
 }
 
-/// Runs the reader of gossip, which ends with the thread of gossip. Stops the node if that happens before it leaves.
+/// Runs the reader of gossip events, which ends when the gossip thread ends. If the node is not shutting down at that
+/// time, this is a fatal error.
 async fn until_leaving(gossip: impl Future<Output = ()>, node: Weak<dyn NodeAccess>, fatal: Fatal) {
     gossip.await;
     if node.upgrade().is_some_and(|node| !node.is_leaving()) {

@@ -334,6 +334,7 @@ pub(crate) async fn drain_actors<F: Future<Output = ()>>(
         #[cfg(feature = "ractor-0-16")]
         sdk::actors::sharded::finish_work(client, &hosts, tokio::time::timeout(time_left() / 2, is_cluster_stopping()))
             .await;
+        // The actors get the rest of `drain`, but at least `LAST_TURNS_TIME` unless `drain` itself is shorter.
         let actor_time = time_left().max(drain.min(LAST_TURNS_TIME));
         #[cfg(feature = "ractor-0-16")]
         let hurry = sdk::actors::sharded::hurry_after(client, actor_time / 2, is_cluster_stopping());

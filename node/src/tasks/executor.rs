@@ -140,7 +140,8 @@ impl Handlers {
         self
     }
 
-    /// Passes attempts of other kinds on to these programs, whose requests `runtime` serves.
+    /// Relays the attempts for which this node has no handler to these external workers. `runtime` is the runtime that
+    /// serves their HTTP requests.
     pub(crate) fn relaying_to(mut self, http_workers: Arc<HttpWorkers>, runtime: Handle) -> Self {
         self.relay_runtime = runtime;
         self.http_workers = Some(http_workers);
@@ -260,6 +261,7 @@ impl Handlers {
                     // `readable` removes the cause from a failure if the master may be too old to read it.
                     finish(compat::attempts::readable(cx.client(), outcome).await)
                 }
+                // A stopped attempt reports no outcome, but a cancelled task retains its output so far.
                 (Some(HandlerEnd::Stopped(output)), Some(attachments)) => attachments.keep(cx.task(), fence, output),
                 _ => {}
             }

@@ -171,8 +171,9 @@ impl HttpWorkers {
         stop
     }
 
-    /// Notes that a heartbeat is answered with the order to stop. That response renews the lease of the worker, so the
-    /// wait for the stop begins anew. It does so only once, because a worker may ignore the order.
+    /// Notes that the response to a heartbeat orders the worker to stop an attempt. That response also renews the
+    /// worker's lease, so the attempt's handler restarts its wait of one lease (see `relay`). Only the first order
+    /// restarts it, because a worker that ignores the orders would otherwise prolong the wait forever.
     fn note_stop_order(&self, id: &str, fence: Fence) {
         let mut table = self.table.lock();
         if let Some(relayed) =

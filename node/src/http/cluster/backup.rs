@@ -90,7 +90,7 @@ async fn freeze(client: &Client) -> Result<FrozenState, Error> {
     Ok(client.read(Query::Freeze { number: rand::random() }).await?.try_into()?)
 }
 
-/// Returns a number above the numbers of all bundles that the frozen state has.
+/// Returns the number of the next bundle of the archive. All bundles of the frozen state have lower numbers.
 async fn count_bundles(client: &Client) -> Result<u64, Error> {
     Ok(ArchiveStats::try_from(client.read(Query::Archive).await?)?.next_bundle)
 }

@@ -199,7 +199,7 @@ impl HttpState {
         Ok(())
     }
 
-    /// Returns the workers that have joined with a token, with their names. They may be away.
+    /// Returns the ids and names of the workers that have joined with a token, including workers that are down.
     async fn workers(&self, headers: &HeaderMap) -> Result<Vec<(NodeId, String)>, Diagnostic> {
         let client = self.client(headers);
         let workers: Vec<JoinedWorker> = self.answer(client.read_if_known(Query::Workers)).await?.unwrap_or_default();

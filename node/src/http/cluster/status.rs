@@ -51,6 +51,7 @@ async fn status(state: HttpState, _: HeaderMap, (): (), (): ()) -> HandlerResult
     let drained = state.still_drained(pauses.workers).await;
     let (voters, learners) = configuration;
     let unready: Vec<Unready> = checks.into_iter().filter_map(unready).collect();
+    // `master_fresh` is true if the known leader is working as the master, as far as this node can tell.
     let has_master = status.leader.is_some() && status.master_fresh && status.waits_for.is_none();
     let waits_for = (!has_master).then(|| state.node.explain_no_master(&status, "there is no master at the moment"));
     let (tasks, memory, archive) = futures_util::join!(task_counts(&state), memory(&state), archive(&state));

@@ -173,8 +173,8 @@ async fn list(state: HttpState, headers: HeaderMap, (): (), query: RightsQuery) 
     let kind = query.kind.as_deref().map(str::parse::<RightKind>).transpose().map_err(usage_error)?;
     let after =
         query.after.as_deref().filter(|text| !text.is_empty()).map(str::parse).transpose().map_err(usage_error)?;
-    // No name is empty, so this position is before the first primitive of the kind. All earlier primitives have other
-    // kinds.
+    // Primitives are sorted by kind and then by name, and no name is empty. So the empty name is the position just
+    // before the first primitive of the requested kind, and the list starts there at the earliest.
     let after = after.max(kind.map(|kind| RightId::new(kind, "")));
     let limit = query.limit.unwrap_or(PAGE);
     let rights = state.answer(state.client(&headers).rights(after, limit)).await?;

@@ -1,7 +1,8 @@
 //! The lines of the [audit log](security::audit) for commands, for the orders of operators, and for refused requests.
 //!
-//! The audit log records who has run a command (a task that runs a program) or stopped work. The client of an HTTP
-//! request calls `witness` before each call to the cluster, and the function that it gets back afterwards.
+//! The audit log records who has run a command (a task that runs a program) or stopped work. The SDK client that serves
+//! an HTTP request calls `witness` before each call to the cluster. It later passes the call's result to the function
+//! that `witness` has returned.
 //!
 //! Many routes can run a command or cancel a task. So these lines follow from the calls that a handler makes to the
 //! cluster, and a new route needs no code for them.

@@ -247,6 +247,7 @@ async fn suspend(
         if let Some(last) = &report.progress {
             held.cx.report_progress(TaskProgress::new(last.fraction, &last.text));
         }
+        // A handler returns a suspension as an error. If an effect is refused, that error is returned instead.
         let result = add_effects(&held, report.effects()).and(Err(TaskError::suspended(suspension)));
         state.node.http_workers().finish(&id, fence, result)
     });
@@ -485,7 +486,8 @@ fn polled(attempt: RelayedAttempt) -> PolledTask {
     }
 }
 
-/// Adds the effects of a worker to its attempt, if its token allows all of them.
+/// Adds the effects of a worker to its attempt, if its token allows all of them. Otherwise it returns a `mistake`, an
+/// error that pauses a task with steps and fails any other task permanently.
 fn add_effects(held: &RelayedAttempt, effects: &[Box<RawValue>]) -> Result<(), TaskError> {
     // The effects are parsed twice: first into a scratch list to check the permissions, and then into the attempt.
     let asked = Effects::default();
@@ -540,7 +542,7 @@ fn allowed_wait(asked_ms: Option<u64>, ttl: Duration) -> Duration {
     Duration::from_millis(asked_ms.unwrap_or_default()).min(ttl / 2)
 }
 
-/// The highest position of output. Every reader of JSON keeps such a number exact.
+/// The highest offset in an attempt's output, in bytes. JSON parsers that use `f64` keep integers up to 2^53 exact.
 const OFFSET_MAX: u64 = 1 << 53;
 
 /// Maximum length of the key of a poll, in bytes.

@@ -100,7 +100,8 @@ impl HttpWorkers {
         Ok(fetched)
     }
 
-    /// Notes that a poll is waiting. If the worker counted as away, its slots are offered again.
+    /// Notes that a poll is waiting. If the worker was *away*, which means that it gets no attempts until it polls, its
+    /// slots are offered again.
     fn open_poll<'a>(&'a self, id: &'a str) -> Result<OpenPoll<'a>, Diagnostic> {
         let mut table = self.table.lock();
         let worker = table.workers.get_mut(id).ok_or_else(|| unknown(id))?;
@@ -129,6 +130,8 @@ impl HttpWorkers {
             self.tell(Input::Outside(stay.address, OutsideInput::AllowPrefetch));
         }
         let held: Option<BTreeSet<_>> = poll.held.map(|held| held.iter().collect());
+        // An attempt that waits for other tasks is in both lists, so its entry from `parents` replaces the one from
+        // `waiting`.
         let mut loans: BTreeMap<_, _> = poll.waiting.iter().map(|&fence| (fence, Loan::ToAny)).collect_tree();
         loans.extend(poll.parents.iter().map(|&fence| (fence, Loan::ToChildren)));
         for relayed in attempts.of_owner_mut(worker.address()).filter(|relayed| relayed.is_running_at(id)) {

@@ -115,8 +115,9 @@ impl HttpWorkers {
         }
         program.ttl = program.ttl.clamp(TTL_MIN, TTL_MAX);
         let (moved, brought) = moved.map(|moved| (moved.moved, moved.ran)).unzip();
-        // `intake` holds the facts that determine how many slots the worker offers. No attempt may be granted before
-        // the first poll has declared the defaults, so a worker with defaults begins as if it were away.
+        // `intake` holds the facts that determine how many slots the worker offers. A worker that is *away* gets no
+        // attempts until its next poll. A worker with defaults begins in that state, because no attempt may be granted
+        // before its first poll has declared the defaults.
         let is_away = gets_session && !defaults.is_empty();
         let intake = PollFacts::new(offer.slots, is_away);
         offer.slots = intake.offered_slots();
@@ -230,7 +231,8 @@ impl HttpWorkers {
         self.remove_from(&mut table, &id);
     }
 
-    /// Hands back the attempts that a worker has not fetched, and whose fencing tokens are at most `through`.
+    /// Hands back prefetched attempts that have waited too long for a slot: those that the worker has not fetched, and
+    /// whose fencing tokens are at most `through`.
     fn recall(&self, table: &mut HttpWorkerTable, id: &str, through: Fence) {
         if let Some(HttpWorkerRecord { stay: Some(stay), intake, .. }) = table.workers.get_mut(id) {
             intake.recall(through);

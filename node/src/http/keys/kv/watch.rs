@@ -234,6 +234,8 @@ impl WatchEventEncoder {
             Ok(received) => received,
             Err(error) => return vec![named("problem", &Diagnostic::from(error).to_problem())],
         };
+        // This event ends a snapshot if the previous event left a snapshot unfinished, and this one does not continue
+        // it.
         let ends_snapshot = std::mem::replace(&mut self.is_in_snapshot, is_mid_snapshot) && !is_mid_snapshot;
         #[deny(clippy::wildcard_enum_match_arm, reason = "every variant needs an event")]
         let (event, revision, is_last) = match event {

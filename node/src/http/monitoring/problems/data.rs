@@ -17,6 +17,7 @@ use super::archive;
 use super::report::{ProblemReport, critical_if, warning};
 
 pub(super) async fn room(client: &Client, report: &ProblemReport) -> Result<(), Error> {
+    // An older cluster does not know this query. Its capacities are then derived from `room`, the quota and its usage.
     let capacities: Vec<Capacity> = if let Some(capacities) = client.read_if_known(Query::Capacities).await? {
         capacities
     } else {

@@ -143,7 +143,8 @@ pub(super) async fn dead(client: &Client, report: &ProblemReport) -> Result<(), 
         return Ok(());
     }
     let filter = TaskFilter { stages: vec![TaskStage::Failed, TaskStage::Lost], ..TaskFilter::default() };
-    // `retained` counts the dead tasks whose retention period has ended, and whose records are kept only for a replay.
+    // A dead task *is lingering* if its retention period has ended, and its record is kept only for a replay.
+    // `retained` counts these tasks.
     let (mut counts, mut retained, mut before) = (DeadCounts::default(), 0, None);
     while counts.recent <= DEAD_MAX && retained < RETAINED_MAX {
         let page = search::find(client, filter.clone(), TaskRange::Before(before), u32::MAX, Duration::ZERO).await?;

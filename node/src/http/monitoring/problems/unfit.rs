@@ -94,7 +94,8 @@ struct UnmetNeed {
 /// Asks the master why the oldest example tasks wait. Returns its explanations by the index of their demand.
 async fn ask_master(master: Option<&Client>, due: &[(Demand, Resources)]) -> Option<BTreeMap<usize, TaskWait>> {
     let master = master.filter(|_| !due.is_empty())?;
-    // If two demands have the same example, the later one has its resources.
+    // A task that requests resources may be the example of two demands. The later demand includes the resources, so its
+    // index replaces the earlier one.
     let mut indexes = BTreeMap::new();
     for (index, (demand, _)) in due.iter().enumerate() {
         indexes.insert(demand.example, index);
@@ -121,8 +122,9 @@ fn closest_workers_in_offers(need: &Requirements, workers: &WorkersByKind<'_>) -
     closest_workers(&TaskWait::from_offers(TaskId(0), need, workers.iter().copied()))
 }
 
-/// Returns the requirements under which a problem is reported. They lack the resources if tasks of any size have the
-/// same obstacle, such as a missing label, so that these tasks share one problem.
+/// Returns the requirements under which a problem is reported. If the obstacle does not depend on the requested
+/// resources, such as a missing label, the resources are left out. Tasks that differ only in their resources then share
+/// one problem.
 fn unmet_part(
     need: Requirements,
     closest: &WorkerGroup,

@@ -48,7 +48,7 @@ pub(super) async fn check(
     facts.heard.extend(status.leader.filter(|_| status.master_fresh));
     // This node's own alarms may name a master from which it is cut off. That master is working, too.
     facts.heard.extend(node.last_alarms(node.identity().node).symptoms.cut_off_from);
-    // The master is asked only if this node can tell of some voter neither that it runs nor that it has stopped.
+    // The master is asked only if this node cannot tell whether some voter is running or has stopped.
     let is_in_doubt = |voter: &NodeId| !facts.runs(*voter) && !reach.has_stopped(*voter, &members);
     let master = master.filter(|_| status.role != Role::Leader && voters.iter().any(is_in_doubt));
     let (heard, seats) = tokio::join!(heard_by(master), super::seats::check(voters.len(), &members, client, report));
@@ -64,6 +64,7 @@ pub(super) async fn check(
 async fn heard_by(master: Option<&Client>) -> Vec<NodeId> {
     let Some(master) = master else { return Vec::new() };
     let view = master.read(Query::Roster).await.ok().and_then(|answer| RosterView::try_from(answer).ok());
+    // A `seat` describes one node of the roster, and `is_here` is true if the master can reach that node.
     view.into_iter().flat_map(|view| view.seats).filter(|seat| seat.is_here).map(|seat| seat.node).collect()
 }
 

@@ -129,7 +129,8 @@ impl Edit {
                 if !command.is_empty() {
                     input.command.clone_from(command);
                 }
-                // A command runs either in a given directory, or in a private one with sent and returned files.
+                // A command runs either in a given directory, or in a private one with sent and returned files. The old
+                // optional directory (`preferred_folder`) and resolved path (`real_folder`) are cleared, too.
                 if folder.is_some() {
                     (input.folder, input.preferred_folder, input.real_folder) = (folder.clone(), None, None);
                     (input.send, input.send_names, input.returned) = (Vec::new(), Vec::new(), Vec::new());

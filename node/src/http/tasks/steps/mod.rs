@@ -375,6 +375,8 @@ fn changed_step(state: &HttpState, record: StepRecord, calendar: &Calendar) -> C
 fn step_response(state: &HttpState, record: StepRecord, calendar: &Calendar) -> Step {
     let mut step = Step::new(&record, calendar);
     if let Some(children) = &mut step.children {
+        // The children of a step form a job, so each is converted like a member of a job. The record includes them only
+        // if the step has ended and they are small.
         let shown = |child| member(child, &children.job, &*state.node, calendar);
         let (only, tasks) = (record.only_child.map(|only| shown(*only)), record.small_children.into_iter().map(shown));
         (children.only, children.tasks) = (only.map(Box::new), tasks.collect());
