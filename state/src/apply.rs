@@ -199,6 +199,7 @@ impl State {
             return;
         }
         changes.push(ClusterChange::ClientEnded { session, cause });
+        // Only the session of a ZooKeeper client has a password, with which the client resumes it at another node.
         if self.passwords.remove(session) {
             changes.push(ClusterChange::Tree(TreeChange::Disconnected(session)));
         }
@@ -345,6 +346,8 @@ impl State {
                 if let Some(kind) = operation.kind() {
                     self.tasks.pause_kind(kind, self.pauses.is_paused(kind));
                 }
+                // An operation without a task type is about the draining of a worker, which decides if its offer
+                // counts.
                 if operation.kind().is_none() {
                     self.review_offers();
                 }
@@ -484,6 +487,8 @@ impl State {
         self.tasks.evict_early(self.quota, self.bytes_beside_tasks(), self.time);
         self.tasks.expire_uploads(time, || self.schedules.uploads());
         self.tasks.discard_steps();
+        // These two concern undone steps of workflows. A *retired* key is an idempotency key whose work was undone, and
+        // a *round* counts how often a child's steps were undone, so that its replacement gets a new key.
         self.tasks.expire_retired_keys(time);
         self.tasks.discard_rounds();
         (0..MAX_EXPIRED_PER_COMMAND).take_while(|_| self.counters.forget_one(time)).for_each(drop);
@@ -706,6 +711,8 @@ impl State {
         if outside.is_some() {
             self.pauses.forget_worker(node);
         }
+        // A worker that has joined with a token is forgotten some time after its session has ended. That time is
+        // shorter if it runs with `--never-vote`.
         if offer.never_votes {
             self.joins.note_departure(node, self.time, self.version);
         } else {

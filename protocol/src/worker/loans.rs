@@ -59,6 +59,7 @@ impl Loans {
     /// Records the loan of a running attempt.
     pub(super) fn set(&mut self, fence: Fence, depth: Depth, loan: Loan) {
         let is_parent = loan == Loan::ToChildren;
+        // The lookup also adds a new parent to `known`, as not yet overdue.
         let is_bounded = is_parent && !*self.known.entry(fence).or_default();
         set_member(&mut self.lent, fence, loan != Loan::None);
         set_member(&mut self.parents, (depth, fence), is_parent);
@@ -95,9 +96,9 @@ impl Loans {
 
     /// Starts or stops the two clocks, `since` and `idle_since`.
     fn note(&mut self, now: Nanos, is_idle: bool) {
-        let is_stalled = is_idle && !self.bounded.is_empty() && !is_on(Bug::LendsOnlyToChildren);
+        let is_slot_idle = is_idle && !self.bounded.is_empty() && !is_on(Bug::LendsOnlyToChildren);
         self.since = (!self.known.is_empty()).then_some(self.since.unwrap_or(now));
-        self.idle_since = is_stalled.then_some(self.idle_since.unwrap_or(now));
+        self.idle_since = is_slot_idle.then_some(self.idle_since.unwrap_or(now));
     }
 
     /// Returns the time at which the next parent is overdue: after one pause with an idle slot, or after `BUSY_PAUSES`

@@ -388,8 +388,8 @@ impl Worker {
             // Attempts of an older session lost their permission to run when that session ended.
             self.abort_all(effects);
         }
-        // A routine renewal clears the interrupted attempts that were already reported. Any other welcome is an
-        // occasion to report them.
+        // Any welcome other than a routine renewal makes the worker report the attempts that it lost with an earlier
+        // session. A routine renewal on the same link then shows that the master has received those reports.
         if is_same_session && self.is_welcome {
             self.interrupted.forget_reported();
         } else {

@@ -61,6 +61,7 @@ pub(crate) struct FailedStart {
 impl State {
     /// Records the trouble of a singleton or of a kind of sharded actor, or its end.
     pub(super) fn note_start(&mut self, set: &SetId, failure: Option<&str>) -> Result<(), Refused> {
+        // Sharded actors run on an ordinary set of shards, whose purpose is `Application`.
         let is_sharded = set.purpose == SetPurpose::Application && self.version >= Version::V11;
         if !(is_sharded || set.purpose == SetPurpose::Singleton) || !self.rights.shards.sets().contains_key(set) {
             return Err(Refused::NotFound);

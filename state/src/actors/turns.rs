@@ -252,6 +252,7 @@ impl Actors {
         if count <= 1 {
             return self.fail_first(actor, ActorFailure::Refused(why.to_string()), retry, step);
         }
+        // `singly_through` is the last letter that the host must run in a batch of its own.
         let (phase, singly_through) = (stamp(actor, step), self.last_of_first(actor, count));
         self.set_mailbox(actor, Mailbox { phase, singly_through, ..self.mailboxes[actor] });
     }

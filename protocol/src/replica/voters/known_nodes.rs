@@ -396,7 +396,8 @@ impl KnownNodes {
         };
         let may_hold_log = |node: &NodeId| is_new(node) && speaks_version(node) && !state.is_worker(*node);
         let preferred = self.inherited(state.roster()).preferred;
-        // These nodes are considered even if they are not on the shortlist.
+        // Preferred nodes, observers and former voters are considered even if they are not on the shortlist. A *former*
+        // voter is one that another node has replaced.
         let named = preferred.iter().chain(&self.observing).chain(state.former_voters().values().flatten());
         let nodes = self.shortlist.nodes(&self.links).chain(named.copied());
         facts.candidates =
@@ -421,8 +422,8 @@ impl KnownNodes {
         }
     }
 
-    /// Returns the ephemeral nodes, or none if one of them is a voter already. If all voters keep their data, a cluster
-    /// that is restarted must not depend on ephemeral nodes.
+    /// Returns the ephemeral learners and candidates, or none if an ephemeral node is a voter already. A cluster whose
+    /// voters all keep their data survives a restart of all nodes, and ephemeral voters would put that at risk.
     fn unfit(&self, facts: &CheckedNodes<'_>) -> BTreeSet<NodeId> {
         let is_ephemeral = |node: &NodeId| self.members.get(node).is_some_and(|known| known.is_ephemeral);
         if self.is_ephemeral || facts.voters.iter().any(is_ephemeral) {

@@ -81,6 +81,7 @@ impl Replica {
     /// Tells every linked node without a place in the log that this node is the master, or that the other node was
     /// removed. With `only`, tells just that node.
     pub(in crate::replica) fn announce_master(&self, only: Option<NodeId>, effects: &mut Effects) {
+        // A leader is *at work* once it has applied the first entry of its epoch, unless it is transferring leadership.
         if !self.consensus.is_at_work() {
             return;
         }
@@ -190,6 +191,7 @@ impl Replica {
 
     /// Returns the role of this node in the log.
     pub(in crate::replica) fn part(&self) -> Part {
+        // A node is *dismissed* if a leader has told it that it is not in a configuration newer than the one it knows.
         let Some(conf) = self.consensus.conf().filter(|_| !self.consensus.is_dismissed()) else { return Part::Outside };
         if conf.voters.contains(&self.node) || conf.outgoing.contains(&self.node) {
             Part::Voter

@@ -214,6 +214,7 @@ impl HostedActor {
         let Some(instance) = self.instance.take() else { return };
         cx.shard.remove_instance(instance.depth);
         let has_failed = end != InstanceEnd::Orderly && !is_on(Bug::KeepsSpentTokens);
+        // If the instance had an older token, the shard's current token is already greater, so it is not spent.
         cx.shard.is_token_spent |= has_failed && instance.token == cx.shard.token;
         // The rest handles a failed start: an instance that has ended before its first message, although messages wait
         // and the host has not stopped it for a move.

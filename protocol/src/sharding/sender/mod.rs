@@ -421,9 +421,9 @@ impl ShardSender {
         self.lanes.values_mut().filter(is_moving).for_each(|lane| lane.progressed = Some(now));
         let why = if self.has_no_host() { DeliveryFailure::NoHost } else { DeliveryFailure::Expired };
         let is_shutdown_urgent = self.is_shutdown_urgent;
-        let is_given_up =
+        let blocks_shutdown =
             |lane: &KeyLane, buffered: &Buffered| is_shutdown_urgent && buffered.depth > 0 && !lane.is_in_flight;
-        self.fail_waiting(&why, |lane, it| lane.has_expired(it, now) || is_given_up(lane, it), orders);
+        self.fail_waiting(&why, |lane, it| lane.has_expired(it, now) || blocks_shutdown(lane, it), orders);
     }
 
     /// Fails the messages that match and are not in flight.

@@ -162,6 +162,8 @@ impl Worker {
         let lenders = self.allocations.resource_holders().filter(|it| loans.is_lent(it.0));
         let (parents, others): (Vec<_>, Vec<_>) = lenders.partition(|it| loans.is_parent(it.0));
         let deepest = parents.iter().map(|it| running[&it.0].depth).max();
+        // `stall` measures how long the resource holders have waited since one of them last started or ended. After a
+        // long wait, `stalled` and `is_overdue` let the master use the resources that it keeps free for their children.
         self.attempts.loans.stall.follow(now, resource_holders, deepest.is_some());
         let room = deepest.map(|deepest| KeeperRoom {
             deepest,
